@@ -72,7 +72,9 @@ def measure(
                 found[kind].append(one_round(stage, tenants[kind], kind, processes, outs, f"r{number}", count))
         many = "1 process" if processes == 1 else f"{processes} processes"
         loaded = f" with {rules:,} more rules and all facts" if rules else ""
-        _tell(findings, f"gate{loaded}, {many}, commits every {interval_ms} ms", found)
+        _tell(
+            findings, f"special setup, unencrypted: gate alone{loaded}, {many}, commits every {interval_ms} ms", found
+        )
 
 
 def _tell(findings: Findings, name: str, found: dict[str, list[Round]]) -> None:

@@ -1,116 +1,184 @@
-"""Jobs a second from `submit` to the reviewed result, as a user gets them: default settings, sealed, a real worker.
+"""What a user gets: `sluicegate up` in an empty folder, no setting changed, the README's worker and one agent.
 
-Every processor of `sluicegate up` runs, and the README's worker with a handler that returns at once. The baseline is
-the gate with the key service alone, from the same agents to its grants, in the same rounds.
+The policies are the shipped ones, payloads are encrypted, and each handler runs in its sandbox. The baseline is another
+commit, measured in the same way and in turn with this one.
 """
 
 from __future__ import annotations
 
 import os
 import statistics
+import tempfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
-from typing import Final
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final, NamedTuple
 
 import psutil
 
+from bench.checkout import ROOT, Checkout, Program, install
 from bench.figures import Findings, Text, figure
-from bench.gate import TICK_SEC
-from bench.material import TOPIC, agents
-from bench.stage import Stage, per_second, running
-from sluicegate.clients.agent import Agent
-from sluicegate.infra.supervisor import PROCESSORS, Supervisor
-from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.kafka.client import Tail
+from sluicegate.streams.keys.logins import ADMIN
 from sluicegate.streams.settings import Settings
 
-INTERVAL_MS: Final = 50
-"""The commit interval of `up`."""
-SEALING: Final = "AES-256-GCM"
-AGENTS: Final = 4
-WARMING: Final = 20
-"""Jobs that the processes meet before anything is measured."""
+USER: Final = ("python", "-P", str(ROOT / "bench" / "user.py"))
 BUSY: Final = 0.8
 """From this share of its time on, a process or the machine counts as the limit."""
-FLOW_SEC_MAX: Final = 120.0
-AGAINST: Final = "the gate and the key service alone, to the grant"
 BROKER: Final = "broker"
-"""The only process that takes more than one core."""
-_LOOK_SEC: Final = 0.1
-_TYPE: Final = "ce_type"
+WORKER: Final = "worker and handlers"
+ROWS: Final = {
+    "rate": ("jobs from submit to reviewed result", "a second", 150),
+    "cost": ("processor time of a job under load, whole machine", "ms", 12),
+    "decision": ("one job at a time, until its decision, p50", "ms", 25),
+    "result": ("one job at a time, until its result, p50", "ms", 60),
+    "submit": ("`submit`, p50", "ms", 3),
+    "idle": ("idle tenant with Kafka, processor", "cores", 0.08),
+    "memory": ("idle tenant with Kafka, memory (PSS)", "GB", 0.8),
+    "up": ("`sluicegate up` in an empty folder, until ready", "s", 8),
+    "help": ("`sluicegate --help`", "s", 0.25),
+    "check": ("`sluicegate policy check`", "s", 0.6),
+    "records": ("records of a job under load, events and state", "records", 12),
+}
+"""Name, unit and aim of each figure."""
 
 
-class Flow:
-    """One flow: ends a second, and the seconds of processor time and of wall time of each process."""
+class Flow(NamedTuple):
+    """So many jobs took so many seconds, and each process so many seconds of processor time."""
 
-    def __init__(self, rate: float, used: Mapping[str, float], sec: float, count: int) -> None:
-        self.rate = rate
-        self.used = used
-        self.sec = sec
-        self.count = count
-
-    def ms_per_job(self, name: str) -> float:
-        """Processor time of a process for each job."""
-        return max(self.used[name], TICK_SEC) / self.count * 1_000
-
-    def share(self, name: str) -> float:
-        """The part of one core that a process took."""
-        return self.used[name] / self.sec
+    used: Mapping[str, float]
+    sec: float
+    jobs: int
 
 
-def measure(stage: Stage, findings: Findings, *, rounds: int, count: int) -> None:
-    """Rounds of ``count`` jobs through everything, and of as many through the gate alone."""
-    whole, alone = (stage.tenant(name, INTERVAL_MS, sealing=SEALING) for name in ("jobs", "jobs-gate"))
-    jobs: list[Flow] = []
-    gate: list[Flow] = []
-    calls: list[list[float]] = []
-    for _ in range(rounds):
-        with processors(whole, PROCESSORS) as beside, running(whole, "worker") as worker:
-            jobs.append(_flow(stage, whole, [beside, worker], ("job.results", "Result"), count))
-            calls.append(_calls(whole, max(count // 10, 3)))
-        with processors(alone, ("keys", "gate")) as beside:
-            gate.append(_flow(stage, alone, [beside], ("job.decisions", "Granted"), count))
-    name = "submit to reviewed result, default settings"
-    findings.figures.append(figure(name, "jobs/s", _rates(jobs), AGAINST, _rates(gate)))
-    used, base = ([sum(map(each.ms_per_job, each.used)) for each in flows] for flows in (jobs, gate))
-    findings.figures.append(figure(f"{name}: processor time of all processes", "ms/job", used, AGAINST, base))
-    submit = [each[0] for each in calls]
-    for place, until in enumerate(("the broker has it", "its decision", "its result")):
-        name, values = f"one call at a time, until {until}, p50", [each[place] for each in calls]
-        findings.figures.append(figure(name, "ms", values, "until the broker has it", submit))
-    findings.texts.append(Text("what limits jobs/s, medians of processor time", limits(jobs)))
+class Round(NamedTuple):
+    """One start of everything: a value for each of `ROWS`, and what they are made of."""
+
+    values: dict[str, float]
+    flow: Flow
+    idle: dict[str, float]
+    memory: dict[str, float]
+    records: dict[str, float]
 
 
-def _calls(settings: Settings, count: int) -> list[float]:
-    """Medians in ms, one call at a time: until the broker has it, until the agent has its decision, its result."""
-    times: list[tuple[float, ...]] = []
-    with Agent(settings, agents()[0]) as agent:
-        for number in range(count):
-            began = time.perf_counter()
-            pending = agent.submit(TOPIC, {"customer": f"c-{number:07d}"}, confidence=0.9)
-            submitted = time.perf_counter()
-            pending.decision()
-            judged = time.perf_counter()
-            pending.result()
-            times.append(tuple((at - began) * 1_000 for at in (submitted, judged, time.perf_counter())))
-    return [statistics.median(column) for column in zip(*times, strict=True)]
+def measure(findings: Findings, against: str, *, rounds: int, count: int, idle_sec: float) -> None:
+    """Rounds of ``count`` jobs here and in ``against``, a commit or an installed folder."""
+    both = Checkout(str(ROOT)), Checkout(against)
+    ours, theirs = zip(*[[one_round(each, count, idle_sec) for each in both] for _ in range(rounds)], strict=True)
+    for row, (name, unit, aim) in ROWS.items():
+        values, baseline = ([each.values[row] for each in side] for side in (ours, theirs))
+        findings.figures.append(figure(f"{name} (aim {aim:g})", unit, values, f"`{against}`", baseline))
+    findings.texts += [
+        Text("what limits jobs a second, medians of processor time", limits([each.flow for each in ours])),
+        Text("records of a job", _parts([each.records for each in ours], ".2f")),
+        Text("idle, share of a core", _parts([each.idle for each in ours], ".1%")),
+        Text("idle, GB", _parts([each.memory for each in ours], ".2f")),
+    ]
 
 
-def _rates(flows: Sequence[Flow]) -> list[float]:
-    return [each.rate for each in flows]
+def measure_install(findings: Findings, against: str) -> None:
+    """`make install` of the last commit and of another, once each. The time depends on the way to the packages."""
+    found = []
+    for commit in ("HEAD", against):
+        with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as folder:
+            sec = install(commit, Path(folder))
+            found.append((sec, sum(path.lstat().st_size for path in Path(folder, ".venv").rglob("*")) / 1e9))
+    for name, unit, ours, theirs in zip(("time (aim 40)", "size (aim 0.9)"), ("s", "GB"), *found, strict=True):
+        findings.figures.append(figure(f"`make install`, {name}", unit, [ours], f"`{against}`", [theirs]))
+
+
+def one_round(checkout: Checkout, count: int, idle_sec: float) -> Round:
+    """Start everything, leave it alone, then give it work."""
+    values = {
+        row: statistics.median(checkout.command_sec(*words.split()) for _ in range(3))
+        for row, words in (("help", "--help"), ("check", "policy check policies/bundles/demo"))
+    }
+    with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as name:
+        folder, began = Path(name), time.perf_counter()
+        with checkout.running(folder, "sluicegate", "up", "--json") as up:
+            values["up"] = time.perf_counter() - began
+            names = _names(up)
+            time.sleep(idle_sec)  # what follows the start is not idleness
+            before = _used(names)
+            time.sleep(idle_sec)
+            idle = {name: (sec - before[name]) / idle_sec for name, sec in _used(names).items()}
+            memory = {name: sum(each.memory_full_info().pss for each in own) / 1e9 for name, own in _groups(names)}
+            with checkout.running(folder, *USER, "worker") as worker, checkout.running(folder, *USER, "agent") as agent:
+                names |= {worker.pid: WORKER, agent.pid: "agent"}
+                agent.ask(f"flood {count // 4}")  # warms Java and Python
+                flow, records = _flood(agent, names, Settings(run_dir=folder / ".sluicegate"), count)
+                values["submit"], values["decision"], values["result"] = agent.ask(f"calls {max(count // 20, 3)}")
+    values |= {"rate": count / flow.sec, "cost": sum(flow.used.values()) / count * 1_000}
+    values |= {"idle": sum(idle.values()), "memory": sum(memory.values()), "records": sum(records.values())}
+    return Round(values, flow, idle, memory, records)
+
+
+def _flood(agent: Program, names: Mapping[int, str], settings: Settings, count: int) -> tuple[Flow, dict[str, float]]:
+    """The flow of so many jobs, and the records that each left in each topic."""
+    with closing(Tail(settings, ADMIN, (), start="end")) as tail:
+        topics = [name for name in tail.consumer.list_topics(timeout=10).topics if not name.startswith("__")]
+    with closing(Tail(settings, ADMIN, topics, start="end")) as tail:
+        start = tail.positions()
+    before, machine = _used(names), _machine_sec()
+    sec = count / agent.ask(f"flood {count}")
+    used = {name: now - before[name] for name, now in _used(names).items()}
+    # Nobody waits for some short-lived processes, and the kernel removes namespaces in threads of its own.
+    used["rest of the machine"] = max(_machine_sec() - machine - sum(used.values()), 0.0)
+    records = Counter[str]()
+    with closing(Tail(settings, ADMIN, (), start=start, once=True)) as tail:
+        while not tail.at_end():
+            records.update(each.topic.partition("--")[0].replace("changelog__", "state of ") for each in tail.poll(1))
+    return Flow(used, sec, count), {topic: number / count for topic, number in records.items()}
+
+
+def _names(up: Program) -> dict[int, str]:
+    """The names of the processes of `sluicegate up`, by their ids."""
+    names = {each["pid"]: name for name, each in up.greeting["processes"].items()}
+    below = psutil.Process(up.pid).children(recursive=True)
+    return {up.pid: "up", **names, **{each.pid: BROKER for each in below if each.name() == "java"}}
+
+
+def _groups(names: Mapping[int, str]) -> list[tuple[str, list[psutil.Process]]]:
+    """Each named process with those of its descendants that have no name of their own."""
+    roots = [psutil.Process(pid) for pid in names]
+    return [
+        (names[root.pid], [root, *(each for each in root.children(recursive=True) if each.pid not in names)])
+        for root in roots
+    ]
+
+
+def _used(names: Mapping[int, str]) -> dict[str, float]:
+    """Seconds of processor time so far. That of a process that has ended counts for the one that waited for it."""
+    found = dict.fromkeys(names.values(), 0.0)
+    for name, own in _groups(names):
+        for each in own:
+            with suppress(psutil.NoSuchProcess):
+                found[name] += sum(each.cpu_times()[:4])
+    return found
+
+
+def _machine_sec() -> float:
+    times = psutil.cpu_times()
+    return float(times.user + times.nice + times.system + times.irq + times.softirq)
+
+
+def _parts(rounds: Sequence[Mapping[str, float]], form: str) -> list[str]:
+    """The median of each part, the largest first."""
+    medians = {name: statistics.median(each.get(name, 0) for each in rounds) for name in rounds[0]}
+    return [", ".join(f"{name} {medians[name]:{form}}" for name in sorted(medians, key=lambda name: -medians[name]))]
 
 
 def limits(flows: Sequence[Flow]) -> list[str]:
     """A line for each process, the busiest first, and what they say together."""
-    shares = {name: statistics.median(each.share(name) for each in flows) for name in flows[0].used}
+    shares = {name: statistics.median(each.used[name] / each.sec for each in flows) for name in flows[0].used}
     ordered = sorted(shares, key=lambda name: -shares[name])
-    costs = {name: statistics.median(each.ms_per_job(name) for each in flows) for name in ordered}
+    costs = {name: statistics.median(each.used[name] / each.jobs * 1_000 for each in flows) for name in ordered}
     lines = [f"{name}: {costs[name]:.1f} ms/job, {shares[name]:.0%} of a core" for name in ordered]
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    total = sum(shares.values())
+    cores, total = len(os.sched_getaffinity(0)), sum(shares.values())
     lines.append(f"all together: {total:.2f} of {cores} cores")
-    first = next(name for name in ordered if name != BROKER)
+    first = next(name for name in ordered if name not in (BROKER, WORKER))  # these two can use several cores
     if shares[first] >= BUSY:
         lines.append(f"the limit is {first}, which uses one core at most; run more instances of it")
     elif total >= BUSY * cores:
@@ -118,52 +186,3 @@ def limits(flows: Sequence[Flow]) -> list[str]:
     else:
         lines.append("the limit is waiting: no process and no core is busy")
     return lines
-
-
-@contextmanager
-def processors(settings: Settings, names: Sequence[str]) -> Iterator[Supervisor]:
-    """These processors, ready."""
-    with Supervisor(settings, names) as supervisor:
-        supervisor.start()
-        supervisor.wait_ready()
-        yield supervisor
-
-
-def _flow(stage: Stage, settings: Settings, processes: Sequence[Supervisor], end: tuple[str, str], count: int) -> Flow:
-    """``end`` is the topic and the type of the event that ends a job here."""
-    with ExitStack() as stack:
-        tail = Tail(settings, "auditor", (end[0],), start="end")
-        stack.callback(tail.close)
-        submitting = [stack.enter_context(Agent(settings, name)) for name in agents()[:AGENTS]]
-        _ended(tail, end[1], submitting, WARMING)
-        before, began = _used(stage, processes), time.monotonic()
-        appended = _ended(tail, end[1], submitting, count)
-        sec, after = time.monotonic() - began, _used(stage, processes)
-    used = {name: after[name] - before[name] for name in before}
-    return Flow(per_second(sorted(appended), count), used, sec, count)
-
-
-def _ended(tail: Tail, kind: str, submitting: Sequence[Agent], count: int) -> list[int]:
-    """Submit so many jobs and read until all have ended: append times in ms."""
-    for number in range(count):
-        submitting[number % len(submitting)].submit(TOPIC, {"customer": f"c-{number:07d}"}, confidence=0.9)
-    word = f"sluicegate.{kind}.v1".encode()
-    found: list[int] = []
-    deadline = time.monotonic() + FLOW_SEC_MAX
-    while len(found) < count or not tail.at_end():
-        if time.monotonic() > deadline:
-            raise Unavailable(f"{len(found)} of {count} jobs ended in {FLOW_SEC_MAX:g} s; measure on a quieter machine")
-        found += [record.timestamp_ms for record in tail.poll(_LOOK_SEC) if (_TYPE, word) in record.headers]
-    return found
-
-
-def _used(stage: Stage, processes: Sequence[Supervisor]) -> dict[str, float]:
-    """Seconds of processor time of each process so far, user and system, with the broker and the agents."""
-    pids = {name: pid for supervisor in processes for name, pid in supervisor.pids().items()}
-    found = {}
-    for name, pid in {**pids, BROKER: stage.broker_pid, "agents": os.getpid()}.items():
-        root = psutil.Process(pid)
-        # Handlers run in short-lived processes: their time counts for the process that waited for them.
-        times = [each.cpu_times() for each in (root, *root.children(recursive=name.startswith("worker")))]
-        found[name] = float(sum(sum(each[:4]) for each in times))
-    return found

@@ -51,7 +51,7 @@ def measure(stage: Stage, findings: Findings, *, rounds: int, rates: Sequence[in
             base = [percentile_of(each, percentile) for each in found["relay", rate]]
             values = [percentile_of(each, percentile) for each in found["gate", rate]]
             against = f"p{percentile} through the plain relay at the same rate"
-            name = f"intent to decision, {rate} intents/s, p{percentile}"
+            name = f"special setup, unencrypted: gate alone, intent to decision, {rate} intents/s, p{percentile}"
             findings.figures.append(figure(name, "ms", values, against, base))
 
 

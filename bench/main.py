@@ -25,7 +25,7 @@ class Size(msgspec.Struct, frozen=True):
     """How much is measured.
 
     ``gates`` are (processes, commit interval in ms, additional rules); ``seconds`` is the length of one flow of the
-    latencies; ``jobs`` are those of a round.
+    latencies; ``jobs`` are those of a round; ``against`` is the commit or folder that they are compared with.
     """
 
     rounds: int
@@ -35,6 +35,8 @@ class Size(msgspec.Struct, frozen=True):
     seconds: float
     events: int
     jobs: int
+    idle_sec: float
+    against: str
 
 
 WHOLE: Final = Size(
@@ -44,26 +46,41 @@ WHOLE: Final = Size(
     rates=(100, 1_000),
     seconds=2.0,
     events=20_000,
-    jobs=200,
+    jobs=800,
+    idle_sec=15.0,
+    against="3d25004",
 )
 """`up` commits every 50 ms; 5 ms shows what the gate itself can do."""
-QUICK: Final = Size(rounds=1, gates=((1, 5, 50),), intents=200, rates=(100,), seconds=0.5, events=200, jobs=10)
+QUICK: Final = Size(
+    rounds=1,
+    gates=((1, 5, 50),),
+    intents=200,
+    rates=(100,),
+    seconds=0.5,
+    events=200,
+    jobs=12,
+    idle_sec=2.0,
+    against=".",
+)
 
 Measure = Callable[[Stage, Findings, Size], None]
 MEASUREMENTS: Final[dict[str, Measure]] = {
+    "jobs": lambda _, found, size: jobs.measure(
+        found, size.against, rounds=min(size.rounds, 3), count=size.jobs, idle_sec=size.idle_sec
+    ),
+    "install": lambda _, found, size: jobs.measure_install(found, size.against),
     "gate": lambda stage, found, size: gate.measure(
         stage, found, rounds=size.rounds, count_max=size.intents, settings=size.gates
     ),
     "latency": lambda stage, found, size: latency.measure(
         stage, found, rounds=size.rounds, rates=size.rates, seconds=size.seconds
     ),
-    "jobs": lambda stage, found, size: jobs.measure(stage, found, rounds=min(size.rounds, 3), count=size.jobs),
     "projection": lambda stage, found, size: projection.measure(stage, found, rounds=size.rounds, count=size.events),
     "desk": lambda stage, found, size: desk.measure(
-        stage, found, rounds=min(size.rounds, 3), load=desk.WHOLE if size is WHOLE else desk.QUICK
+        stage, found, rounds=min(size.rounds, 3), load=desk.WHOLE if size.rounds > 1 else desk.QUICK
     ),
     "review": lambda _, found, size: review.measure(found, rounds=size.rounds, count=size.intents // 20),
-    "trust": lambda _, found, size: trust.measure(found, trust.WHOLE if size is WHOLE else trust.TINY),
+    "trust": lambda _, found, size: trust.measure(found, trust.WHOLE if size.rounds > 1 else trust.TINY),
 }
 
 
@@ -89,10 +106,13 @@ def main() -> None:
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"one of {', '.join(MEASUREMENTS)}; all by default")
     parser.add_argument("--quick", action="store_true", help="a few hundred records, once: no figures")
     parser.add_argument("--json", action="store_true", help="print JSON")
+    parser.add_argument("--against", metavar="COMMIT", help=f"or an installed folder; default {WHOLE.against}")
     asked = parser.parse_args()
     if unknown := [name for name in asked.names if name not in MEASUREMENTS]:
         parser.error(f"no measurement is called `{unknown[0]}`; there are {', '.join(MEASUREMENTS)}")
-    found = measure(asked.names or tuple(MEASUREMENTS), QUICK if asked.quick else WHOLE)
+    size = QUICK if asked.quick else WHOLE
+    size = msgspec.structs.replace(size, against=asked.against or size.against)
+    found = measure(asked.names or tuple(MEASUREMENTS), size)
     print(msgspec.json.encode(found).decode() if asked.json else figures.table(found))
 
 

@@ -42,9 +42,9 @@ def test_the_baselines_write_what_the_gate_writes() -> None:
 
 def test_the_limit_is_what_is_full() -> None:
     """One process at a core, or all at the machine, or neither: a broker has more than one core."""
-    busy = [Flow(10.0, {"gate.0": 9.0, "broker": 9.5}, 10.0, 100)]
+    busy = [Flow({"gate.0": 9.0, "broker": 9.5}, 10.0, 100)]
     assert "gate.0, which uses one core" in limits(busy)[-1]
-    idle = [Flow(10.0, {"gate.0": 0.1, "broker": 0.1}, 10.0, 100)]
+    idle = [Flow({"gate.0": 0.1, "broker": 0.1}, 10.0, 100)]
     assert "waiting" in limits(idle)[-1]
 
 

@@ -1,0 +1,74 @@
+"""The README's worker and agent as programs: `user.py worker`, `user.py agent`.
+
+They use only what every commit that is compared has, and run with that commit's Python. Both print a line when they are
+ready and end with their standard input. The agent answers each line, `flood COUNT` or `calls COUNT`, with one of JSON.
+"""
+
+from __future__ import annotations
+
+import json
+import statistics
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final
+
+from sluicegate.clients.agent import Agent
+from sluicegate.clients.worker import Worker
+from sluicegate.streams.settings import Settings
+
+THREADS: Final = 16
+RESULT_SEC_MAX: Final = 300.0
+
+
+def flood(agent: Agent, count: int) -> float:
+    """Jobs a second, from the first `submit` until the agent has read the last result."""
+    began = time.perf_counter()
+    with ThreadPoolExecutor(THREADS) as threads:
+        for pending in threads.map(lambda number: _submit(agent, number), range(count)):
+            _succeed(pending)
+    return count / (time.perf_counter() - began)
+
+
+def calls(agent: Agent, count: int) -> list[float]:
+    """Medians in ms, one job at a time: until Kafka has it, until the agent has its decision, its result."""
+    times = []
+    for number in range(count):
+        began = time.perf_counter()
+        pending = _submit(agent, number)
+        submitted = time.perf_counter()
+        pending.decision()
+        judged = time.perf_counter()
+        _succeed(pending)
+        times.append([(at - began) * 1_000 for at in (submitted, judged, time.perf_counter())])
+    return [statistics.median(column) for column in zip(*times, strict=True)]
+
+
+def _submit(agent: Agent, number: int) -> Any:
+    return agent.submit("job.report.read", {"report": f"r-{number:07d}"}, confidence=0.9)
+
+
+def _succeed(pending: Any) -> None:
+    ended = pending.result(RESULT_SEC_MAX)
+    if not (ended.done and ended.succeeded):
+        raise SystemExit(f"a job did not succeed, so nothing is measured: {ended}")
+
+
+def main() -> None:
+    """Be the worker or the agent."""
+    if sys.argv[1] == "worker":
+        worker = Worker(Settings(), handlers={"job.report.*": lambda call: {"read": call.payload["report"]}})
+        worker.start()
+        print("null", flush=True)
+        sys.stdin.read()
+        worker.stop()
+        return
+    with Agent(Settings(), "researcher") as agent:
+        print("null", flush=True)
+        for line in sys.stdin:
+            what, count = line.split()
+            print(json.dumps((flood if what == "flood" else calls)(agent, int(count))), flush=True)
+
+
+if __name__ == "__main__":
+    main()
