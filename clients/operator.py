@@ -65,7 +65,7 @@ def folded_control(
     """
     codec = Codec(registry_for(settings.registry_url))
     fold = ControlFold(codec, settings.tenant, trusted_operators(settings), terms_of)
-    tail = Tail(settings, user, (SNAPSHOTS, COMMANDS), start="beginning")
+    tail = Tail(settings, user, (SNAPSHOTS, COMMANDS), start="beginning", once=True)
     records = []
     try:
         deadline = time.monotonic() + READ_SEC_MAX

@@ -22,7 +22,6 @@ discarded, or appended to ``handler_log``.
 from __future__ import annotations
 
 import logging
-import queue
 import threading
 import time
 from collections import ChainMap, OrderedDict
@@ -32,13 +31,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from sluicegate.clients.desk.view import now_ms
-from sluicegate.clients.grants.attempts import Attempt, Finished, WorkerEvents
+from sluicegate.clients.grants.attempts import Attempt, WorkerEvents
 from sluicegate.clients.grants.control import believed_gates, latest, own_control
 from sluicegate.clients.grants.grants import Grants
 from sluicegate.clients.grants.handlers import Credentials, Handlers
 from sluicegate.clients.grants.intake import Waiting
 from sluicegate.clients.grants.judged import judged, scope_of
-from sluicegate.clients.grants.outbox import Outbox
+from sluicegate.clients.grants.outbox import Outbox, Results
 from sluicegate.clients.handler.call import Given, Handler
 from sluicegate.clients.handler.capabilities import manifest
 from sluicegate.clients.handler.judging import Judgement, Lapse, Refuse, Start, Wait, WorkerControl
@@ -61,8 +60,8 @@ if TYPE_CHECKING:
 
 SEEN_MAX: Final = 100_000
 """How many grant ids a worker remembers."""
-POLL_SEC: Final = 0.02
-BUSY_POLL_SEC: Final = 0.005  # while handlers run, because their results wait for it
+POLL_SEC: Final = 0.05
+BUSY_POLL_SEC: Final = 0.005  # while handlers run, because new grants wait for it
 ABORTING_SEC_MAX: Final = 30.0
 """How long transactions may abort without a success in between."""
 AGAIN_SEC: Final = 1.0
@@ -117,7 +116,7 @@ class Worker:
         self._keys = keyring_of(settings, lambda: pool_signer(settings, pool), answer_sec_max=POOL_ANSWER_SEC_MAX)
         self._events = WorkerEvents(self._codec, self.worker_id, self._keys, settings.tenant)
         self._running: dict[str, Attempt] = {}
-        self._finished: queue.SimpleQueue[Finished] = queue.SimpleQueue()
+        self._finished = Results()
         self._outbox = Outbox()
         self._seen: OrderedDict[str, None] = OrderedDict()
         self._lease_sec = settings.attempt_lease_sec  # until control says another
@@ -198,7 +197,7 @@ class Worker:
             self._handlers.end()
             self._running.clear()
             self._outbox.clear()
-            self._finished, self._aborted_since = queue.SimpleQueue(), None
+            self._finished, self._aborted_since = Results(), None
 
     def _survives(self, error: SluicegateError) -> bool:
         return self._ready.is_set() and not self._stopping.is_set() and not isinstance(error, Replaced)
@@ -264,7 +263,10 @@ class Worker:
 
     def _tick(self, transactor: Transactor, grants: Grants, source: ControlSource[WorkerControl]) -> None:
         """One turn of the loop. Stop commands and results are handled even if no grant can be taken."""
-        grants.poll(max(self._outbox.rest_sec, BUSY_POLL_SEC) if self._running else POLL_SEC)
+        if self._running:  # with a backlog, the results of a whole round of handlers share one transaction
+            busy_sec = self._settings.commit_interval_ms / 1000 if grants.waiting else BUSY_POLL_SEC
+            self._finished.wait(len(self._running), busy_sec)
+        grants.poll(0.0 if self._running else POLL_SEC)
         if grants.assigned:
             self._ready.set()
         self._lease_sec = latest(source).lease_sec
@@ -383,14 +385,13 @@ class Worker:
 
     def _gather(self) -> None:
         """Take the results of handlers that have ended, and free their places."""
-        for _ in range(self._finished.qsize()):
-            done = self._finished.get()
+        for done in self._finished.take():
             attempt = self._running[done.grant.grant_id]
             self._tell_breaches(attempt)
             try:
                 outs = self._events.output(done, attempt.headers, attempt.broken)
             except Unavailable:  # no encryption key yet: keep sending heartbeats and try again
-                self._finished.put(done)
+                self._finished.put_back(done)
                 continue
             del self._running[done.grant.grant_id]
             self._answer(attempt, attempt.stops.ended(stopped=done.stopped))
@@ -424,7 +425,7 @@ class Worker:
 
     def _drain(self, transactor: Transactor, source: ControlSource[WorkerControl]) -> None:
         deadline = time.monotonic() + STOP_SEC_MAX
-        while self._running or self._outbox or not self._finished.empty():
+        while self._running or self._outbox:
             with suppress(SluicegateError):  # if the control reader has failed, still report the results
                 self._ask_to_stop(latest(source))
             self._gather()

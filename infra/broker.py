@@ -54,6 +54,7 @@ _DEAD: Final = re.compile(rb"Fencing broker .*Processed maybeFenceStaleBroker", 
 """The controller declares a broker dead, and this is committed: before, a restart would find it alive."""
 _JAVA_OPTIONS: Final = (
     "-Xmx512m",
+    "-Xmn32m",  # Java would size this by the machine's memory, and use all of it
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
     "-XX:-UsePerfData",

@@ -78,7 +78,7 @@ def tail(
     start: Literal["beginning", "end"] = "beginning" if from_beginning or not follow else "end"
     topics = [name for name in log_topics(found) if name not in COPIES]  # a journal holds the same events
     waiting: list[Record] = []
-    with closing(Tail(found, READER, topics, start=start)) as reader, suppress(KeyboardInterrupt):
+    with closing(Tail(found, READER, topics, start=start, once=not follow)) as reader, suppress(KeyboardInterrupt):
         if out.on_terminal and follow:
             out.note("following the log; press Ctrl-C to stop")
         while follow or not reader.at_end():

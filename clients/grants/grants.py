@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 POLL_INTERVAL_MS_MAX: Final = 60_000
+FULL_SEC_MAX: Final = 0.5
+"""How long a full worker does not ask its consumer. Then it pauses it, which throws away all that is fetched."""
 _LOGGER: Final = logging.getLogger("sluicegate.worker")
 _PASSING: Final = {KafkaError._PARTITION_EOF, KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN}
 
@@ -57,6 +60,7 @@ class Grants:
         )
         self._intakes: dict[int, Intake] = {}
         self._partitions = 0
+        self._had_room_at = 0.0
         self._paused = self._was_assigned = False
         self._consumer.subscribe([self._topic], on_assign=self._assign, on_revoke=self._revoke, on_lost=self._revoke)
 
@@ -96,6 +100,11 @@ class Grants:
         Raises LoginRefused, NotPermitted, Replaced or Unavailable.
         """
         room = WAITING_MAX - len(self.waiting)
+        if room > 0:
+            self._had_room_at = time.monotonic()
+        elif time.monotonic() - self._had_room_at < FULL_SEC_MAX:
+            time.sleep(timeout_sec)
+            return
         self._keep_paused(room <= 0)
         try:
             messages = arrived(self._consumer, max(room, 1), timeout_sec)

@@ -6,7 +6,6 @@ request is the state of a pipe that all of them can check.
 
 from __future__ import annotations
 
-import asyncio
 import fcntl
 import inspect
 import json
@@ -14,10 +13,9 @@ import math
 import os
 import re
 import select
-import tempfile
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from decimal import Decimal
 from typing import Any, Final, Protocol
 
@@ -155,7 +153,11 @@ class Channel:
     def __init__(self, up: int, down: int) -> None:
         self._up, self._down = up, down
         self._thread_lock = threading.Lock()
-        self._file = tempfile.TemporaryFile() if not hasattr(os, "memfd_create") else os.fdopen(os.memfd_create("lock"))  # noqa: SIM115
+        self._file = os.memfd_create("lock")
+
+    def close(self) -> None:
+        """Give up the lock; the pipes stay open."""
+        os.close(self._file)
 
     def forked(self) -> None:
         """To be called in each process that the handler forks."""
@@ -220,6 +222,8 @@ def run_call(handler: Handler, call: Call) -> Said:
     try:
         value = handler(call)
         if inspect.iscoroutine(value):
+            import asyncio  # each fork pays for all that is imported; the zygote has it if a handler is async
+
             value = asyncio.run(value)
     except BaseException as error:  # noqa: BLE001  # SystemExit is a failure, too
         return _raised(error)
@@ -261,7 +265,8 @@ def rehearse() -> None:
             job_id="", topic="", payload={}, constraints={}, attempt=1, agent_id="", on_behalf_of=None, credentials={}
         )
         os.write(said, frame_of(given))
-        _serve(lambda _: {}, Channel(up, down), bell)
+        with closing(Channel(up, down)) as channel:
+            _serve(lambda _: {}, channel, bell)
         for descriptor in (heard, up, down, said, bell, rung):
             os.close(descriptor)
 

@@ -50,6 +50,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the process gets its own network, with the worker's proxy as the only way out."""
     hidden: tuple[sandbox.Place, ...] = ()
     environment: dict[str, str] = {}
+    """Variables besides those that the zygote was started with."""
     processes_max: int
     kill_after_sec: float | None = None
 
@@ -212,9 +213,7 @@ def run_handler(request: Request, handler: Handler, pipes: list[int]) -> NoRetur
     code = UNSAID
     try:
         _close_all_but(up, down, bell)
-        for name in os.environ.keys() - request.environment.keys():
-            del os.environ[name]
-        os.environ.update(dict(request.environment.items() - os.environ.items()))
+        os.environ.update(request.environment)
         sandbox.limit(request.processes_max if request.namespaces else None)
         sandbox.let_be_inspected(True)
         sandbox.go_first()

@@ -130,7 +130,7 @@ class HandlerProcess:
     def start(self) -> None:
         """Fork the process. Raises Unavailable or BadInput if it cannot start."""
         isolation = self._zygote.ready().isolation
-        environment = dict(self._zygote.environment)
+        environment: dict[str, str] = {}
         self._outgoing += frame_of(self._given, CALL_BYTES_MAX)  # first, so that an error leaves nothing open
         self._outgoing_max = len(self._outgoing) + CHUNK_BYTES
         if self._terms.network is not None:

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sluicegate.schemas.events import StopWord
-from sluicegate.streams.control.scopes import Stop
+if TYPE_CHECKING:
+    from sluicegate.schemas.events import StopWord
+    from sluicegate.streams.control.scopes import Stop
 
 STOP_WITHIN_SEC: Final = 10.0
 """How long a handler has to end after a stop command before it is killed."""

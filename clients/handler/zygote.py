@@ -8,6 +8,7 @@ and forks a keeper for each attempt (`keeper`) or for many (`cell`). It ends wit
 from __future__ import annotations
 
 import gc
+import inspect
 import os
 import pickle
 import signal
@@ -44,10 +45,11 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Brought(msgspec.Struct, frozen=True):
-    """The input of the zygote: the import path, and the pickled handlers with their names."""
+    """The input of the zygote: the import path, the pickled handlers with their names, and their environment."""
 
     path: list[str]
     handlers: list[tuple[str, bytes]]
+    environment: dict[str, str]
     namespaces: bool = True
 
 
@@ -104,6 +106,10 @@ def main() -> int:
     if brought.namespaces:
         isolation = probe(Path("/var/empty") if Path("/var/empty").is_dir() else Path("/tmp"))  # noqa: S108  # covered
     handlers, failed = _load(brought)
+    os.environ.clear()  # what an import has put there, such as the secrets of a `.env` file, is not for handlers
+    os.environ.update(brought.environment)
+    if any(inspect.iscoroutinefunction(handler) for handler in handlers):
+        __import__("asyncio")  # import once here instead of in every attempt
     if not isolation.namespaces:
         with suppress(ImportError):
             __import__("psutil")  # import once here instead of in every keeper

@@ -98,7 +98,7 @@ class Zygote:
     def __init__(
         self, handlers: Sequence[tuple[str, Handler]], environment: Mapping[str, str], *, namespaces: bool = True
     ) -> None:
-        brought = Brought(list(sys.path), pickled(handlers), namespaces)
+        brought = Brought(list(sys.path), pickled(handlers), dict(environment), namespaces)
         self._brought, self.environment = msgspec.msgpack.encode(brought), dict(environment)
         self._lock = threading.Lock()
         self._hello: Hello | None = None

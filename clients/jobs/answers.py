@@ -48,6 +48,8 @@ class Answers:
         self._watchers: dict[str, weakref.WeakSet[Watcher]] = {}
         self._lock = threading.Lock()
         self._requests: queue.SimpleQueue[tuple[str, int]] = queue.SimpleQueue()
+        self._gone: queue.SimpleQueue[str] = queue.SimpleQueue()
+        """Jobs that lost a watcher. The garbage collector adds them, so this takes no lock."""
         self._ending = threading.Event()
         self.failure: SluicegateError | None = None
         self._tail = self._open()
@@ -66,6 +68,7 @@ class Answers:
         """Tell ``watcher`` of its job's events from now on."""
         with self._lock:
             self._watchers.setdefault(watcher.job_id, weakref.WeakSet()).add(watcher)
+        weakref.finalize(watcher, self._gone.put, watcher.job_id)
         if self.failure is not None:
             watcher.fail(self.failure)
 
@@ -74,14 +77,12 @@ class Answers:
         self._requests.put((DECISIONS, decisions_from))
         self._requests.put((RESULTS, results_from))
 
-    def forget(self, watcher: Watcher) -> None:
-        """Tell ``watcher`` no more."""
-        with self._lock:
-            found = self._watchers.get(watcher.job_id)
-            if found is not None:
-                found.discard(watcher)
-                if not found:
-                    del self._watchers[watcher.job_id]
+    def _forget(self) -> None:
+        while not self._gone.empty():
+            job_id = self._gone.get()
+            with self._lock:
+                if not list(self._watchers.get(job_id, ())):
+                    self._watchers.pop(job_id, None)
 
     def close(self) -> None:
         """End the thread and close the connection."""
@@ -92,6 +93,7 @@ class Answers:
         try:
             while not self._ending.is_set():
                 self._rewind()
+                self._forget()
                 for record in self._tail.poll(POLL_SEC):
                     if record.key == self._key:
                         self._tell(record.value)
@@ -160,7 +162,7 @@ class Answers:
     def _find(self, topic: str, partition: int, first: int, end: int, wanted: Callable[[Event], bool]) -> Event | None:
         """The last matching event in [first, end), of those that are committed."""
         start = {(topic, partition): first}
-        tail = Tail(self._settings, self._user, (), start=start)
+        tail = Tail(self._settings, self._user, (), start=start, once=True)
         found: Event | None = None
         try:
             while not tail.at_end() and not self._ending.is_set():

@@ -16,8 +16,6 @@ from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, spec_of
 
 Headers = tuple[tuple[str, bytes], ...]
 
-REST_SEC: Final = 0.01
-"""How long to gather what comes right after a commit. Each transaction costs the broker milliseconds."""
 TRANSACTION_TIMEOUT_MS: Final = 10_000
 """Longer than the 8 s that a step waits for fresh control data, so that waiting never breaks a transaction."""
 SESSION_TIMEOUT_MS: Final = 6_000

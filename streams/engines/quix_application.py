@@ -38,7 +38,7 @@ from quixstreams.kafka import Producer as QuixProducer
 from quixstreams.processing import ProcessingContext
 
 from sluicegate.schemas.errors import IndeterminateCommit, Unavailable
-from sluicegate.streams.contract.engine import REST_SEC, SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS, Out
+from sluicegate.streams.contract.engine import SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS, Out
 from sluicegate.streams.contract.topics import (
     DEFAULT_TENANT,
     FOR_EVER,
@@ -55,6 +55,10 @@ log = logging.getLogger(__name__)
 ANSWER_SEC_MAX: Final = 30.0
 IDLE_SEC: Final = 0.2
 """How long an engine without open work waits for a record before it looks whether it was told to stop."""
+GATHER_SEC: Final = 0.005
+"""How long the next transaction stays open for each record of the last one, beyond `ONE_JOB_RECORDS`."""
+ONE_JOB_RECORDS: Final = 3
+"""So many records come together if only one job is under way. Then there is nothing to wait for."""
 EMPTY_SEC: Final = 5.0
 """How long Quix keeps a checkpoint that holds nothing."""
 BROKER_AWAY_SEC_MAX: Final = 30.0
@@ -98,6 +102,8 @@ class _Producer(QuixProducer):
         self._wait_sec = wait_sec
         self._losses = LossLog(log)
         self._dead = False
+        self.held: list[tuple[str, Out]] = []
+        """Outputs of the open transaction. Sent together at its end, they take one request for each partition."""
         super().__init__(
             broker_address=app.config.broker_address,
             logger=self._losses,  # type: ignore[arg-type]  # librdkafka needs no more of a logger than its `log`
@@ -115,6 +121,16 @@ class _Producer(QuixProducer):
             self.poll(0)
             self._losses.lost = False
 
+    def flush(self, timeout: float | None = None) -> int:
+        if not self._dead:
+            self._send_held()
+        return super().flush(timeout)
+
+    def _send_held(self) -> None:
+        held, self.held = self.held, []
+        for topic, out in held:
+            produce_out(self._producer, topic, out)
+
     def send_offsets_to_transaction(self, positions: Any, group_metadata: Any, timeout: float | None = None) -> None:
         """Without a limit this waits for ever if the coordinator of the group is killed meanwhile."""
         try:
@@ -127,6 +143,7 @@ class _Producer(QuixProducer):
 
     def commit_transaction(self, timeout: float | None = None) -> None:
         try:
+            self._send_held()  # Quix has flushed by now, but no output may depend on that
             super().commit_transaction(self._limited(timeout))
         except KafkaException as exc:
             raise self._ended("did not confirm a commit", exc) from exc
@@ -160,6 +177,7 @@ class _Producer(QuixProducer):
 
     def abort_transaction(self, timeout: float | None = None) -> None:
         """Do nothing for a dead producer. If the application ends by an error, only that error is raised."""
+        self.held.clear()
         if self._dead:
             return
         try:
@@ -172,6 +190,15 @@ class _Producer(QuixProducer):
             return
         if not self._app.failed:
             self._end_if_lost()
+
+
+def gathering_sec(records: int, interval_sec: float) -> float:
+    """How long to gather after a commit of so many records.
+
+    A transaction costs Kafka milliseconds, however small it is. So a busy engine makes few, and a quiet one waits for
+    nothing.
+    """
+    return min(max(records - ONE_JOB_RECORDS, 0) * GATHER_SEC, interval_sec)
 
 
 def _split(connection: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
@@ -218,6 +245,7 @@ class StepApplication(QuixApplication):
                 "transaction.timeout.ms": config.transaction_timeout_ms,
                 "partitioner": "murmur2_random",
                 "retry.backoff.ms": 5,
+                "linger.ms": 100,  # a commit sends at once
                 "message.max.bytes": LETTER_BYTES_MAX,
             },
             state_dir=config.state_dir,
@@ -238,6 +266,7 @@ class StepApplication(QuixApplication):
         self._commit_sec = config.interval_ms / 1000
         self._open_since = self._rest_until = 0.0
         self._drained = False
+        self._open_records = 0
 
     def begin_unaligned(self, tick: Callable[[], None]) -> None:
         """Call this once the frame is built. Inputs are not merged by time; ``tick`` runs in every turn of the loop."""
@@ -249,6 +278,7 @@ class StepApplication(QuixApplication):
         patience_sec = max(self._rest_until - time.monotonic(), 0.0) if self._open_since else IDLE_SEC
         row = self._poll_row(patience_sec, buffered)
         self._drained = row is None
+        self._open_records += row is not None
         return row
 
     def _ends(self, partition: TopicPartition, timeout: float | None = None, cached: bool = False) -> tuple[int, int]:
@@ -277,14 +307,15 @@ class StepApplication(QuixApplication):
         if self._drained or time.monotonic() - self._open_since >= self._commit_sec:
             context.commit_checkpoint(force=True)
             self._open_since = 0.0
-            self._rest_until = time.monotonic() + REST_SEC
+            self._rest_until = time.monotonic() + gathering_sec(self._open_records, self._commit_sec)
+            self._open_records = 0
 
     def produce(self, topic: str, out: Out) -> None:
         """Add an output to the open transaction.
 
         This needs no delivery report: if a record cannot be delivered, the transaction cannot be committed.
         """
-        produce_out(self._step_producer._producer, topic, out)
+        self._step_producer.held.append((topic, out))
 
     @property
     def failed(self) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
@@ -121,49 +122,6 @@ class Published(NamedTuple):
     timestamp_ms: int
 
 
-def publish(
-    producer: Producer,
-    topic: str,
-    key: bytes,
-    value: bytes,
-    headers: Headers,
-    *,
-    errors: BrokerErrors,
-    timeout_sec: float = DELIVERY_TIMEOUT_SEC,
-) -> Published:
-    """Write one record and wait for the delivery report. ``topic`` is the Kafka name.
-
-    Raises NotPermitted, LoginRefused, RecordTooLarge or Unavailable; after Unavailable the record may still be there.
-    """
-    what = f"write `{topic}`"
-    reported = threading.Event()
-    answer: list[tuple[KafkaError | None, Message]] = []
-
-    def report(error: KafkaError | None, message: Message) -> None:
-        answer.append((error, message))
-        reported.set()
-
-    try:
-        producer.produce(topic, value, key, on_delivery=report, headers=list(headers))
-    except KafkaException as error:
-        raise error_for(error.args[0], errors.user, what) from None
-    except BufferError:
-        raise Unavailable(f"`{errors.user}` cannot {what}: too many records are waiting for Kafka; try again") from None
-    deadline = time.monotonic() + timeout_sec
-    while not reported.is_set():
-        producer.poll(POLL_SEC)
-        errors.check()
-        if time.monotonic() > deadline:
-            raise Unavailable(
-                f"`{errors.user}` cannot {what}: Kafka did not answer within {timeout_sec:g} "
-                "s; check that `sluicegate up` is running"
-            )
-    failed, message = answer[0]
-    if failed is not None:
-        raise error_for(failed, errors.user, what)
-    return Published(message.partition() or 0, message.offset() or 0, message.timestamp()[1])
-
-
 class Publisher:
     """A producer for one login; idempotent, and confirmed by all replicas. Safe to share between threads."""
 
@@ -184,10 +142,47 @@ class Publisher:
             },
             logger=LOGGER,
         )
+        self._one_polls = threading.Lock()
+        with suppress(KafkaException):  # `publish` says what is wrong
+            # The answer makes librdkafka ask for its producer id now. By itself it waits half a second.
+            self._producer.list_topics(timeout=1.0)
 
     def publish(self, topic: str, key: bytes, value: bytes, headers: Headers) -> Published:
-        """As `publish`; ``topic`` is the logical name."""
-        return publish(self._producer, physical(self._tenant, topic), key, value, headers, errors=self._errors)
+        """Write one record and wait for the delivery report. ``topic`` is the logical name.
+
+        Raises NotPermitted, LoginRefused, RecordTooLarge or Unavailable; after Unavailable the record may still arrive.
+        """
+        topic, errors = physical(self._tenant, topic), self._errors
+        what = f"write `{topic}`"
+        reported = threading.Event()
+        answer: list[tuple[KafkaError | None, Message]] = []
+
+        def report(error: KafkaError | None, message: Message) -> None:
+            answer.append((error, message))
+            reported.set()
+
+        try:
+            self._producer.produce(topic, value, key, on_delivery=report, headers=list(headers))
+        except KafkaException as error:
+            raise error_for(error.args[0], errors.user, what) from None
+        except BufferError:
+            raise Unavailable(
+                f"`{errors.user}` cannot {what}: too many records are waiting for Kafka; try again"
+            ) from None
+        deadline = time.monotonic() + DELIVERY_TIMEOUT_SEC
+        while not reported.is_set():
+            with self._one_polls:  # else a thread sleeps on after another one has taken its report
+                self._producer.poll(0 if reported.is_set() else POLL_SEC)
+            errors.check()
+            if time.monotonic() > deadline:
+                raise Unavailable(
+                    f"`{errors.user}` cannot {what}: Kafka did not answer within {DELIVERY_TIMEOUT_SEC:g} "
+                    "s; check that `sluicegate up` is running"
+                )
+        failed, message = answer[0]
+        if failed is not None:
+            raise error_for(failed, errors.user, what)
+        return Published(message.partition() or 0, message.offset() or 0, message.timestamp()[1])
 
     def publish_signed(
         self,
@@ -257,14 +252,17 @@ class Tail:
         *,
         start: Start,
         key: bytes | None = None,
+        once: bool = False,
     ) -> None:
         """``topics`` are logical names; with ``key`` only the partition of that key is read.
 
+        Say ``once`` if you stop at the end: Kafka then tells of the end at once, instead of waiting for more.
         Raises LoginRefused, NotPermitted or Unavailable.
         """
         self._tenant = settings.tenant
         self._errors = BrokerErrors(user)
         self._settings = settings
+        self._options = {"enable_partition_eof": True, "fetch_wait_max_ms": 10 if once else 500}
         self.consumer = self._open()
         self._asking: Consumer | None = None
         self._next: dict[tuple[str, int], int] = dict(start) if not isinstance(start, str) else {}
@@ -281,7 +279,7 @@ class Tail:
         self._assign()
 
     def _open(self) -> Consumer:
-        return plain_consumer(self._settings, self._errors.user, self._errors, enable_partition_eof=True)
+        return plain_consumer(self._settings, self._errors.user, self._errors, **self._options)
 
     def _assign(self) -> None:
         self._at_end.clear()

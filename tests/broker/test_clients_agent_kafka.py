@@ -7,6 +7,7 @@ import pytest
 from clients_events import closed, decision, noted, place, questioned, refused, repeated, result
 from clients_world import WAIT_SEC, Hand
 from fixtures_kafka import TenantFactory
+from waiting import until
 
 from sluicegate.clients.agent import Agent, AsyncAgent
 from sluicegate.clients.jobs.outcomes import Handle, Judged, NotCancelled, Outcome
@@ -51,6 +52,14 @@ def cause_of(pending: Pending) -> Cause:
 
 def allow(gate: Hand, pending: Pending) -> None:
     gate.write("job.decisions", "a", decision(cause=cause_of(pending), job_hash=pending.handle.job_hash))
+
+
+def test_an_agent_keeps_nothing_of_jobs_that_nobody_waits_for(agent: Agent) -> None:
+    """Else its memory would grow with every job."""
+    kept = agent.submit("job.read", {}, job_id="kept")
+    agent.submit("job.read", {}, job_id="kept")
+    agent.submit("job.read", {}, job_id="dropped")
+    until(lambda: list(agent._reader()._watchers) == [kept.job_id], wait_sec=5)
 
 
 def test_gate_can_verify_what_an_agent_writes(settings: Settings, agent: Agent) -> None:

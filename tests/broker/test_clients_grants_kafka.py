@@ -30,7 +30,7 @@ def test_a_full_worker_reads_on_after_its_partitions_were_taken_from_it(tenant: 
         gate.grant(f"g{number}")
     with closing(grants_of(settings, "0")) as grants:
         read(grants, lambda: len(grants.waiting) == WAITING_MAX)
-        grants.poll(0.1)
+        read(grants, lambda: grants._paused)
         consumer = grants._consumer
         places = consumer.assignment()
         grants._revoke(consumer, places)

@@ -13,6 +13,7 @@ from typing import Final
 import pytest
 
 from sluicegate.streams.engines import faust_app, quix_application
+from sluicegate.streams.engines.quix_application import gathering_sec
 
 MODULES: Final = (quix_application, faust_app)
 ENTRY: Final = re.compile(r"^- `([\w.]+)\.(\w+)`: (.*(?:\n  .*)*)", re.MULTILINE)
@@ -50,3 +51,9 @@ def test_the_list_is_complete(module: ModuleType) -> None:
     shared = {name for name in used if any(has(owner, name) for owner, _, _ in listed)}
     assert len(listed) > 5
     assert shared == {name for _, name, _ in listed}
+
+
+def test_only_a_busy_engine_gathers() -> None:
+    """One job waits for nothing, and no job waits longer than the commit interval."""
+    assert gathering_sec(1, 0.05) == gathering_sec(3, 0.05) == 0
+    assert 0 < gathering_sec(4, 0.05) < gathering_sec(1_000, 0.05) == 0.05

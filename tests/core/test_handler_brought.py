@@ -52,6 +52,17 @@ def test_a_lambda_and_a_closure_are_brought_by_value(handler: Callable[[Call], A
     assert value_of(handler, 14) == b"42"
 
 
+def test_what_an_import_puts_into_the_environment_is_not_for_handlers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A module may load a `.env` file with the worker's secrets."""
+    module = "import os\nos.environ['LOADED'] = 'secret'\ndef handler(call): return os.environ.get('LOADED')\n"
+    (tmp_path / "loads_secrets.py").write_text(module)
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setenv("LOADED", "")
+    assert value_of(__import__("loads_secrets").handler) == b"null"
+
+
 SCRIPT = textwrap.dedent(
     """
     import os, sys
