@@ -236,7 +236,7 @@ class JobFold:
     @property
     def accepted(self) -> bool:
         """Whether the gate accepted this submission, and not one with other content, as the job of this id."""
-        return self._refused is None and (self._decision is not None or self._repeated is not None)
+        return self._refused is None and any(each is not None for each in (self._decision, self._repeated, self._held))
 
     @property
     def state(self) -> str:
@@ -316,7 +316,7 @@ class JobFold:
             return self._with_result(self._result)
         if closed is not None and self.wanted_result is None:
             return Outcome(job_id=job_id, outcome=closed.outcome, reason=closed.reason, by=closed.by)
-        if decision is not None and decision.decision == "DENY" and decision.mode == "enforce":
+        if decision is not None and decision.decision == "DENY":
             return Outcome(job_id=job_id, outcome="denied", reason=decision.reason, by="policy")
         return None
 

@@ -4,10 +4,11 @@ from typing import Any
 
 import pytest
 from clients_events import closed, decision, journal, noted, place, questioned, refused, repeated, result
+from world import World, policy_files
 
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.events import Noted
+from sluicegate.schemas.events import Event, Noted
 
 MINE = Handle(agent_id="a", job_id="j1", job_hash="h1", partition=0, offset=7, decisions_from=3, results_from=4)
 
@@ -41,9 +42,30 @@ def test_denied_by_policy_gives_the_reason() -> None:
     assert (outcome.outcome, outcome.reason, outcome.by) == ("denied", "rule says so", "policy")
 
 
-def test_observed_denial_does_not_end_the_job() -> None:
-    """In mode `observe` a denial is recorded and not acted on: the job goes on."""
-    assert fold(decision("DENY", mode="observe")).outcome is None
+def ended_in(world: World, job_id: str) -> str | None:
+    found = JobFold(Handle.of_job("deployer", job_id))
+    for event in world.events("job.decisions", Event):
+        found.see(event)
+    return None if found.outcome is None else found.outcome.outcome
+
+
+def test_only_an_enforced_denial_ends_the_job() -> None:
+    """In mode `observe` a denial is recorded and the job goes on. That of another file counts all the same."""
+    denies = "rules: [{id: %s, match: {topics: ['%s']}, decision: deny}]"
+    files = {"new.yaml": "mode: observe\n" + denies % ("new", "*"), "old.yaml": denies % ("old", "job.hr.*")}
+    world = World(policy_files(**files))
+    world.submit("observed", "job.crm.read")
+    world.submit("enforced", "job.hr.read")
+    assert (ended_in(world, "observed"), ended_in(world, "enforced")) == (None, "denied")
+
+
+def test_a_job_that_is_withdrawn_during_a_pause_ends() -> None:
+    """It never gets a decision."""
+    world = World()
+    world.command("pause", "everything")
+    world.submit("j1", "job.crm.read")
+    world.withdraw("j1")
+    assert ended_in(world, "j1") == "withdrawn"
 
 
 @pytest.mark.parametrize("word", ["denied", "expired", "withdrawn", "lapsed", "unknown"])
