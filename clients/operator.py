@@ -13,7 +13,7 @@ import msgspec
 from sluicegate.clients.signing import SigningClient
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable, Undecodable
-from sluicegate.schemas.events import Acknowledged, Command, CommandKind, SnapshotPublished
+from sluicegate.schemas.events import Acknowledged, Command, CommandKind, SnapshotPublished, TokenChanged
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import physical
@@ -127,6 +127,13 @@ class Operator(SigningClient):
         """Send a command; returns its id."""
         command_id = f"command-{uuid.uuid4().hex}"
         event = Command(command_id=command_id, kind=kind, scope=scope, reason=reason, by=self._signer.key_id, **more)
+        self._write(COMMANDS, scope, event, command_id)
+        return command_id
+
+    def set_token(self, agent_id: str, token_sha256: str | None) -> str:
+        """Replace an agent's token for the door, or with None revoke it; returns the id of the command."""
+        command_id, scope = f"command-{uuid.uuid4().hex}", f"agent:{agent_id}"
+        event = TokenChanged(command_id=command_id, scope=scope, token_sha256=token_sha256, by=self._signer.key_id)
         self._write(COMMANDS, scope, event, command_id)
         return command_id
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from sluicegate.clients.agent import AgentSigner, why_cancelled
+from sluicegate.clients.jobs.intents import AgentSigner, why_cancelled
 from sluicegate.clients.jobs.keys import PATIENCE_SEC, keyring_of
 from sluicegate.clients.jobs.strict_json import json_bytes
 from sluicegate.clients.signing import SigningClient

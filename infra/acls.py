@@ -11,9 +11,10 @@ from collections.abc import Iterable, Iterator
 from typing import Final, Literal, NamedTuple
 
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.changelog import WATCH_CHANGELOG, changelog_prefix
 from sluicegate.streams.contract.topics import APPLICATIONS, TIMER_OWNERS, TOPICS, TopicSpec, physical
-from sluicegate.streams.keys.logins import SERVICES
+from sluicegate.streams.keys.logins import DOOR, SERVICES
 
 Resource = Literal["TOPIC", "GROUP", "TRANSACTIONAL_ID"]
 Pattern = Literal["LITERAL", "PREFIXED"]
@@ -42,7 +43,7 @@ def logins(agents: Iterable[str], pools: Iterable[str]) -> list[str]:
 
     (The groups of agent `a` begin with `agent.a.`, and so would those of an agent `a.b`.)
     """
-    found = [*SERVICES, *(AGENT + agent for agent in agents), *(WORKER + pool for pool in pools)]
+    found = [*SERVICES, *(AGENT + agent for agent in agents), *(WORKER + pool for pool in pools if pool != AGENT_POOL)]
     named = set(found)
     for login in found:
         parts = login.split(".")
@@ -104,6 +105,8 @@ def _is_own_member(spec: TopicSpec, name: str, login: str) -> bool:
     member = name.removeprefix(f"{spec.name}.")
     if spec.per == "pool" and login.startswith(WORKER):
         return login == WORKER + member
+    if spec.per == "pool" and login == DOOR:
+        return member == AGENT_POOL
     if spec.per == "owner" and login in TIMER_OWNERS:
         return login == member
     return True

@@ -61,6 +61,15 @@ class Command(Event, kw_only=True):
     domain: Annotated[str | None, "for set_level: the domain of topics it applies to; null for all"] = None
 
 
+class TokenChanged(Event, kw_only=True):
+    """An operator gave an agent a new token for the door, or revoked it. The earlier token no longer counts."""
+
+    command_id: CommandId
+    scope: Annotated[str, "`agent:<id>`"]
+    token_sha256: Annotated[str | None, "SHA-256 in hex of the new token; null if the agent has none now"] = None
+    by: Annotated[str, "who changed it; must be the signer"]
+
+
 class SnapshotPublished(Event, kw_only=True):
     """One policy snapshot: all documents of a policy folder, never changed afterwards."""
 

@@ -10,6 +10,8 @@ from sluicegate.schemas.payload import framed
 ID_HEX_DIGITS = 32
 WORKFLOW: Final = "workflow/"
 """Prefix of the agent ids of workflows: `workflow/customer-refund`."""
+AGENT_POOL: Final = "agent-itself"
+"""The pool of jobs that their agent runs itself (`run_by: agent`). It has no workers: the door takes its grants."""
 BY_POLICY: Final = "policy:"
 """Prefix of the approver's name if a rule approved because nobody answered in time: `policy:layer/rule`."""
 

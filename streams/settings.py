@@ -79,6 +79,14 @@ class Settings(BaseSettings):
     """Port for audit queries over HTTP, on this machine only; 0 takes a free one."""
     web_port: int = Field(default=0, ge=0, le=65_535)
     """Port of the reviewers' page, on this machine only; 0 takes a free one and keeps it."""
+    door_host: str = "127.0.0.1"
+    """Address on which the HTTP door for agents listens; any but loopback needs the two TLS files."""
+    door_port: int = Field(default=0, ge=0, le=65_535)
+    """Port of the door; 0 takes a free one and keeps it."""
+    door_tls_cert: Path | None = None
+    """PEM file with the door's certificate chain."""
+    door_tls_key: Path | None = None
+    """PEM file with the private key of that certificate."""
     metrics_port: int = Field(default=0, ge=0, le=65_000)
     """Port for health and metrics of the first process, the next ones count up; 0 takes free ones."""
 

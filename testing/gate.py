@@ -9,9 +9,9 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
-from sluicegate.clients.agent import build_intent, why_cancelled
 from sluicegate.clients.grants.handlers import Credentials
 from sluicegate.clients.handler.call import Handler
+from sluicegate.clients.jobs.intents import build_intent, why_cancelled
 from sluicegate.clients.jobs.outcomes import Handle
 from sluicegate.clients.jobs.strict_json import json_bytes
 from sluicegate.policies.snapshot.load import read_folder

@@ -8,6 +8,7 @@ from pathlib import Path
 import effort
 import pytest
 from fixtures_clickhouse import chdb_dsn, opened_room, prepared_database, room, server_dsn
+from fixtures_door import site
 from fixtures_engine import kafka_site
 from fixtures_kafka import broker, kafka_dir, lasting_tenant, tenant
 
@@ -21,6 +22,7 @@ __all__ = [
     "prepared_database",
     "room",
     "server_dsn",
+    "site",
     "tenant",
 ]
 

@@ -9,10 +9,11 @@ import typer
 from typer import Argument, Option
 
 from sluicegate.cli.printing.configuration import policies_folder, settings
-from sluicegate.cli.printing.options import JsonOption
+from sluicegate.cli.printing.options import AsOperator, JsonOption
 from sluicegate.cli.printing.output import Output
 from sluicegate.cli.printing.visible import visible
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.keys.logins import OPERATOR
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -33,13 +34,15 @@ def add(
     agent_class: Annotated[str, Option("--class", help="Its class, which rules can match.")] = "default",
     public_key: Annotated[str, Option(help="Its own Ed25519 key in base64. Default: a new shared key.")] = "",
     policies: FolderOption = "",
+    operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Add an agent: an entry in `agents.yaml`, a login for Kafka, and a key file.
+    """Add an agent: an entry in `agents.yaml`, a token for the door, a login for Kafka, and a key file.
 
     An existing entry stays as it is, and what is missing is added. The gate accepts the agent once you have published
     the policies.
     """
+    from sluicegate.cli.operate import tokens
     from sluicegate.cli.operate.agents_file import with_agent
 
     out = Output(as_json)
@@ -50,6 +53,7 @@ def add(
     added, shared = with_agent(folder, FILE, entry)
     key_file = _key(found, agent) if shared else None
     login = _login(found, agent)
+    access = tokens.renew(out, found, agent, operator) if shared and not tokens.has_one(found, agent) else {}
     out.result(
         {
             "agent": agent,
@@ -57,13 +61,41 @@ def add(
             "added": added,
             "key_file": None if key_file is None else str(key_file),
             "login": None if login is None else f"agent.{agent}",
+            **access,
         }
     )
     out.say(f"{visible(agent)} {'added to' if added else 'is already in'} {folder / FILE}")
     if key_file is not None:
-        out.say(f"key file {key_file}; give it to the agent and to nobody else")
+        out.say(f"key file {key_file}; only an agent that uses Kafka directly needs it")
     out.say(f"login agent.{agent}" if login is not None else "its login will be created by the next `sluicegate up`")
-    out.next(f"sluicegate policy publish {folder}")
+    tokens.say(out, access)
+    out.next(f"sluicegate policy publish {folder}" if login else f"sluicegate up --policies {folder}")
+
+
+@app.command()
+def token(
+    agent: Annotated[str, Argument(help="The agent's id.", show_default=False)],
+    revoke: Annotated[bool, Option("--revoke", help="End its token and give it no new one.")] = False,
+    operator: AsOperator = OPERATOR,
+    as_json: JsonOption = False,
+) -> None:
+    """Give an agent a new token for the door. Its earlier one stops working within a second.
+
+    The token is printed once. Only its hash is kept.
+    """
+    from sluicegate.cli.operate import tokens
+    from sluicegate.streams.keys.folder import agent_signer
+
+    out, found = Output(as_json), settings()
+    if revoke:
+        tokens.revoke(out, found, agent, operator)
+        out.result({"agent": agent, "token": None})
+        out.say(f"{visible(agent)} has no token now")
+        return
+    agent_signer(found, agent)  # the door signs with it
+    access = tokens.renew(out, found, agent, operator)
+    out.result({"agent": agent, **access})
+    tokens.say(out, access)
 
 
 def _own_folder(found: Settings, given: str) -> Path:

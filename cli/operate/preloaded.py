@@ -11,6 +11,7 @@ from typing import Final
 
 IMPORTED: Final = (
     "cli.main",
+    "cli.operate.door_process",
     "cli.operate.web_process",
     "infra.clickhouse",
     "processors.clickhouse.service",

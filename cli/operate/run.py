@@ -9,7 +9,9 @@ from typer import Argument, Option
 
 from sluicegate.cli.printing.configuration import settings
 
-Processor = Literal["gate", "outputs", "desk", "workflows", "watch", "oversight", "notify", "keys", "projector", "web"]
+Processor = Literal[
+    "gate", "outputs", "desk", "workflows", "watch", "oversight", "notify", "keys", "projector", "web", "door"
+]
 
 
 def run(
@@ -25,6 +27,10 @@ def run(
         from sluicegate.cli.operate.web_process import run_web
 
         raise typer.Exit(run_web(found, instance))
+    if name == "door":
+        from sluicegate.cli.operate.door_process import run_door
+
+        raise typer.Exit(run_door(found, instance))
     from sluicegate.processors.run import run_processor
 
     tables: tuple[str, ...] = ()

@@ -17,7 +17,7 @@ from sluicegate.cli.printing.options import AsOperator, JsonOption
 from sluicegate.cli.printing.output import Output
 from sluicegate.cli.printing.visible import visible
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.streams.keys.logins import OPERATOR
+from sluicegate.streams.keys.logins import DOOR, OPERATOR
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -41,14 +41,15 @@ def up(
     """Start Sluicegate on this machine, until Ctrl-C.
 
     It starts Kafka and ClickHouse, unless the settings `bootstrap` and `clickhouse_dsn` name yours, publishes the
-    policies, and runs every processor and the reviewers' page. The first start downloads Kafka. The data stays in the
-    run folder. With --json it prints one document once everything is ready.
+    policies, and runs every processor, the reviewers' page and the door for agents. The first start downloads Kafka.
+    The data stays in the run folder. With --json it prints one document once everything is ready.
     """
     out = Output(as_json)
     counts = dict([_count(each) for each in instances or ()])
     found = settings()
     folder = policies_folder(found, policies)
     keep = folder == shipped_policies() and not policies
+    from sluicegate.cli.operate.tokens import publish_waiting
     from sluicegate.cli.policy.prepare import prepare
     from sluicegate.infra.forks import warm
     from sluicegate.infra.supervisor import NOTIFY, PROCESSORS, WEB, Supervisor
@@ -59,7 +60,8 @@ def up(
         warm()
         prepared = prepare(found, folder, operator, keep=keep)
         try:
-            names = (*PROCESSORS, WEB, *([NOTIFY] if wants_notify(prepared.settings) else []))
+            publish_waiting(prepared.settings, operator)
+            names = (*PROCESSORS, WEB, DOOR, *([NOTIFY] if wants_notify(prepared.settings) else []))
             supervisor = Supervisor(prepared.settings, names, instances=counts)
             try:
                 supervisor.start()
@@ -113,11 +115,12 @@ def _let_nothing_interrupt() -> None:
 
 
 def _say_ready(out: Output, prepared: Prepared, supervisor: Supervisor) -> None:
+    from sluicegate.cli.operate.tokens import door_url
     from sluicegate.cli.policy.proposal import say_difference
     from sluicegate.web.server import address
 
     found, activated = prepared.settings, prepared.activated
-    page = address(found.run_dir)
+    page, door = address(found.run_dir), door_url(found)
     processes = {f"{each.name}.{each.instance}": each for each in supervisor.status()}
     out.result(
         {
@@ -127,6 +130,7 @@ def _say_ready(out: Output, prepared: Prepared, supervisor: Supervisor) -> None:
             "run_dir": str(found.run_dir),
             "policy_snapshot": activated.snapshot,
             "page": page,
+            "door": door,
             "processes": {
                 label: {"pid": each.pid, "health_port": each.health_port, "log": each.log}
                 for label, each in processes.items()
@@ -138,6 +142,7 @@ def _say_ready(out: Output, prepared: Prepared, supervisor: Supervisor) -> None:
         say_difference(out, activated.difference)
     out.say(f"ready: Kafka at {found.servers}, policy {activated.snapshot}, logs in {found.run_dir}/logs")
     out.say(f"reviewers' page: {page}; `sluicegate reviewers login NAME` prints a link to log in")
+    out.say(f"door for agents: {door}; `sluicegate agents token NAME` prints what an agent needs")
     if activated.awaiting:
         name = activated.awaiting
         out.note(f"{name} is proposed, not active: people must sign it off with `sluicegate policy sign-off {name}`")

@@ -14,7 +14,7 @@ import msgspec
 
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
-from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.streams.keys.store import KeyStore, key_store_path
@@ -94,7 +94,7 @@ def _with_keys(settings: Settings, policy: CompiledPolicy) -> Settings:
     for agent in _agents(policy):
         if policy.agents[agent].key.kind == "hmac":
             keys.new_agent(settings, agent)
-    pools = tuple(sorted({*settings.pools, *policy.pools}))
+    pools = tuple(sorted({*settings.pools, *policy.pools, AGENT_POOL}))
     for pool in pools:
         keys.new_pool(settings, pool)
     return settings.model_copy(update={"pools": pools})

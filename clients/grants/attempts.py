@@ -98,7 +98,7 @@ def finished(grant: Grant, ending: Ending, terms: Terms, *, asked: bool) -> Fini
         message = f"{word.message or 'asked to stop'}; its changes are not undone" if word.stopped else word.message
         return _failure(grant, word.kind, message, word.kind if word.kind in _OPEN_KINDS else "Error", stopped=asked)
     if isinstance(word, Returned):
-        return _returned(grant, bytes(word.content), terms)
+        return returned(grant, bytes(word.content), terms)
     kind, message = _crash(ending.ended)
     return _failure(grant, kind, message, stopped=asked and kind == "Crashed")
 
@@ -114,7 +114,8 @@ def _overran(grant: Grant, ending: Ending, terms: Terms) -> Finished:
     return _failure(grant, "Overran", message, detail, overran=True, breaches=(breach,))
 
 
-def _returned(grant: Grant, content: bytes, terms: Terms) -> Finished:
+def returned(grant: Grant, content: bytes, terms: Terms) -> Finished:
+    """The outcome of a job that returned this JSON: a failure if it is invalid or too large."""
     try:
         content = json_bytes(content)
     except BadPayload as error:

@@ -33,6 +33,7 @@ from sluicegate.schemas.files.faults import Fault
 from sluicegate.schemas.files.models import Refused, Strict, validated
 from sluicegate.schemas.files.reading import read_source
 from sluicegate.schemas.files.source import Source
+from sluicegate.schemas.ids import AGENT_POOL
 
 STATES_MAX: Final = 100_000
 """How many states are searched for a topic that several patterns match; above it they count as overlapping."""
@@ -221,15 +222,15 @@ def _cells(bundle: Bundle, match: Match) -> list[_Cell]:
         known = any(_covers(action, rule) for entry in entries for action in entry.topics)
         if not known and not (carriers and tagged):
             cells.append(_Cell(rule, "*", DEFAULT_POOL))  # topics without an action
-    return list(dict.fromkeys(cells))
+    return [cell for cell in dict.fromkeys(cells) if cell.pool != AGENT_POOL]
 
 
 def _pool(entries: Iterable[docs.ActionEntry], own: docs.ActionEntry, rule: str, action: str) -> str:
     """The pool of the first entry that has one and covers all these topics, else the entry's own, else the default."""
     for entry in entries:
         fits = any(_covers(each, rule) or _covers(each, action) for each in entry.topics)
-        if entry.pool is not None and (entry is own or fits):
-            return entry.pool
+        if entry.runs_in is not None and (entry is own or fits):
+            return entry.runs_in
     return DEFAULT_POOL
 
 

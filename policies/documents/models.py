@@ -49,6 +49,7 @@ from sluicegate.schemas.files.faults import suggest
 from sluicegate.schemas.files.models import Refused, Strict, validated
 from sluicegate.schemas.files.names import LEVEL
 from sluicegate.schemas.files.source import Source
+from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.paths import EVERY, compile_path
 
 THRESHOLDS_MAX: Final = 5
@@ -253,6 +254,9 @@ class ActionEntry(Strict):
 
     topics: Patterns
     risk_tags: list[Tag] = []
+    description: Text | None = None
+    """What the action does, for the models that may ask for it."""
+    run_by: Literal["worker", "agent"] | None = None
     pool: PoolName | None = None
     retry: Literal["safe", "ask"] | None = None
     category: Name | None = None
@@ -263,6 +267,17 @@ class ActionEntry(Strict):
     payload_schema: dict[str, Any] | None = None
     retry_identity: Paths | None = None
     target: Path | None = None
+
+    @model_validator(mode="after")
+    def _has_one_runner(self) -> Self:
+        if self.pool == AGENT_POOL or (self.pool and self.run_by == "agent"):
+            raise Refused("what an agent runs itself has no pool of workers", "write `run_by: agent` without `pool`")
+        return self
+
+    @property
+    def runs_in(self) -> str | None:
+        """The pool, if this entry says who runs the job."""
+        return self.pool or {"agent": AGENT_POOL, "worker": "default", None: None}[self.run_by]
 
 
 class ActionsDocument(Strict):

@@ -74,7 +74,7 @@ class Actions:
         self._entries = [(tuple(map(Glob, entry.topics)), entry) for entry in document.actions]
         self._known: dict[str, Action] = {}
         self.pools: tuple[str, ...] = tuple(
-            sorted({DEFAULT_POOL, *(entry.pool for entry in document.actions if entry.pool)})
+            sorted({DEFAULT_POOL, *(entry.runs_in for entry in document.actions if entry.runs_in)})
         )
 
     def of(self, topic: str) -> Action:
@@ -94,7 +94,7 @@ class Actions:
         target = _first(fitting, "target")
         return Action(
             risk_tags=tuple(sorted({tag for entry in fitting for tag in entry.risk_tags})),
-            pool=_first(fitting, "pool") or DEFAULT_POOL,
+            pool=_first(fitting, "runs_in") or DEFAULT_POOL,
             retry_safe=_first(fitting, "retry") == "safe",
             category=_first(fitting, "category"),
             facts=facts,

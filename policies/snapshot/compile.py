@@ -223,14 +223,14 @@ class CompiledPolicy:
 
     def _evaluate(self, settled: _Settled, subject: Subject) -> Judgement:
         whole = evaluate(settled.whole, subject.facts)
-        if settled.acting is None or self._only_observed(subject.agent_class):
+        if settled.acting is None or self.only_observed(subject.agent_class):
             return self._acting(subject, whole)
         acting = evaluate(settled.acting, subject.facts)
         return msgspec.structs.replace(acting, observed=whole)
 
     def _acting(self, subject: Subject, whole: Judgement) -> Judgement:
         """The part of a judgement that is enforced: everything, or nothing when all is in observe mode."""
-        if not self._only_observed(subject.agent_class):
+        if not self.only_observed(subject.agent_class):
             return whole
         return Judgement(
             decision="ALLOW",
@@ -242,7 +242,8 @@ class CompiledPolicy:
             observed=whole,
         )
 
-    def _only_observed(self, agent_class: str) -> bool:
+    def only_observed(self, agent_class: str) -> bool:
+        """Whether no rule is enforced for a class of agents."""
         entry = self._classes.get(agent_class)
         return self._observes or (entry is not None and entry.mode == OBSERVE)
 

@@ -23,7 +23,7 @@ from sluicegate.schemas.events import (
     RuleRef,
     SameAction,
 )
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import AGENT_POOL, derived_id
 
 NO_CONSTRAINTS: Final = "{}"
 LOST_SAID: Final = "; an earlier attempt was lost, so its effect is unknown"
@@ -148,6 +148,8 @@ class Attempted(Comparing, kw_only=True, omit_defaults=True):
     """Whether it counts as one of the agent's jobs in flight."""
     attempt: int = 0
     grant_id: str | None = None
+    by_agent: bool = False
+    """Whether the agent runs this attempt itself."""
     lost: bool = False
     """Whether a worker was lost while running it. Then nobody knows whether it took effect."""
     violated: bool = False
@@ -224,7 +226,7 @@ def grant(turn: Turn, intent: Intent, job: Job) -> None:
     # The journal's number keeps the id unique: a job id may be used again after its entry is deleted.
     job.grant_id = derived_id("grant", intent.agent_id, intent.job_id, job.attempt, turn.card.seq)
     count(turn, job)
-    job.phase = "granted"
+    job.phase, job.by_agent = "granted", action.pool == AGENT_POOL
     terms: dict[str, Any] = {
         "job_id": intent.job_id,
         "agent_id": intent.agent_id,

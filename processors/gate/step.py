@@ -53,6 +53,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import WORKFLOW
 
+UNREPORTED: Final = "the agent took the permission and never reported an output, so the effect is unknown"
 CLEAN: Final = ("ALLOW", "REDACT")
 """Outputs with these review decisions count as normal behaviour."""
 
@@ -287,6 +288,9 @@ def on_attempt_ended(turn: Turn, event: AttemptEnded) -> None:
         audits.finished(turn, intent, job, "failed")
         close(turn, intent, job, "failed", event.detail or event.outcome, "worker")
         return
+    if job.by_agent:
+        _left_by_agent(turn, intent, job, event)
+        return
     job.lost = job.lost or event.outcome == "lost"
     last = job.attempt >= turn.control.settings.attempts_max
     if event.outcome == "lapsed" and last:
@@ -302,6 +306,21 @@ def on_attempt_ended(turn: Turn, event: AttemptEnded) -> None:
         )
         turn.note("attempt_lost", request_id, event.job_id, event.agent_id)
         save(turn, intent, job)
+
+
+def _left_by_agent(turn: Turn, intent: Intent, job: Job, event: AttemptEnded) -> None:
+    """The agent was to run the job itself, and has not reported it, or has not come for its permission.
+
+    A parked run may come back late, so the permission is renewed for as long as a request would wait for a person.
+    """
+    settings = turn.control.settings
+    if event.outcome == "lost":
+        _violates(turn, event.job_id, job)
+        close(turn, intent, job, "unknown", UNREPORTED, "gate")
+    elif job.attempt * settings.start_within_sec < settings.request_timeout_sec:
+        permit(turn, intent, job)
+    else:
+        close(turn, intent, job, "withdrawn", "the agent did not come back for its permission, so nothing ran", "gate")
 
 
 def on_incident(turn: Turn, event: Incident) -> None:

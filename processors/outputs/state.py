@@ -53,6 +53,8 @@ class Attempt(msgspec.Struct, kw_only=True):
     topic: str
     worker_id: str | None = None
     lease_until_ms: int = 0
+    report_within_ms: int = 0
+    """If the agent runs the job itself: how long it has from the start to its report. Else 0."""
     run_id: str | None = None
     correlation_id: str | None = None
     began_by: str | None = None

@@ -23,6 +23,7 @@ from sluicegate.processors.outputs.state import (
     ids_of,
     over,
     refuse,
+    runs_no_more,
 )
 from sluicegate.processors.turn.replies import tell_run
 from sluicegate.processors.turn.turn import Handlers, Processor, Turn
@@ -45,6 +46,7 @@ from sluicegate.schemas.events import (
     StopAnswered,
     TimerFired,
 )
+from sluicegate.schemas.ids import AGENT_POOL
 
 UNDER_WAY_MS_MAX: Final = 60_000
 """How long after the end or the revocation of its grant a correct worker's start may still reach the log.
@@ -56,6 +58,9 @@ LEASES: Final = "leases"
 """The timer that running jobs of an agent share."""
 LATE_MS_MAX: Final = 5_000
 """If a lease's timer fires later than this, outputs or `watch` was away. Then the lease starts again."""
+REPORT_SEC: Final = 3_600
+"""How long an agent may take for a job that it runs itself, if the grant has no `max_runtime_sec`."""
+REPORT_SEC_MAX: Final = 30 * 86_400
 JOB_ID_CHARS_MAX: Final = 200
 """The gate judges no intent with a longer job id."""
 COMMAND_ID_CHARS_MAX: Final = 200
@@ -121,6 +126,11 @@ def on_granted(turn: Turn, event: Granted) -> None:
         granted_under=event.control_offset,
         judged_tags=event.judged_tags,
     )
+    if event.pool == AGENT_POOL:  # no worker will say that the grant has lapsed, or that the job still runs
+        runtime_sec = min(msgspec.json.decode(event.constraints).get("max_runtime_sec", REPORT_SEC), REPORT_SEC_MAX)
+        attempt.report_within_ms = int((runtime_sec + turn.control.settings.attempt_lease_sec) * 1000)
+        attempt.lease_until_ms = event.start_by_ms
+        _watch_lease(turn, event.job_id, attempt)
     turn.journal(AttemptOpened, **ids_of(event), job_hash=event.job_hash)
     turn.put(entry_name(event.job_id), attempt)
     _unpark(turn, event.job_id, attempt)
@@ -180,7 +190,8 @@ def on_worker_event(turn: Turn, event: WorkerEvent, appended_ms: int) -> None:
         else:
             _park(turn, event, appended_ms)
     elif event.attempt < attempt.attempt:
-        refuse(turn, event, "late", f"attempt {attempt.attempt} is the current one; this one is over", incident=False)
+        code = "taken" if attempt.report_within_ms and isinstance(event, Started) else "late"
+        refuse(turn, event, code, f"attempt {attempt.attempt} is the current one; this one is over", incident=False)
     elif event.grant_id != attempt.grant_id:
         refuse(turn, event, "no_grant", f"`{event.grant_id}` is not the grant of this attempt")
     else:
@@ -216,7 +227,10 @@ def _park(turn: Turn, event: WorkerEvent, appended_ms: int) -> None:
 
 
 def _meet(turn: Turn, event: WorkerEvent, attempt: Attempt, appended_ms: int) -> None:
-    if isinstance(event, Started):
+    if attempt.report_within_ms and attempt.phase != "open" and isinstance(event, (Started, GrantRefused)):
+        # Doors share no lock. Each asks here, and hands the permission out only if it was the first.
+        refuse(turn, event, "taken", "this permission was taken or has ended, so it is not handed out", incident=False)
+    elif isinstance(event, Started):
         _started(turn, event, attempt, appended_ms)
     elif isinstance(event, (GrantRefused, Lapsed)):
         _not_started(turn, event, attempt)
@@ -263,7 +277,8 @@ def _not_started(turn: Turn, event: GrantRefused | Lapsed, attempt: Attempt) -> 
     elif attempt.phase != "open":
         refuse(turn, event, "already_started", "this attempt has started, so it can neither lapse nor be revoked")
     elif isinstance(event, GrantRefused):
-        _end(turn, event, attempt, "revoked", f"worker says: {event.message[:WORKER_SAYS_CHARS_MAX]}")
+        who = "the door" if attempt.report_within_ms else "worker"
+        _end(turn, event, attempt, "revoked", f"{who} says: {event.message[:WORKER_SAYS_CHARS_MAX]}")
     else:
         _end(turn, event, attempt, "lapsed", "the worker got the grant after its start-by time")
 
@@ -277,7 +292,7 @@ def _started(turn: Turn, event: Started, attempt: Attempt, appended_ms: int) -> 
         return
     attempt.phase = "started"
     attempt.worker_id = event.worker_id
-    attempt.lease_until_ms = turn.at_ms + turn.control.settings.attempt_lease_sec * 1000
+    attempt.lease_until_ms = turn.at_ms + (attempt.report_within_ms or turn.control.settings.attempt_lease_sec * 1000)
     _watch_lease(turn, event.job_id, attempt)
     turn.note("started", event.worker_id, event.job_id, event.agent_id)
     for word, message in _unpermitted(turn, event, attempt, appended_ms):
@@ -332,6 +347,7 @@ def on_timer(turn: Turn, event: TimerFired) -> None:
 def _watch_lease(turn: Turn, job_id: str, attempt: Attempt) -> None:
     """Have a timer look at the lease when it ends. A timer for each job would cost more than most jobs."""
     card = turn.card
+    runs_no_more(turn, job_id)  # it is watched already if its agent runs it
     if len(card.leases) >= LEASES_MAX:
         turn.arm(f"lease/{job_id}/{attempt.attempt}", attempt.lease_until_ms)
         return
@@ -360,7 +376,7 @@ def _note_leases(turn: Turn, job_id: str | None, until_ms: int) -> None:
 def _lease_over(turn: Turn, job_id: str, late_ms: int) -> int:
     """Until when the lease of a running job goes on; 0 if the job does not run, or is lost now."""
     attempt = turn.get(entry_name(job_id), Attempt)
-    if attempt is None or attempt.phase != "started":
+    if attempt is None or attempt.phase not in (("open", "started") if attempt.report_within_ms else ("started",)):
         return 0
     if turn.at_ms >= attempt.lease_until_ms and late_ms > LATE_MS_MAX:
         # Progress and the output itself may be in the log, not read yet. They are read before the timer fires again.
@@ -368,6 +384,9 @@ def _lease_over(turn: Turn, job_id: str, late_ms: int) -> int:
         turn.put(entry_name(job_id), attempt)
     if turn.at_ms < attempt.lease_until_ms:
         return attempt.lease_until_ms
+    untaken, detail = attempt.phase == "open", "the worker sent nothing within the lease time"
+    if attempt.report_within_ms:
+        detail = f"the agent {'did not take its permission' if untaken else 'reported no output'} in time"
     over(turn, job_id, attempt)
     turn.journal(
         AttemptEnded,
@@ -375,9 +394,9 @@ def _lease_over(turn: Turn, job_id: str, late_ms: int) -> int:
         agent_id=turn.key,
         grant_id=attempt.grant_id,
         attempt=attempt.attempt,
-        outcome="lost",
+        outcome="lapsed" if untaken else "lost",
         worker_id=attempt.worker_id,
-        detail="the worker sent nothing within the lease time",
+        detail=detail,
     )
     return 0
 

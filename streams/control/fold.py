@@ -12,13 +12,15 @@ lease, which do not depend on a policy, but know no active snapshot.
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 import msgspec
 
 from sluicegate.schemas.codec import Codec, from_json
-from sluicegate.schemas.events import Command, SnapshotPublished
+from sluicegate.schemas.events import Command, SnapshotPublished, TokenChanged
+from sluicegate.schemas.files.names import NAME
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import physical
@@ -119,6 +121,8 @@ class ControlFold:
 
     def _command(self, state: ControlState, record: Record) -> ControlState:
         event = self._codec.decode_or_none(record.value)
+        if isinstance(event, TokenChanged):
+            return self._token(state, record, event)
         if not isinstance(event, Command):
             return _refused(state, "", "malformed")
         terms = self._active_terms(state)
@@ -143,6 +147,27 @@ class ControlFold:
                 return _refused(state, event.command_id, found)
             return _took(state, event.command_id, epochs=found)
         return _scoped(state, record, event)
+
+    def _token(self, state: ControlState, record: Record, event: TokenChanged) -> ControlState:
+        kind, _, agent_id = event.scope.partition(":")
+        tokens = {digest: agent for digest, agent in state.tokens.items() if agent != agent_id}
+        faults = {
+            "wrong_signer": event.by.startswith(OVERSIGHT),
+            "repeated": is_used(state, event),
+            "misrouted": record.key != event.scope.encode(),
+            "bad_scope": kind != "agent" or not re.fullmatch(NAME, agent_id),
+            "token_used": event.token_sha256 in tokens,
+        }
+        code = self._checked(record, event.by, self._operators.get) or next(filter(faults.get, faults), None)
+        if code is not None:
+            return _refused(state, event.command_id, code)
+        return _took(
+            state,
+            event.command_id,
+            tokens=tokens if event.token_sha256 is None else {**tokens, event.token_sha256: agent_id},
+            first_token_at_ms=state.first_token_at_ms or record.timestamp_ms,
+            seen={**state.seen, _seen_name(event): record.timestamp_ms},
+        )
 
     def _fault(self, state: ControlState, record: Record, event: Command, terms: SnapshotTerms | None) -> str | None:
         def keys(key_id: str) -> Verifier | None:
@@ -269,12 +294,12 @@ def _may_oversight(event: Command) -> bool:
     return event.kind in control_epochs.KINDS or (event.kind == "revoke" and event.scope.startswith("job:"))
 
 
-def is_used(state: ControlState, event: Command) -> bool:
+def is_used(state: ControlState, event: Command | TokenChanged) -> bool:
     """Whether a command id was used in the last `SEEN_KEPT_MS`; then a new command with it is refused as a copy."""
     return _seen_name(event) in state.seen
 
 
-def _seen_name(event: Command) -> str:
+def _seen_name(event: Command | TokenChanged) -> str:
     """The key under which a command id is remembered: operators share their ids, each person has their own."""
     return f"{event.by if event.by.startswith('person/') else 'operator'} {event.command_id}"
 

@@ -82,6 +82,10 @@ class ControlState(msgspec.Struct, frozen=True):
     """The last level that operators set for each agent, or each agent in a domain, by `level_name`."""
     epochs: tuple[Epoch, ...] = ()
     """Epochs of sampled audits whose keys are still secret, in order; the last one is current."""
+    tokens: dict[str, str] = {}
+    """SHA-256 in hex of each valid token for the door, and its agent."""
+    first_token_at_ms: int = 0
+    """When the first token was given; 0 before. The door reads nothing until then."""
     proposed: Proposal | None = None
     activated: tuple[str, ...] = ()
     shortest_lease_sec: int | None = None

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.keys.folder import write_private
 
@@ -22,10 +23,12 @@ OPERATOR: Final = "operator"
 """The login of operators, and the name of the first operator, whose key `up` makes."""
 READER: Final = "auditor"
 """The login that may read all topics and write none."""
+DOOR: Final = "door"
+"""The login of the HTTP door, which acts for agents that have a token."""
 SUPER_USERS: Final = (ADMIN, BROKER, CONTROLLER)
 """Logins of the whole cluster; they have no tenant prefix."""
 SERVICES: Final = (
-    *("gate", "outputs", "desk", "workflows", "watch", "oversight", "notify", "keys", "projector"),
+    *("gate", "outputs", "desk", "workflows", "watch", "oversight", "notify", "keys", "projector", DOOR),
     *("reviewer", OPERATOR, "monitor", READER),
 )
 """Logins of each tenant, besides those of agents (`agent.<id>`) and worker pools (`worker.<pool>`)."""
@@ -86,6 +89,8 @@ def password_of(settings: Settings, user: str) -> str:
 def _remedy(user: str) -> str:
     if user.startswith("agent."):
         return f"run `sluicegate agents add {user.removeprefix('agent.')}` first"
+    if user == f"worker.{AGENT_POOL}":
+        return "this pool has no workers, because agents run its jobs themselves; name another pool"
     if user.startswith("worker."):
         return f"add the pool `{user.removeprefix('worker.')}` to the setting `pools` and run `sluicegate up`"
     return "run `sluicegate up` once, or add the login to that file"

@@ -188,7 +188,7 @@ def test_paused_agent_waits_and_holds_up_nobody(
 
 def intent_of(agent_id: str) -> Any:
     """A sound intent of another agent, for its payload and hash."""
-    from sluicegate.clients.agent import build_intent
+    from sluicegate.clients.jobs.intents import build_intent
     from sluicegate.streams.keys.identity import HmacKey
 
     signer = HmacKey(f"agent/{agent_id}", b"k" * 32)

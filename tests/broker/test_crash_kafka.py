@@ -25,8 +25,8 @@ from house import ROOT
 from sluicegate.cli.audit.verify import verify_copy
 from sluicegate.cli.audit.verify_log import verify_room
 from sluicegate.cli.policy.prepare import Prepared
-from sluicegate.clients.agent import INTENTS
 from sluicegate.clients.auditor import Auditor
+from sluicegate.clients.jobs.intents import INTENTS
 from sluicegate.clients.runs import RUNS
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.processors.run import step_keyring

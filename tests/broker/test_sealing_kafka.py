@@ -24,9 +24,10 @@ from fixtures_up import Tenant, running_up
 from waiting import until
 
 from sluicegate.cli.main import run
-from sluicegate.clients.agent import Agent, build_intent
+from sluicegate.clients.agent import Agent
 from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.handler.call import Call
+from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.clients.pending import Pending
 from sluicegate.clients.reviewer import Reviewer

@@ -12,8 +12,8 @@ import msgspec
 import pytest
 from house import ROOT
 
-from sluicegate.clients.agent import build_intent
 from sluicegate.clients.handler.call import Call
+from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import EVENT_TYPES, Ask, Ended, Intent, Refused
 from sluicegate.schemas.payload import SALT_BYTES, job_hash, seal, unseal

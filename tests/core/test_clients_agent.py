@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from clients_events import SIGNER, intent
 
-from sluicegate.clients.agent import build_answer
+from sluicegate.clients.jobs.intents import build_answer
 from sluicegate.clients.jobs.outcomes import OpenQuestion
 from sluicegate.clients.jobs.strict_json import json_bytes
 from sluicegate.schemas.errors import BadInput, BadPayload, RecordTooLarge

@@ -13,7 +13,7 @@ import pytest
 from house import ROOT, eager_imports, imports, module_of, parsed, python_files, reached, room_of, rooms
 
 EVERYTHING: Final = frozenset(
-    "schemas policies streams processors clients cli web infra examples".split(),
+    "schemas policies streams processors clients adapters cli web infra examples".split(),
 )
 MAY_IMPORT: Final[dict[str, frozenset[str]]] = {
     "schemas": frozenset(),
@@ -21,6 +21,7 @@ MAY_IMPORT: Final[dict[str, frozenset[str]]] = {
     "streams": frozenset({"schemas"}),
     "processors": frozenset({"schemas", "policies", "streams"}),
     "clients": frozenset({"schemas", "streams"}),
+    "adapters": frozenset({"schemas"}),
     "testing": frozenset({"schemas", "policies", "streams", "processors", "clients"}),
     "infra": frozenset({"schemas", "streams"}),
     "web": frozenset({"schemas", "policies", "clients"}),
@@ -61,6 +62,7 @@ WITHIN: Final[dict[str, str]] = {
     "clients/desk": "",
     "clients/handler": "jobs proxy",
     "clients/grants": "handler jobs",
+    "clients/door": "grants handler jobs",
     "cli/printing": "",
     "cli/log": "printing",
     "cli/policy": "log printing",
@@ -69,6 +71,7 @@ WITHIN: Final[dict[str, str]] = {
     "cli/operate": "jobs log policy printing",
     "cli/approvals": "audit log operate policy printing",
     "web/access": "",
+    "web/door": "",
     "web/pages": "access",
     "examples/demo": "",
 }

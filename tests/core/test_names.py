@@ -6,7 +6,7 @@ import pytest
 from gate_world import files
 from world import World
 
-from sluicegate.clients.agent import build_intent
+from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.errors import BadInput

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
-from sluicegate.clients.agent import build_intent
+from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.events import (
     ApprovalRequest,
     Cause,

@@ -13,7 +13,7 @@ from typing import Any, Final
 from confluent_kafka import KafkaError, Message, Producer
 
 from sluicegate.cli.policy.prepare import Prepared, prepare
-from sluicegate.clients.agent import build_intent
+from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import FindingWord
 from sluicegate.schemas.payload import NONE

@@ -13,7 +13,7 @@ from fixtures_kafka import RunningBroker
 
 from sluicegate.cli.audit.verify import verify_copy
 from sluicegate.cli.policy.prepare import prepare
-from sluicegate.clients.agent import build_intent
+from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Decision, Event, Noted, Refused, Repeated

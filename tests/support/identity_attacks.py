@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 from identity_world import VERIFY, Sign, World, acknowledged, buried, copied, noted, now_ms, refused
 
-from sluicegate.clients.agent import build_intent
+from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.events import (
     AttemptEnded,
     Cause,

@@ -1,0 +1,1 @@
+"""The light client of the door, and adapters for agent frameworks. Nothing here needs Kafka."""

@@ -1,0 +1,128 @@
+"""Agents' tokens for the door, and the door's address.
+
+A token's hash goes into `control.commands`, so every door knows of a change at once, and the log says who made it.
+While the embedded Kafka does not run, the change waits in the run folder for the next `sluicegate up`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import ipaddress
+import secrets
+import socket
+import ssl
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import typer
+
+from sluicegate.cli.policy.obeyed import say_refusals, send
+from sluicegate.cli.printing.output import NEGATIVE, Output
+from sluicegate.clients.operator import Operator, folded_control
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.keys.folder import agent_signer, write_private
+from sluicegate.web.listening import last_address, listen
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+PREFIX: Final = "sgt_"
+"""So that scanners for secrets can recognise a token."""
+
+
+def door_socket(settings: Settings, instance: str = "0") -> socket.socket:
+    """The socket of a door. Raises BadInput for unusable TLS files, or for none outside loopback; Unavailable."""
+    host, cert, key = settings.door_host, settings.door_tls_cert, settings.door_tls_key
+    if cert and key:
+        try:
+            ssl.create_default_context(ssl.Purpose.CLIENT_AUTH).load_cert_chain(cert, key, password="")
+        except OSError as error:
+            raise BadInput(f"`{cert}` and `{key}` are not a certificate and its key in PEM ({error})") from None
+    elif cert or key or not _is_loopback(host):
+        raise BadInput(f"the door on `{host}` would get tokens unencrypted; set `door_tls_cert` and `door_tls_key`")
+    return listen(_endpoint(settings, instance), "door_port", settings.door_port, host, "https" if cert else "http")
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+def _endpoint(settings: Settings, instance: str = "0") -> Path:
+    return settings.run_dir / f"door-{instance}-endpoint"
+
+
+def door_url(settings: Settings) -> str:
+    """The door's address. If it has never run here, its port is chosen now."""
+    if last_address(_endpoint(settings)) is None:
+        door_socket(settings).close()
+    return last_address(_endpoint(settings)) or ""
+
+
+def has_one(settings: Settings, agent: str) -> bool:
+    """Whether an agent has a token, as far as that can be known while Kafka does not run."""
+    if _kafka_is_down(settings):
+        return any((settings.run_dir / "door" / each / agent).exists() for each in ("waiting", "published"))
+    return agent in folded_control(settings).tokens.values()
+
+
+def renew(out: Output, settings: Settings, agent: str, operator: str) -> dict[str, str]:
+    """Give an agent a new token instead of its last one; returns `url` and `token`."""
+    url, token = door_url(settings), PREFIX + secrets.token_hex(32)
+    _change(out, settings, agent, operator, hashlib.sha256(token.encode()).hexdigest())
+    return {"url": url, "token": token}
+
+
+def revoke(out: Output, settings: Settings, agent: str, operator: str) -> None:
+    """End an agent's token. Raises BadInput if it has none, because the name may be mistyped."""
+    if not has_one(settings, agent):
+        raise BadInput(f"agent `{agent}` has no token; `sluicegate agents list` shows the names")
+    _change(out, settings, agent, operator, None)
+
+
+def say(out: Output, access: Mapping[str, str]) -> None:
+    """Print what `renew` returned, ready to paste."""
+    if access:
+        out.note("give these two lines to the agent; the token is not shown again")
+        out.say(f"SLUICEGATE_URL={access['url']}")
+        out.say(f"SLUICEGATE_TOKEN={access['token']}")
+
+
+def _change(out: Output, settings: Settings, agent: str, operator: str, digest: str | None) -> None:
+    if _kafka_is_down(settings):
+        agent_signer(settings, agent)  # also checks that the name is one for a file
+        write_private(settings.run_dir / "door" / "waiting" / agent, (digest or "").encode())
+        out.note("this applies from the next `sluicegate up` on")
+    elif say_refusals(out, send(out, settings, lambda by: by.set_token(agent, digest), operator=operator)):
+        _published(settings, agent)
+    else:
+        raise typer.Exit(NEGATIVE)
+
+
+def _published(settings: Settings, agent: str) -> None:
+    write_private(settings.run_dir / "door" / "published" / agent, b"")
+    (settings.run_dir / "door" / "waiting" / agent).unlink(missing_ok=True)
+
+
+def _kafka_is_down(settings: Settings) -> bool:
+    if not settings.embedded:
+        return False
+    try:
+        host, _, port = settings.servers.rpartition(":")
+        socket.create_connection((host, int(port)), timeout=5).close()
+    except (Unavailable, ConnectionRefusedError):
+        return True
+    except OSError as error:
+        raise Unavailable(f"Kafka does not answer ({error}); try again") from None
+    return False
+
+
+def publish_waiting(settings: Settings, operator: str) -> None:
+    """Publish the changes that were made while Kafka did not run."""
+    for path in sorted((settings.run_dir / "door" / "waiting").glob("[!.]*")):
+        with Operator(settings, operator) as speaking:
+            speaking.set_token(path.name, path.read_text() or None)
+        _published(settings, path.name)

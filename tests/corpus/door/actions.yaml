@@ -1,0 +1,11 @@
+actions:
+  - topics: ["job.worker.*"]
+    run_by: worker
+  - topics: ["job.order.read"]
+    description: "Look up an order"
+    payload_schema:
+      type: object
+      required: [id]
+      properties: { id: { type: string } }
+  - topics: ["job.order.*", "job.refund.*"]
+    run_by: agent

@@ -1,0 +1,3 @@
+people:
+  - { id: ken, name: Ken }
+  - { id: rosa, name: Rosa }

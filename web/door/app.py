@@ -1,0 +1,138 @@
+"""The door as an ASGI application: checks token, limits and form of a request, then runs its operation."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from collections.abc import Coroutine, Mapping
+from functools import cache, partial
+from typing import Any, Final
+from urllib.parse import quote
+
+from pydantic import BaseModel, ValidationError
+from starlette.applications import Starlette
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import Route
+
+from sluicegate.clients.door.backend import Backend
+from sluicegate.clients.door.delegate import Declined
+from sluicegate.schemas.payload import parse_strict
+from sluicegate.web.door.callers import Caller, Callers
+from sluicegate.web.door.models import JobStatus
+from sluicegate.web.door.openapi import document
+from sluicegate.web.door.operations import JOB_OPERATIONS, Call, Operation
+from sluicegate.web.door.problems import explained, invalid, problem
+
+OPERATIONS: Final = JOB_OPERATIONS
+BODY_BYTES_MAX: Final = 2_000_000
+BODY_SEC_MAX: Final = 10.0
+CALL_SEC_MAX: Final = 59.0
+TRACEPARENT: Final = re.compile(r"[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
+
+
+def make_app(backend: Backend) -> Starlette:
+    """The door. Only `/openapi.json` and `/ready`, for a load balancer, need no token."""
+    callers, described = Callers(backend), cache(partial(document, OPERATIONS))
+
+    async def openapi(_: Request) -> Response:
+        return JSONResponse(described())
+
+    async def ready(_: Request) -> Response:
+        await backend.control()
+        return JSONResponse(True) if backend.ready else problem("unavailable", "the door still reads the log; wait")
+
+    routes = [Route("/openapi.json", openapi), Route("/ready", ready)]
+    for path in dict.fromkeys(each.path for each in OPERATIONS):
+        methods = {each.method: each for each in OPERATIONS if each.path == path}
+        routes.append(Route(path, partial(_handle, callers, methods), methods=list(methods)))
+    app = Starlette(routes=routes, exception_handlers={404: _no_route, 405: _no_route, Exception: _failed})
+    app.router.redirect_slashes = False
+    return app
+
+
+async def _no_route(_: Request, error: Any) -> Response:
+    code = "unknown_path" if error.status_code == 404 else "wrong_method"
+    answer = problem(code, "the door has no such operation; `GET /openapi.json` describes all of them")
+    answer.headers.update(error.headers or {})
+    return answer
+
+
+async def _failed(_: Request, error: Exception) -> Response:
+    return problem(*explained(error))
+
+
+async def _handle(callers: Callers, methods: Mapping[str, Operation], request: Request) -> Response:
+    operation, began, call = methods.get(request.method) or methods["GET"], time.monotonic(), None
+    authorization, traceparent = (request.headers.get(name, "") for name in ("authorization", "traceparent"))
+
+    async def confirm() -> None:
+        await callers.identify(authorization)
+
+    try:
+        async with asyncio.timeout(CALL_SEC_MAX):
+            caller, catalogue = await callers.identify(authorization)
+            with caller.calling(reports=operation.reports):
+                given = await _given(request, operation, caller)
+                traced = traceparent if TRACEPARENT.fullmatch(traceparent) else ""
+                call = Call(caller.jobs, catalogue, confirm, request.path_params.get("job_id", ""), traced, began)
+                await caller.jobs.caught_up()
+                work = operation.run(call, given)
+                # A report and a withdrawal count even if nobody waits for the answer.
+                lasts = operation.reports or operation.method == "DELETE"
+                answer = await (work if lasts else _while_connected(request, work))
+                await confirm()
+                return _response(answer)
+    except ClientDisconnect:
+        return Response(status_code=400)  # nobody reads it
+    except Exception as error:  # noqa: BLE001  # every error has an answer, and `explained` logs ours
+        return problem(*explained(error), None if call is None else call.job_id[:200] or None)
+
+
+async def _given(request: Request, operation: Operation, caller: Caller) -> BaseModel:
+    """The checked body of a POST, or the query of another method. Raises Declined, BadPayload."""
+    body = await _body(request, caller)
+    try:
+        if operation.method != "POST":
+            return operation.takes.model_validate(dict(request.query_params), strict=False)
+        if request.query_params:
+            raise Declined("invalid_request", "a POST has no query; put these fields into its JSON body")
+        return operation.takes.model_validate(parse_strict(body or b"{}"))
+    except ValidationError as error:
+        raise invalid(error, operation.takes) from None
+
+
+async def _body(request: Request, caller: Caller) -> bytes:
+    body = bytearray()
+    try:
+        async with asyncio.timeout(BODY_SEC_MAX):
+            async for part in request.stream():
+                body += part
+                caller.sent(len(part))
+                if len(body) > BODY_BYTES_MAX:
+                    advice = "store large data elsewhere and send a link to it"
+                    raise Declined("too_large", f"the request has more than {BODY_BYTES_MAX} bytes; {advice}")
+    except TimeoutError:
+        raise Declined("too_slow", f"the body took more than {BODY_SEC_MAX:g} s; send the request again") from None
+    return bytes(body)
+
+
+async def _while_connected(request: Request, work: Coroutine[Any, Any, BaseModel]) -> BaseModel:
+    """Stop the work when the caller hangs up, so that no permission is taken for nobody. Raises ClientDisconnect."""
+    working, gone = asyncio.ensure_future(work), asyncio.ensure_future(request.receive())
+    try:
+        await asyncio.wait((working, gone), return_when=asyncio.FIRST_COMPLETED)
+        if not working.done():
+            raise ClientDisconnect
+        return working.result()
+    finally:
+        working.cancel()
+        gone.cancel()
+
+
+def _response(answer: BaseModel) -> Response:
+    status, headers = 200, {"Cache-Control": "no-store"}
+    if isinstance(answer, JobStatus) and not answer.done and answer.state not in ("ready", "permitted"):
+        status, headers = 202, headers | {"Retry-After": "1", "Location": f"/v1/jobs/{quote(answer.job_id)}"}
+    return Response(answer.model_dump_json(), status, headers, "application/json")

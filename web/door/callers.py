@@ -1,0 +1,92 @@
+"""Who calls, and how much one agent may ask of a door."""
+
+from __future__ import annotations
+
+import hashlib
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from sluicegate.clients.door.backend import Backend
+from sluicegate.clients.door.delegate import Declined, Delegate
+from sluicegate.schemas.errors import BadInput
+from sluicegate.web.door.catalogue import Catalogue, catalogue_of
+
+OPEN_CALLS_MAX: Final = 2_000
+BURST_SEC: Final = 15
+"""An agent that was quiet may use so many seconds of its rates at once."""
+
+
+class Allowance:
+    """A token bucket that may be overdrawn once, so that no single request is too large for it. Times are seconds."""
+
+    def __init__(self) -> None:
+        self._used_until = 0.0
+
+    def left(self, now: float) -> bool:
+        """Whether anything is left."""
+        return self._used_until < now + BURST_SEC
+
+    def use(self, amount: float, per_sec: float, now: float) -> None:
+        """Take an amount, of which so much comes back each second."""
+        self._used_until = max(self._used_until, now) + amount / per_sec
+
+
+class Caller:
+    """One agent at this door."""
+
+    def __init__(self, backend: Backend, agent_id: str) -> None:
+        self.jobs, self._settings = Delegate(backend, agent_id), backend.settings
+        self._calls, self._bytes, self._open = Allowance(), Allowance(), 0
+
+    @contextmanager
+    def calling(self, *, reports: bool) -> Iterator[None]:
+        """Count a call while it lasts. Raises Declined if the agent has made too many."""
+        now, most = time.monotonic(), self._settings.intents_per_min_max
+        if self._open >= OPEN_CALLS_MAX:
+            raise Declined("too_many_calls", f"you have {OPEN_CALLS_MAX} calls open; wait for their answers")
+        if reports:  # what has run must get into the log, so reports may go on for a while when nothing else does
+            now += BURST_SEC
+        if not (self._calls.left(now) and self._bytes.left(now)):
+            rates = f"{most} calls a minute or {self._settings.agent_bytes_per_sec_max} bytes a second"
+            raise Declined("too_many_calls", f"more than {rates}; wait, then send this request again")
+        self._calls.use(1, most / 60, time.monotonic())
+        self._open += 1
+        try:
+            yield
+        finally:
+            self._open -= 1
+
+    def sent(self, size_bytes: int) -> None:
+        """Count what the agent has sent."""
+        self._bytes.use(size_bytes, self._settings.agent_bytes_per_sec_max, time.monotonic())
+
+
+class Callers:
+    """All agents that have called."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._known: dict[str, Caller] = {}
+
+    async def identify(self, authorization: str) -> tuple[Caller, Catalogue]:
+        """The agent of an `Authorization` header, and the active policy. Raises Declined, StaleControl."""
+        control = await self._backend.control()
+        scheme, _, token = authorization.partition(" ")
+        agent_id = control.tokens.get(hashlib.sha256(token.strip().encode()).hexdigest())
+        if agent_id is None or scheme.lower() != "bearer":
+            advice = "send `Authorization: Bearer TOKEN`; `sluicegate agents token NAME` makes a new one"
+            raise Declined("wrong_token", f"the token is missing, wrong or revoked; {advice}")
+        assert control.active is not None, "the door's control waits for a policy"
+        catalogue = catalogue_of(control.active.documents)
+        if agent_id not in catalogue.policy.agents:
+            advice = "add it to `agents.yaml` and run `sluicegate policy publish`"
+            raise Declined("unknown_agent", f"agent `{agent_id}` is not in the active policy; {advice}")
+        if agent_id not in self._known:
+            try:
+                self._known[agent_id] = Caller(self._backend, agent_id)
+            except BadInput:
+                advice = f"run `sluicegate agents add {agent_id}` on its machine"
+                raise Declined("unknown_agent", f"the door has no usable key of `{agent_id}`; {advice}") from None
+        return self._known[agent_id], catalogue
