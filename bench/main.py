@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from bench import desk, figures, gate, jobs, latency, projection, review, trust
+from bench import desk, door, figures, gate, jobs, latency, projection, review, trust
 from bench.figures import Findings
 from bench.stage import Stage
 
@@ -68,6 +68,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "jobs": lambda _, found, size: jobs.measure(
         found, size.against, rounds=min(size.rounds, 3), count=size.jobs, idle_sec=size.idle_sec
     ),
+    "door": lambda _, found, size: door.measure(found, rounds=min(size.rounds, 3), count=size.jobs // 4),
     "install": lambda _, found, size: jobs.measure_install(found, size.against),
     "gate": lambda stage, found, size: gate.measure(
         stage, found, rounds=size.rounds, count_max=size.intents, settings=size.gates

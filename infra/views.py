@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from sluicegate.infra.permission_views import APPROVED_NEVER_RUN, DENIED_NEVER_RUN, EXECUTIONS_WITHOUT_GRANT
+from sluicegate.schemas.ids import AGENT_POOL
 
 _TIMELINE_COLUMNS: Final = """
     e.timestamp AS timestamp, e.topic AS topic, e.partition AS partition, e.offset AS offset,
@@ -334,6 +335,14 @@ LEFT JOIN (
 ) AS m ON m.run_id = s.run_id
 ORDER BY began_at, run_id"""
 
+_RUN_BY_AGENTS: Final = f"""
+SELECT
+    agent_id, count() AS ended, countIf(outcome IN ('succeeded', 'failed')) AS reported,
+    countIf(outcome = 'unknown') AS unreported, ended - reported - unreported AS never_started
+FROM {{db}}.closed
+WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM {{db}}.granted WHERE pool = '{AGENT_POOL}')
+GROUP BY agent_id ORDER BY unreported DESC, agent_id"""
+
 VIEWS: Final[dict[str, tuple[str, str]]] = {
     "break_glass_runs": (
         "jobs that ran under emergency access, without the approval they needed, and their later review",
@@ -350,6 +359,10 @@ VIEWS: Final[dict[str, tuple[str, str]]] = {
     "approved_never_run": (
         "approved jobs that never started, and how they ended",
         APPROVED_NEVER_RUN,
+    ),
+    "run_by_agents": (
+        "for each agent the jobs that it was permitted to run itself, and how many it never reported",
+        _RUN_BY_AGENTS,
     ),
     "job_timeline": ("every event about a job, oldest first; filter by job_id", _JOB_TIMELINE),
     "attempts": (

@@ -6,12 +6,20 @@ import hashlib
 from typing import Final
 
 from sluicegate.schemas.payload import framed
+from sluicegate.schemas.records import Fact
 
 ID_HEX_DIGITS = 32
 WORKFLOW: Final = "workflow/"
 """Prefix of the agent ids of workflows: `workflow/customer-refund`."""
 AGENT_POOL: Final = "agent-itself"
 """The pool of jobs that their agent runs itself (`run_by: agent`). It has no workers: the door takes its grants."""
+RUN_BY_AGENT: Final = Fact(name="run_by_agent", value=1.0, source="actions.yaml")
+"""The fact that marks each approval request about such a job."""
+NOT_ENFORCED: Final = (
+    "The agent runs this job itself. Sluicegate gives the permission and reviews what the agent reports. "
+    "It cannot enforce limits, and an agent could act without asking."
+)
+"""What people are told wherever such a job is shown."""
 BY_POLICY: Final = "policy:"
 """Prefix of the approver's name if a rule approved because nobody answered in time: `policy:layer/rule`."""
 

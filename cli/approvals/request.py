@@ -9,6 +9,7 @@ from sluicegate.cli.printing import output
 from sluicegate.cli.printing.output import Output
 from sluicegate.cli.printing.visible import visible
 from sluicegate.cli.printing.words import left, when
+from sluicegate.schemas.ids import NOT_ENFORCED
 
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import Chain, Moment, Request, Told
@@ -98,6 +99,8 @@ def _lines(found: Request) -> Iterator[tuple[str, str]]:
     yield "reason", f"{'; '.join((found.reason, *found.more_reasons))} ({', '.join(found.rules)})"
     yield "facts", _facts(found)
     yield "limits", output.json_text(found.constraints) if found.constraints else "none"
+    if found.run_by_agent:
+        yield "note", NOT_ENFORCED
     yield "editable", ", ".join(found.editable) or "nothing"
     if found.permit is not None:
         yield "permit", _permit(found)

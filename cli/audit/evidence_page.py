@@ -13,6 +13,7 @@ from sluicegate.cli.printing.sentences import sentence
 from sluicegate.cli.printing.words import counted, when
 from sluicegate.processors.verify.evidence import document_of
 from sluicegate.schemas.events import Verdict
+from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -48,6 +49,9 @@ def page_of(case: JobEvidence, tenant: str, gone: Sequence[str] = ()) -> str:
         case=case,
         tenant=tenant,
         gone=gone,
+        warning=NOT_ENFORCED
+        if any(getattr(each.event, "pool", "") == AGENT_POOL for each in case.of("Decision"))
+        else "",
         events_file=EVENTS,
         folders={name: policy_folder(snapshot) for name, snapshot in case.snapshots.items()},
         rule_text=lambda name, rule: _rule_text(case.snapshots.get(name), rule),

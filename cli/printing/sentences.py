@@ -13,6 +13,7 @@ from typing import Any, Final, Self
 
 from sluicegate.cli.printing.visible import visible
 from sluicegate.schemas import events as ev
+from sluicegate.schemas.ids import AGENT_POOL
 
 JOB: Final = "job {job_id} of {agent_id}"
 REQUEST: Final = "request {request_id} ({kind}{job_id:, job @}, agent {agent_id})"
@@ -92,10 +93,23 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.SnapshotPublished: "{publisher} publishes policy {name}{git_commit:, commit @}{git_dirty: with local changes}",
     ev.DeadLetter: "{application} failed on {cause.topic}/{cause.partition}/{cause.offset} [{reason}]: {message}",
 }
+_BY_AGENT: Final[Mapping[type[ev.Event], str]] = {
+    ev.Granted: f"the gate permits {JOB}{{constraints: within @}} until {{start_by_ms}}; "
+    "the agent runs it itself, so nothing enforces this",
+    ev.Grant: "the door receives the grant of job {job_id}, attempt {attempt}, {topic}{constraints: within @}",
+    ev.Started: "{agent_id} claims the permission for job {job_id}, attempt {attempt}",
+    ev.GrantRefused: f"the door does not hand out the permission for {JOB} [{{code}}]: {{message}}",
+    ev.Output: "{agent_id} reports {output_size_bytes} encrypted bytes as the output of job {job_id}",
+    ev.Ended: "{agent_id} reports the end of job {job_id}: {outcome}",
+}
+"""The same for a job that its agent runs itself."""
 
 
 def sentence(event: ev.Event) -> str:
     """What happened, in one line without a full stop."""
+    runner = getattr(event, "pool", None) or getattr(event, "worker_id", None) or ""
+    if runner.partition(".")[0] == AGENT_POOL and type(event) in _BY_AGENT:
+        return _BY_AGENT[type(event)].format_map(_Fields(event))
     choose = _CHOICES.get(type(event))
     return (SENTENCES[type(event)] if choose is None else choose(event)).format_map(_Fields(event))
 

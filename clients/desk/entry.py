@@ -23,7 +23,7 @@ from sluicegate.schemas.events import (
     VerdictAccepted,
     ViewAccepted,
 )
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import RUN_BY_AGENT, derived_id
 
 HISTORY_MAX: Final = 200
 """How many history entries are kept for one request."""
@@ -301,7 +301,8 @@ class Entry:
                 if each and each != asked.reason
             ),
             rules=tuple(f"{rule.layer}/{rule.id}" for rule in asked.rules),
-            facts={fact.name: (fact.value, fact.source) for fact in asked.facts},
+            facts={fact.name: (fact.value, fact.source) for fact in asked.facts if fact != RUN_BY_AGENT},
+            run_by_agent=RUN_BY_AGENT in asked.facts,
             level=asked.level,
             domain=asked.domain,
             constraints=json.loads(asked.constraints),

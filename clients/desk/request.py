@@ -201,6 +201,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """Whether earlier verdicts are hidden from this reader, who must decide independently."""
     whole: bool = False
     """Whether all texts could be decrypted. If not, the request cannot be approved here."""
+    run_by_agent: bool = False
+    """Whether the agent runs the job itself, so that no worker enforces its limits."""
     outcome: str | None = None
     choice: str | None = None
     by: str | None = None

@@ -6,12 +6,14 @@ from typing import Any
 
 from sluicegate.processors.turn.turn import DEFAULT_DESK, Turn
 from sluicegate.schemas.events import ApprovalRequest, RequestWithdrawn
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import AGENT_POOL, RUN_BY_AGENT, derived_id
 
 
 def request_by(turn: Turn, timeout_sec: int, **fields: Any) -> ApprovalRequest:
     """A request of this processor for the desk, answered under this turn's key. ``fields`` are all others."""
     policy = turn.control.policy
+    if policy.action(fields["topic"]).pool == AGENT_POOL:
+        fields["facts"] = [*fields.get("facts", ()), RUN_BY_AGENT]
     return ApprovalRequest(
         origin=turn.processor.name,
         reply_key=turn.key,

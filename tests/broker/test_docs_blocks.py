@@ -72,6 +72,14 @@ def test_agent_worker_and_reviewer_of_the_readme_work_together(up: Tenant) -> No
     assert "'limit_sec': 300" in result
 
 
+def test_the_first_call_at_the_door_waits_for_a_person(up: Tenant) -> None:
+    """The block of docs/door.md, as printed."""
+    (shell,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs" / "door.md").read_text("utf-8"), re.DOTALL)
+    environment = {**os.environ, **up.environment, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    said = subprocess.check_output(["sh", "-c", shell], env=environment, text=True, timeout=WAIT_SEC)
+    assert '"state":"waiting"' in said
+
+
 def test_the_programs_for_auditors_read_the_room(up: Tenant) -> None:
     """What docs/audit.md shows works as printed, by the client of ClickHouse and by curl, in the run folder."""
     page = (ROOT / "docs" / "audit.md").read_text("utf-8")

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import json
 import secrets
+import shutil
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import httpx2
 import pytest
-from fixtures_door import HELD, REDACTED, Site
+from fixtures_door import HELD, POLICIES, REDACTED, Site
 from waiting import until
 
 from sluicegate.cli.main import run
+from sluicegate.cli.operate.tokens import publish_waiting
 from sluicegate.clients.operator import acknowledgements
 
 
@@ -223,6 +226,20 @@ def test_a_token_is_renewed_and_revoked(site: Site, job: str, capsys: pytest.Cap
     assert state(site.client(site.new_token("other")), job) == "ready"
     files = [path for name in ("door", "keys", "logs") for path in (site.settings.run_dir / name).rglob("*")]
     assert not any(printed["SLUICEGATE_TOKEN"].encode() in path.read_bytes() for path in files if path.is_file())
+
+
+def test_a_token_from_before_the_first_start_works_after_it(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """`agents add` needs no running Kafka, and prints the token once."""
+    monkeypatch.chdir(tmp_path)
+    shutil.copytree(POLICIES, "policies")
+    assert run(["agents", "add", "other", "--json"]) == run(["agents", "add", "other", "--json"]) == 0
+    first, second = map(json.loads, capsys.readouterr().out.splitlines())
+    assert "token" not in second
+    shutil.copytree(".sluicegate/door", site.settings.run_dir / "door", dirs_exist_ok=True)
+    publish_waiting(site.settings, "operator")
+    until(lambda: site.client(first["token"]).get("/v1/tools").is_success, wait_sec=10)
 
 
 def test_actions_are_listed_as_tools(site: Site) -> None:

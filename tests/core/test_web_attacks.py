@@ -11,6 +11,7 @@ from test_web_app import send
 from web_world import Page
 
 from sluicegate.clients.slack_actions import Reply
+from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED, RUN_BY_AGENT
 from sluicegate.web.access.guard import BODY_BYTES_MAX
 from sluicegate.web.app import make_app
 
@@ -43,7 +44,7 @@ def test_a_second_person_is_not_told_the_first_verdict(page: Page) -> None:
     """Where a job is looked at again afterwards, neither its story nor any document says who approved it, and why."""
     page.desk.ask("r1", tier="medium")
     page.desk.look_again("r1", "s1", "ken", "because it looks right")
-    page.room.rows = [["", "approval.events", 0, 1, "VerdictAccepted", "r1", "approve", "ken", "it looks right"]]
+    page.room.rows = [["", "approval.events", 0, 1, "VerdictAccepted", "r1", "approve", "ken", "it looks right", "{}"]]
     browser = page.browser("mei")
     assert "s1" in browser.get("/").text
     for path in ("/requests/s1", "/requests/r1", "/jobs/job-r1"):
@@ -60,3 +61,13 @@ def test_what_no_page_shows_is_not_approved_among_others(page: Page) -> None:
     assert "cannot be approved" in send(page, "ken", "/several", id=["r1", "r2"], word="approve", reason="fine").text
     assert page.done == []
     assert "Denied: 2 of 2." in send(page, "ken", "/several", id=["r1", "r2"], word="deny", reason="too long").text
+
+
+@pytest.mark.parametrize("own", [True, False])
+def test_no_page_promises_limits_that_nobody_enforces(page: Page, own: bool) -> None:
+    """Request and job say it if the agent runs the job itself."""
+    page.desk.ask("r1", facts=[RUN_BY_AGENT] * own)
+    body = f'{{"pool": "{AGENT_POOL if own else "default"}"}}'
+    page.room.rows = [["", "job.decisions", 0, 1, "Decision", "r1", "REQUIRE_APPROVAL", "", "", body]]
+    request, job = (page.browser("ken").get(path).text for path in ("/requests/r1", "/jobs/job-r1"))
+    assert (NOT_ENFORCED in request, NOT_ENFORCED in job, "A worker starts" not in request) == (own, own, own)

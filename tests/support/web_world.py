@@ -253,7 +253,7 @@ class Room:
 
     def timeline(self, job_id: str) -> Table:
         return Table(
-            ["timestamp", "topic", "partition", "offset", "type", "request_id", "outcome", "by", "reason"],
+            ["timestamp", "topic", "partition", "offset", "type", "request_id", "outcome", "by", "reason", "body"],
             [],
             self.rows,
         )

@@ -231,6 +231,7 @@ class World(Tenant):
             SNAPSHOTS,
             "dead.letters",
             "job.grants.default",
+            "job.grants.agent-itself",
             "agent.autonomy",
             "agent.audits",
         ]

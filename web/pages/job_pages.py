@@ -15,6 +15,7 @@ from sluicegate.policies.rules.intents import read_facts, read_intent
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle
 from sluicegate.schemas.files.faults import Fault
+from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED
 from sluicegate.web.pages.visits import Visit
 
 PLAYED: Final = "playground.yaml"
@@ -55,13 +56,19 @@ def timeline(visit: Visit, job_id: str) -> list[dict[str, Any]]:
 def search(visit: Visit) -> Response:
     """Find a job by its id."""
     job_id = visit.asked("job")
-    return visit.go(f"/jobs/{quote(job_id, safe='')}") if job_id else visit.page("job.html", job_id="", rows=[])
+    return (
+        visit.go(f"/jobs/{quote(job_id, safe='')}")
+        if job_id
+        else visit.page("job.html", job_id="", rows=[], warning="")
+    )
 
 
 def job(visit: Visit) -> Response:
     """The timeline of one job."""
     job_id = visit.place("job_id")
-    return visit.page("job.html", job_id=job_id, rows=timeline(visit, job_id))
+    rows = timeline(visit, job_id)
+    pools = [json.loads(row["body"])["pool"] for row in rows if row["type"] == "Decision"]
+    return visit.page("job.html", job_id=job_id, rows=rows, warning=NOT_ENFORCED if AGENT_POOL in pools else "")
 
 
 def tried(bundle: Bundle, rules: str, intent: str, facts: str) -> tuple[Explanation, Iterable[str]]:

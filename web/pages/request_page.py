@@ -12,6 +12,7 @@ from starlette.responses import Response
 
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.schemas.ids import NOT_ENFORCED
 from sluicegate.web.access.limits import limits_of
 from sluicegate.web.pages import words
 from sluicegate.web.pages.payloads import compared
@@ -147,4 +148,5 @@ def page(
         given={**dict.fromkeys(FIELDS, ""), "limits": {}, "edits": {}, **given},
         notice=notice or visit.notice,
         raw=raw,
+        not_enforced=NOT_ENFORCED,
     )

@@ -139,6 +139,9 @@ def answers(request: Request) -> tuple[Answer, ...]:
             return (*paths, _STEP[1])
         case "step":
             return _STEP
+        case _ if request.run_by_agent:
+            told = "The agent may run it once, and is told these limits."
+            return (Answer("approve", "Approve", told, main=True), *_INTENT[1:])
         case _:
             return _INTENT
 
