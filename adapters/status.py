@@ -1,0 +1,77 @@
+"""What the door says about a job, what can go wrong, and what the model may read about either."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError, Unavailable
+
+NO_ANSWER: Final = "The approval service does not answer, so this call has no result. Do not repeat it. Tell the user."
+NOT_ACCEPTED: Final = "This call was not accepted by the approval service. Do not try another way. Tell the user."
+UNREPORTED: Final = "This call has run, but its output could not be reviewed. Do not run it again. Tell the user."
+_UNFIT: Final = ("unfit_payload", "not_json", "too_large", "payload_bytes_max", "intent_bytes_max")
+
+
+@dataclass(frozen=True)
+class Status:
+    """Where a job stands: `JobStatus` of the door's OpenAPI document. ``job_id`` is its handle in any process.
+
+    ``reason`` and ``error`` (what the function raised in this process) are for your logs, never for the model.
+    """
+
+    job_id: str
+    state: str
+    done: bool
+    message: str
+    reason: str | None = field(default=None, repr=False)
+    run_by: str | None = None
+    payload: Any = field(default=None, repr=False)
+    constraints: dict[str, Any] | None = field(default=None, repr=False)
+    output: Any = None
+    review: str | None = None
+    reviewer_question: str | None = None
+    error: BaseException | None = field(default=None, repr=False, compare=False)
+
+    @property
+    def ok(self) -> bool:
+        """Whether it has succeeded and ``output`` is its reviewed output."""
+        return self.state == "succeeded" and self.review != "withheld"
+
+    @property
+    def text(self) -> str:
+        """For the model: the reviewed output, or else the message with the reviewed error."""
+        output = self.output if isinstance(self.output, str) else json.dumps(self.output, ensure_ascii=False)
+        if self.output is None:
+            return self.message
+        return output if self.ok else f"{self.message}\n{output}"
+
+
+class Refused(BadInput):
+    """The door does not accept a request. ``code`` says why in one word; ``status`` is the HTTP status."""
+
+    def __init__(self, detail: str, code: str = "", status: int = 0) -> None:
+        super().__init__(detail)
+        self.code, self.status = code, status
+
+
+class Unreported(Unavailable):
+    """A job has run, but the door has not confirmed its output. It may end as `unknown`. Do not run it again."""
+
+
+class Failed(Exception):
+    """Raise it in a gated function to report a failure with your own ``output``, any JSON."""
+
+    def __init__(self, output: Any) -> None:
+        super().__init__(output)
+        self.output = output
+
+
+def message_of(error: SluicegateError) -> str:
+    """What the model reads instead of an error of the client, whose text names hosts and limits."""
+    if isinstance(error, BadPayload) or (isinstance(error, Refused) and error.code in _UNFIT):
+        return "This call has not run: its arguments do not fit the tool, or are too large."
+    if isinstance(error, Unreported):
+        return UNREPORTED
+    return NO_ANSWER if isinstance(error, Unavailable) else NOT_ACCEPTED
