@@ -11,7 +11,7 @@ UV := $(BIN)/uv pip install --quiet --no-deps --python $(BIN)/python
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install install-dev demo play browser test test-core test-broker check bench campaign lock
+.PHONY: help install install-dev demo play browser node test test-core test-broker check bench campaign lock
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -54,17 +54,26 @@ browser: ## find Chromium for the tests of the page, or install it (as root, fro
 		{ apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium fonts-dejavu-core >/dev/null; }; } || \
 		{ echo 'the tests of the page need chromium; install it: apt-get install chromium' >&2; exit 1; }
 
+NODE_STAMP := tests/node/node_modules/.installed
+
+node: $(NODE_STAMP) ## install what the tests of the adapters need from npm (0.4 GB on disk)
+
+$(NODE_STAMP): tests/node/package.json tests/node/package-lock.json
+	@command -v npm >/dev/null || { echo 'the tests of the adapters need Node.js 20 or newer, with npm' >&2; exit 1; }
+	@cd tests/node && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
+	@touch $@
+
 # Two processes, whole files each: a file shares what it starts. A third saves 7 % and makes each test slower. What takes
 # longer than 20 s is listed at the end.
 TESTS := $(BIN)/python -m pytest --numprocesses=2 --dist=loadfile --no-loadscope-reorder --durations=0 --durations-min=20
 
-test: $(DEV_STAMP) browser ## every test but the long ones (TEST_FLAGS="-k word" chooses some)
+test: $(DEV_STAMP) browser node ## every test but the long ones (TEST_FLAGS="-k word" chooses some)
 	$(TESTS) tests $(TEST_FLAGS)
 
 test-core: $(DEV_STAMP) ## the tests that need no broker
 	$(TESTS) tests/core $(TEST_FLAGS)
 
-test-broker: $(DEV_STAMP) browser ## the tests against an embedded Kafka and ClickHouse, and of the page in Chromium
+test-broker: $(DEV_STAMP) browser node ## the tests against an embedded Kafka and ClickHouse, and of the page in Chromium
 	$(TESTS) tests/broker $(TEST_FLAGS)
 
 check: $(DEV_STAMP) ## lint, format and types
@@ -75,7 +84,7 @@ check: $(DEV_STAMP) ## lint, format and types
 bench: $(STAMP) ## the figures of docs/figures.md; BENCH="jobs gate" measures only these
 	$(BIN)/python -m bench.main $(BENCH)
 
-campaign: $(DEV_STAMP) browser ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
+campaign: $(DEV_STAMP) browser node ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
 	$(BIN)/python -m pytest tests --campaign $(TEST_FLAGS)
 
 LOCKED := clickhouse dev embedded engine web
