@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import json
-import os
+import textwrap
 from pathlib import Path
 from typing import Any
 
 import yaml
 
+from sluicegate.cli.policy.loading import write_texts
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.errors import BadInput
 
-HEADER = "# The agents that the gate accepts.\nagents:\n"
+HEADER = "# The agents that the gate accepts.\nagents: []\n"
 
 
 def with_agent(folder: Path, file: str, entry: dict[str, Any]) -> tuple[bool, bool]:
@@ -30,19 +31,16 @@ def with_agent(folder: Path, file: str, entry: dict[str, Any]) -> tuple[bool, bo
     if not entry["owner"]:
         raise BadInput(f"agent `{entry['id']}` needs an owner; name a person with --owner")
     before = texts.get(file)
-    after = HEADER + _block(entry, 2) if before is None else _appended(before, entry, folder / file)
+    after = appended(HEADER if before is None else before, "agents", _block(entry), folder / file)
     parse_bundle({**texts, file: after})
-    draft = folder / f".{file}.{os.getpid()}"
-    draft.write_text(after, encoding="utf-8")
-    draft.replace(folder / file)
+    write_texts(folder, {file: after})
     return True, entry["key"]["kind"] == "hmac"
 
 
-def _block(entry: dict[str, Any], indent: int) -> str:
-    """The entry as a block of a list whose dashes stand at a column."""
+def _block(entry: dict[str, Any]) -> str:
+    """The entry as a block of a list."""
     lines = [f"{name}: {_value(value)}" for name, value in entry.items()]
-    pad = " " * indent
-    return "".join([f"{pad}{'- ' if number == 0 else '  '}{line}\n" for number, line in enumerate(lines)])
+    return "".join([f"{'- ' if number == 0 else '  '}{line}\n" for number, line in enumerate(lines)])
 
 
 def _value(value: Any) -> str:
@@ -51,23 +49,23 @@ def _value(value: Any) -> str:
     return json.dumps(value)  # a JSON string is a YAML string, whatever it looks like
 
 
-def _appended(text: str, entry: dict[str, Any], path: Path) -> str:
-    """The text with the entry after the last one. Comments below the list stay below it."""
+def appended(text: str, name: str, block: str, path: Path) -> str:
+    """The text with a block of entries at the end of its list ``name``, above later comments. Raises BadInput."""
     root = yaml.compose(text, Loader=yaml.SafeLoader)
     found = None
     if isinstance(root, yaml.MappingNode):
-        found = next((value for key, value in root.value if key.value == "agents"), None)
+        found = next((value for key, value in root.value if key.value == name), None)
     if not isinstance(found, yaml.SequenceNode) or (found.flow_style and found.value):
-        raise BadInput(f"the list `agents` of `{path}` is not written as lines with dashes; add the agent by hand")
+        raise BadInput(f"the list `{name}` of `{path}` is not written as lines with dashes; add to it by hand")
     if not found.value:  # `agents: []`
         before, after = text[: found.start_mark.index], text[found.end_mark.index :]
-        return f"{before.rstrip()}\n{_block(entry, 2)}{after.lstrip(chr(10))}"
+        return f"{before.rstrip()}\n{textwrap.indent(block, '  ')}{after.lstrip(chr(10))}"
     lines = text.splitlines(keepends=True)
     last = _last_line(found.value[-1])
     if not lines[last].endswith("\n"):
         lines[last] += "\n"
     spaced = len(found.value) > 1 and not lines[found.value[-1].start_mark.line - 1].strip()
-    lines.insert(last + 1, ("\n" if spaced else "") + _block(entry, found.start_mark.column))
+    lines.insert(last + 1, ("\n" if spaced else "") + textwrap.indent(block, " " * found.start_mark.column))
     return "".join(lines)
 
 

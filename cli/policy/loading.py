@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import os
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -111,6 +112,20 @@ def text_of(path: Path) -> str:
         raise BadInput(f"cannot read `{path}`: {reason}; give a file of JSON or YAML") from None
     except UnicodeDecodeError:
         raise BadInput(f"`{path}` is not UTF-8; save it as UTF-8") from None
+
+
+def write_texts(folder: Path, texts: Mapping[str, str]) -> None:
+    """Write files by name, each whole or not at all. Raises BadInput."""
+    try:
+        for name, text in texts.items():
+            path = folder / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            unfinished = path.with_name(f".{path.name}.{os.getpid()}")
+            unfinished.write_text(text, encoding="utf-8")
+            unfinished.replace(path)
+    except OSError as problem:
+        reason = (problem.strerror or str(problem)).lower()
+        raise BadInput(f"cannot write to `{folder}`: {reason}; name another folder") from None
 
 
 def print_fault(out: Output, fault: Fault) -> None:

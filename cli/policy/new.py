@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from typer import Argument, Option
 
+from sluicegate.cli.policy.loading import write_texts
 from sluicegate.cli.printing.configuration import shipped_policies
 from sluicegate.cli.printing.options import JsonOption
 from sluicegate.cli.printing.output import Output
@@ -127,13 +128,7 @@ def _written(folder: Path, answers: Mapping[str, bool]) -> dict[str, str]:
     templates = read_folder(package / "advice")
     templates |= {f"cases/{name}": text for name, text in read_folder(package / "advice" / "cases").items()}
     texts = documents(answers, templates, read_folder(package / OUTPUT_POLICY_FILE)[OUTPUT_POLICY_FILE])
-    try:
-        for name, text in texts.items():
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            (folder / name).write_text(text, encoding="utf-8")
-    except OSError as problem:
-        reason = (problem.strerror or str(problem)).lower()
-        raise BadInput(f"cannot write to `{folder}`: {reason}; name another folder") from None
+    write_texts(folder, texts)
     return {name: opening_words(text) for name, text in texts.items()}
 
 

@@ -48,6 +48,17 @@ PATTERN_WORDS: Final = {
 """A description of each kind of name, for error messages."""
 
 
+def topic_word(name: str) -> str:
+    """Any name as one word of a topic: lower case, `_` for other characters, `x` before a first `_` or `-`."""
+    word = re.sub(r"[^A-Za-z0-9_-]", "_", name).lower()
+    return word if word[:1].isalnum() else f"x{word}"
+
+
+def tool_topic(server: str, tool: str) -> str:
+    """The topic of a tool, `job.SERVER.TOOL`. The server of Claude Code's own tools is `claude`."""
+    return f"job.{topic_word(server)}.{topic_word(tool)}"
+
+
 def misspelt(text: str, pattern: str) -> tuple[str, str] | None:
     """(what is wrong, what to write) for a topic (`TOPIC`) or an agent's tag (`OWN_TAG`) that is not spelled right."""
     if re.fullmatch(pattern, text):

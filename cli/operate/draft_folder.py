@@ -1,0 +1,90 @@
+"""Puts a drafted policy into a folder, new or in use. It only adds, and only about the topics of one server."""
+
+from __future__ import annotations
+
+import getpass
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from sluicegate.adapters import drafting
+from sluicegate.cli.operate.agents_file import appended
+from sluicegate.cli.policy.loading import write_texts
+from sluicegate.policies.authoring.foreign_schema import payload_schema_of
+from sluicegate.policies.snapshot.compile import compile_bundle
+from sluicegate.policies.snapshot.load import Bundle, parse_bundle, read_folder
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.files.names import PERSON, topic_word
+from sluicegate.schemas.ids import AGENT_POOL
+
+ACTIONS: Final = """\
+# What each topic is. A call that does not fit its `payload_schema` is refused, also while rules are only observed.
+# Add `retry: safe` and `reversible: true` yourself: a server's claim is not enough for them.
+actions: []
+"""
+_OTHER_NAME: Final = "give the server another name with --name"
+
+
+class Drafted(NamedTuple):
+    """What a draft did."""
+
+    files: list[str]
+    added: list[drafting.Guess]
+    differing: list[str]
+    """Topics whose schema in the folder is not the server's. It stays as it is."""
+    new_rules: bool
+    """False if the server had its rules already."""
+    reviewer: str | None
+    """The person of a new folder; None if the folder was in use."""
+
+
+def draft_into(folder: Path, server: str, tools: Sequence[Mapping[str, Any]], agent: str) -> Drafted:
+    """Add actions for new tools, and the first time rules in observe mode. Nothing is published.
+
+    Only a new folder gets ``agent``, and this user as its reviewer. Raises PolicyFaults or BadInput before it writes.
+    """
+    server, guessed = topic_word(server), drafting.guesses(server, tools)
+    in_use = folder.is_dir() and any(path.suffix in (".yaml", ".yml", ".json") for path in folder.iterdir())
+    before, person = read_folder(folder) if in_use else {}, _user()
+    texts = dict(before or drafting.first_texts(agent, person))
+    bundle = parse_bundle(texts)
+    known = {topic: entry for entry in reversed(bundle.actions.actions) for topic in entry.topics}
+    schemas = {each.topic: payload_schema_of(each.tool.get("inputSchema")) for each in guessed}
+    added = [each for each in guessed if each.topic not in known]
+    blocks = [drafting.action_text(each, schemas[each.topic]) for each in added]
+    common = known.get(f"job.{server}.*")
+    if first := common is None or common.run_by != "agent":
+        _check_free(bundle, server)
+        blocks.append(drafting.common_text(server))
+        texts.update([(f"{server}.yaml", drafting.rules_text(server, guessed)), drafting.meanwhile(server)])
+    if blocks:
+        file = next((name for name in texts if Path(name).stem == "actions"), "actions.yaml")
+        texts[file] = appended(texts.get(file, ACTIONS), "actions", "\n".join(blocks), folder / file)
+    policy = compile_bundle(parse_bundle(texts))
+    for topic in (*schemas, f"job.{server}.*") if first else ():
+        if policy.action(topic).pool != AGENT_POOL:
+            why = "a draft would let them run it unasked; narrow that entry of `actions.yaml`"
+            raise BadInput(f"the policies give `{topic}` to workers, and {why}")
+    changed = {name: text for name, text in texts.items() if text != before.get(name)}
+    write_texts(folder, changed)
+    differing = [topic for topic in schemas if topic in known and known[topic].payload_schema not in (None, schemas[topic])]
+    return Drafted(sorted(changed), added, differing, first, None if in_use else person)
+
+
+def _check_free(bundle: Bundle, server: str) -> None:
+    """Raises BadInput if the name means something else here: the draft would allow those topics."""
+    reserved = {"actions", "agents", "autonomy", "baseline", "bundle", "output-policy", "reviewers"}
+    if {server, f"{server}.meanwhile"} & (reserved | {Path(name).stem for name in bundle.documents}):
+        raise BadInput(f"the file `{server}.yaml` has another use; {_OTHER_NAME}")
+    for name, document in bundle.documents.items():
+        if re.search(rf"\bjob\.{re.escape(server)}[.*]", str(document)):
+            raise BadInput(f"`{name}` already has topics that begin with `job.{server}`; {_OTHER_NAME}")
+
+
+def _user() -> str:
+    try:
+        name = getpass.getuser()
+    except (KeyError, OSError):
+        name = ""
+    return name if re.fullmatch(PERSON, name) else "me"
