@@ -64,4 +64,4 @@ def _loads(part: dict[str, Any]) -> bool:
     if len(text) > VALUE_CHARS_MAX or text.count("[") + text.count("{") > DEPTH_MAX or any(schema_problems(part)):
         return False
     source = read_source("schema.yaml", text)
-    return not source.faults and source.value == part
+    return source.root is not None and not source.faults and source.root.plain() == part
