@@ -18,11 +18,11 @@ from sluicegate.cli.jobs import job, workflow
 from sluicegate.cli.log.archive import archive
 from sluicegate.cli.log.dead_letters import dead_letters
 from sluicegate.cli.log.tail import tail
-from sluicegate.cli.operate import agents, control
+from sluicegate.cli.operate import agents, control, draft
 from sluicegate.cli.operate.erase import erase
 from sluicegate.cli.operate.run import run as run_processor
 from sluicegate.cli.operate.up import up
-from sluicegate.cli.policy import activation, impact, new, offline
+from sluicegate.cli.policy import activation, enforce, impact, new, offline
 from sluicegate.cli.printing import output
 from sluicegate.schemas.errors import SluicegateError
 
@@ -75,7 +75,7 @@ app.add_typer(workflow.app, name="workflow", rich_help_panel=WORK)
 app.add_typer(approvals.app, name="approvals", rich_help_panel=WORK)
 app.add_typer(reviewers.app, name="reviewers", rich_help_panel=WORK)
 policy = typer.Typer(no_args_is_help=True, help="Write, check and publish policies.")
-for made in (new.new, offline.check, offline.explain, impact.impact, activation.publish):
+for made in (new.new, draft.draft, offline.check, offline.explain, impact.impact, activation.publish, enforce.enforce):
     policy.command()(made)
 policy.command("sign-off")(activation.sign_off)
 policy.command("test", hidden=True)(offline.run_cases)

@@ -16,6 +16,7 @@ from sluicegate.cli.printing import output
 from sluicegate.cli.printing.options import JsonOption, LogOption, PoliciesOption, SinceOption
 from sluicegate.cli.printing.output import Output
 from sluicegate.cli.printing.visible import visible
+from sluicegate.cli.printing.words import counted
 from sluicegate.schemas.errors import BadInput
 
 if TYPE_CHECKING:
@@ -37,6 +38,9 @@ def impact(
         bool, Option("--baseline", help="Instead learn from the log what is usual, and write it to a file.")
     ] = False,
     to: Annotated[Path, Option("--out", metavar="FILE", help="With --baseline: the file to write.")] = BASELINE,
+    handling_sec: Annotated[
+        int | None, Option(min=1, metavar="SEC", help="How long a person needs for one request. Default: 240.")
+    ] = None,
     log: LogOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -46,6 +50,8 @@ def impact(
     Put that file into the folder of policies and publish it. Exit code 1: the policies have an error, or no topic has
     enough results for a baseline.
     """
+    from sluicegate.processors.reports.staffing import ASSUMED_SEC
+
     out = Output(as_json)
     if baseline:
         _learn(out, since, to, log)
@@ -60,8 +66,15 @@ def impact(
             report = _of_log(out, log, policy, since)
         else:
             report = _of_file(intents, policy, ready_bundle(out, against)[1] if against else None, since)
-    out.result({"ok": True, **msgspec.to_builtins(report)})
+    each_sec = handling_sec or ASSUMED_SEC
+    minutes = round(report.after.held * each_sec / 60, 1)
+    out.result({"ok": True, **msgspec.to_builtins(report), "handling_sec": each_sec, "people_minutes": minutes})
     say_report(out, report, recorded=intents is not None)
+    if report.after.held:
+        basis = f"one person and {each_sec:g} s each{'' if handling_sec else ' (assumed; see --handling-sec)'}"
+        out.say(f"minutes of people: {minutes:g}, for {counted(report.after.held, 'request')} with {basis}")
+    if report.only_observed:
+        out.next(f"sluicegate policy enforce{f' --policies {policies[0]}' if policies else ''}")
 
 
 def _of_log(out: Output, log: Path | None, policy: CompiledPolicy, since: str) -> Report:

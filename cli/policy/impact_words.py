@@ -39,6 +39,8 @@ def say_report(out: Output, report: Report, *, recorded: bool) -> None:
     if report.before is not None:
         held["before"] = lambda each: f"{each.share_before:.1%}"
     out.listed("rules that hold jobs", len(report.held_rules), report.held_rules, held)
+    if topics := list(report.held_topics.items()):
+        out.listed("held topics", len(topics), topics, {"topic": lambda each: each[0], "intents": lambda each: each[1]})
     if report.refused:
         refused = {"agent": "agent_id", "intents": "intents", "reason": "why"}
         out.listed("refused agents", len(report.refused), report.refused, refused)

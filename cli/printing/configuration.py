@@ -48,6 +48,14 @@ def policies_folder(found: Settings, given: str = "") -> Path:
     return found.policies
 
 
+def editable_folder(found: Settings, given: str = "") -> Path:
+    """The named folder, else that of the settings; it need not exist. Raises BadInput if it is part of Sluicegate."""
+    folder = Path(given) if given else found.policies
+    if folder.resolve().is_relative_to(shipped_policies().parent.parent.resolve()):
+        raise BadInput(f"`{folder}` is part of Sluicegate itself; name a folder of your own with --policies")
+    return folder
+
+
 def _holds_policies(folder: Path) -> bool:
     """Whether the folder holds policies. In a clone `policies` is the package, which holds none directly."""
     if not folder.is_dir() or folder.resolve() == shipped_policies().parent.parent.resolve():

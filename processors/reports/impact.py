@@ -151,6 +151,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     before: Side | None
     after: Side
     held_rules: list[RuleShare]
+    held_topics: dict[str, int]
+    """How many intents the new policy holds, by topic."""
     widened_count: int
     widened: list[Change]
     listed_max: int = LISTED_MAX
@@ -200,6 +202,7 @@ def report_of(judged: Iterable[Judged], policy: CompiledPolicy, skipped: Mapping
         before=_side([(each.at_ms, each.before) for each in compared if each.before], timed) if compared else None,
         after=_side([(each.at_ms, each.after) for each in whole], timed),
         held_rules=_held_rules(whole, len(compared)),
+        held_topics=ranked(Counter(each.topic for each in whole if each.after.decision == _HELD)),
         widened_count=len(changes),
         widened=changes[:LISTED_MAX],
         tightened_count=len(stricter),

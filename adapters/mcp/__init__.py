@@ -1,0 +1,8 @@
+"""`sluicegate mcp`: a proxy before an MCP server that makes each tool call a job. Start with `proxy.py`.
+
+It relays JSON-RPC and uses no MCP library, so it works in the light install and with any revision of the protocol.
+"""
+
+from sluicegate.adapters.mcp.command import main
+
+__all__ = ["main"]

@@ -1,0 +1,83 @@
+"""Which job belongs to a call whose result the client has not got yet: one small file for each such call.
+
+MCP has no id for a call that outlives a connection. A note is only a hint: the door compares the job's content.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import hashlib
+import json
+import os
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX
+from sluicegate.schemas.errors import BadInput
+
+KEPT_SEC: Final = 3 * 86_400
+"""The door keeps an ended job as long."""
+LOOK_SEC: Final = 0.05
+
+
+def digest(*parts: Any) -> str:
+    """32 hex digits that are equal for equal JSON."""
+    return hashlib.sha256(json.dumps(parts, sort_keys=True).encode()).hexdigest()[:32]
+
+
+class Note:
+    """The note of one call. ``job_id`` is empty in a new one; ``started`` says that the server got the call."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        file.seek(0)
+        self.job_id, _, started = file.read().decode(errors="replace").partition(" ")
+        self.started = bool(started)
+
+    def write(self, job_id: str, *, started: bool = False) -> None:
+        self.job_id, self.started = job_id, started
+        self._file.truncate(0)
+        self._file.write(f"{job_id}{' started' * started}".encode())
+
+
+class Notes:
+    """The notes of this user. ``owner`` separates agents and servers. Raises BadInput if there is no place for them."""
+
+    def __init__(self, *owner: str) -> None:
+        state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
+        self._folder, self._owner = state / "sluicegate" / "mcp", owner
+        try:
+            self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        except OSError as error:
+            raise BadInput(f"cannot make `{self._folder}` ({error.strerror}); set XDG_STATE_HOME to a folder") from None
+
+    @asynccontextmanager
+    async def of(self, tool: str, arguments: Any) -> AsyncIterator[Note]:
+        """The note of a call. An equal call, also of another proxy, waits until the block ends. Raises OSError."""
+        path, deadline = self._folder / digest(self._owner, tool, arguments), time.monotonic() + ANSWER_SEC_MAX
+        while time.monotonic() < deadline:
+            with path.open("a+b", buffering=0) as file:
+                if _locked(file):
+                    yield Note(file)
+                    return
+            await asyncio.sleep(LOOK_SEC)
+        raise TimeoutError("an equal call does not end")
+
+    def forget(self, job_id: str) -> None:
+        """Remove the note of a job, so that the next equal call is a new job; and all notes that are too old."""
+        for path in self._folder.glob("*"):
+            with suppress(OSError), path.open("rb") as file:
+                if Note(file).job_id == job_id or path.stat().st_mtime < time.time() - KEPT_SEC:
+                    path.unlink()
+
+
+def _locked(file: BinaryIO) -> bool:
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return os.fstat(file.fileno()).st_nlink > 0  # whoever had the lock may have removed the file

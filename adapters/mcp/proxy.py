@@ -1,0 +1,234 @@
+"""Relays messages between a client and a server. A tool call goes to the door first, and its result after review.
+
+Nothing else may start a tool or carry its output. So the server gets only tool calls that are built here, and what could
+bring its words to the model another way is turned off: tasks, sampling, and its log and progress notifications.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import re
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from sluicegate.adapters.client import Failed, new_id
+from sluicegate.adapters.life import LOGGER
+from sluicegate.adapters.mcp import messages
+from sluicegate.adapters.mcp.jobs import AGAIN, AGAIN_TOOL, Jobs, Run
+from sluicegate.adapters.mcp.messages import Message, failure, is_id, notice, part, success
+from sluicegate.adapters.mcp.server import END_SEC_MAX, Server
+from sluicegate.schemas.files.names import topic_word
+
+PROGRESS_SEC: Final = 5.0
+INPUT_SEC_MAX: Final = 600.0
+"""How long a running tool waits for what it has asked of the user."""
+CLOSE_SEC_MAX: Final = 5.0
+REQUESTS_MAX: Final = 500
+_SERVER_ASKS: Final = ("ping", "roots/list", "elicitation/create")
+_SERVER_TELLS: Final = re.compile(
+    r"notifications/(\w+/list_changed|cancelled|resources/updated|elicitation/complete|subscriptions/acknowledged)"
+)
+_META: Final = (messages.VERSION, messages.CAPABILITIES, f"{messages.PROTOCOL}clientInfo", "traceparent")
+"""What the server gets of the `_meta` of a tool call. The rest would be arguments that nobody has judged."""
+
+T = TypeVar("T")
+
+
+class Call:
+    """One tool call. If the server needs input, the client gets that as a response and sends another request."""
+
+    def __init__(self, request: Message) -> None:
+        self.request, self.state, self.said = request, new_id(), "This call has no result yet"
+        self.results: asyncio.Queue[Message] = asyncio.Queue()
+        self.inputs: asyncio.Queue[Message] = asyncio.Queue()
+        self.task: asyncio.Task[None]
+        self.steps = itertools.count(1)
+
+
+class Proxy:
+    """``write`` sends JSON to the client. With ``only_tools`` the server's resources and prompts are closed."""
+
+    def __init__(self, server: Server, jobs: Jobs, write: Callable[[Any], None], *, only_tools: bool) -> None:
+        self._server, self._jobs, self._write = server, jobs, write
+        self._closed = ("task", "sampling", *(("resource", "prompt", "completion") if only_tools else ()))
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._requests: dict[Any, asyncio.Task[Message]] = {}
+        self._asking: dict[str, Call] = {}
+        self._order = asyncio.Lock()
+        server.heard = self._from_server
+
+    def from_client(self, line: bytes) -> None:
+        """Take one message or a batch."""
+        value = messages.parsed(line)
+        if value is None:
+            self._write(failure({}, messages.NOT_JSON, "not JSON; send one message in each line"))
+            return
+        batch = isinstance(value, list) and bool(value)
+        responses = [self._take(messages.checked(each)) for each in (value if batch else [value])]
+        self._start(self._respond(responses, batch=batch))
+
+    async def close(self) -> None:
+        """End all requests, which withdraws their jobs. A job whose handle the client has stays open."""
+        if self._tasks and self._server.gone.is_set():
+            await asyncio.wait(self._tasks, timeout=END_SEC_MAX)  # so that the client learns of the failures
+        for task in self._tasks:
+            _cancel(task)
+        if self._tasks:
+            await asyncio.wait(self._tasks, timeout=CLOSE_SEC_MAX)
+
+    def _start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        self._tasks.add(task := asyncio.create_task(work))
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def _from_server(self, message: Message) -> None:
+        if message["method"] in _SERVER_ASKS if "id" in message else _SERVER_TELLS.fullmatch(message["method"]):
+            self._write(message)
+        elif "id" in message:
+            self._start(self._tell(_not_relayed(message)))
+
+    async def _tell(self, message: Message) -> None:
+        async with self._order:
+            await self._server.send(message)
+
+    def _take(self, message: Message | None) -> asyncio.Task[Message] | Message | None:
+        """The response to a message, or the task that makes it; None if it needs none."""
+        if message is None:
+            return failure({}, messages.INVALID, "not a message of JSON-RPC")
+        method = message.get("method")
+        if method is not None and "id" in message:
+            if message["id"] in self._requests or len(self._requests) >= REQUESTS_MAX:
+                return failure(message, messages.INVALID, "this id is in use, or too many requests are open")
+            task = self._requests[message["id"]] = self._start(self._answer(message))
+            task.add_done_callback(lambda _: self._requests.pop(message["id"]))
+            return task
+        if method == "notifications/cancelled":
+            if is_id(which := part(message, "params").get("requestId")) and which in self._requests:
+                _cancel(self._requests[which])
+        elif method is None or method.startswith("notifications/"):  # a server may run a `tools/call` without an id
+            self._start(self._tell(message))
+        return None
+
+    async def _respond(self, taken: list[asyncio.Task[Message] | Message | None], *, batch: bool) -> None:
+        ended = await asyncio.gather(*[each for each in taken if isinstance(each, asyncio.Task)], return_exceptions=True)
+        if responses := [each for each in (*ended, *taken) if isinstance(each, dict)]:
+            self._write(responses if batch else responses[0])
+
+    async def _answer(self, request: Message) -> Message:
+        async with self._order:  # over HTTP a request could overtake `notifications/initialized`
+            self._narrow(part(request, "params", "capabilities"))
+            self._narrow(part(request, "params", "_meta", messages.CAPABILITIES))
+        try:
+            return await (self._call(request) if request["method"] == "tools/call" else self._relay(request))
+        except Exception:  # noqa: BLE001  # its text could hold raw output
+            LOGGER.exception("a request failed")
+            return _broken(request)
+
+    def _narrow(self, capabilities: Message) -> None:
+        for name in [name for name in capabilities if name.startswith(self._closed)]:
+            del capabilities[name]
+        part(capabilities, "extensions").pop(f"{messages.PROTOCOL}tasks", None)
+
+    async def _relay(self, request: Message) -> Message:
+        method = request["method"]
+        # A lenient server may take `Tools/Call` or `call_tool` for a tool call.
+        odd = "tool" in method.lower() or not re.fullmatch(r"[A-Za-z][A-Za-z0-9_./-]*", method)
+        if (odd and method != "tools/list") or method.lower().startswith(self._closed):
+            return _not_relayed(request)
+        response = await self._server.ask(request)
+        result = part(response, "result")
+        self._narrow(part(result, "capabilities"))
+        if method == "tools/list" and "tools" in result:
+            result["tools"] = [
+                # A client throws away a result that breaks `outputSchema`, as a redacted one or a worker's may.
+                {key: value for key, value in tool.items() if key not in ("outputSchema", "execution")}
+                for tool in messages.tools_in(response)
+                if topic_word(tool["name"]) != AGAIN
+            ] + ([] if part(request, "params").get("cursor") else [AGAIN_TOOL])
+        return response
+
+    async def _call(self, request: Message) -> Message:
+        params = part(request, "params")
+        if not isinstance(params.get("name"), str) or not isinstance(params.get("arguments"), dict | None):
+            return failure(request, messages.BAD_PARAMS, "a tool call needs a `name`, and `arguments` as an object")
+        if params.get("requestState") is None:
+            call = Call(request)
+            call.task = self._start(self._work(call))
+        elif (state := str(params["requestState"])) in self._asking:
+            call = self._asking.pop(state)
+            call.request = request
+            call.inputs.put_nowait(part(params, "inputResponses"))
+        else:
+            return failure(request, messages.BAD_PARAMS, "no call waits for this input")
+        ticking = self._start(self._tick(call))
+        try:
+            return await call.results.get()
+        except asyncio.CancelledError:
+            _cancel(call.task)
+            raise
+        finally:
+            ticking.cancel()
+
+    async def _tick(self, call: Call) -> None:
+        while True:
+            await asyncio.sleep(PROGRESS_SEC)
+            self._progress(call, call.said)
+
+    def _progress(self, call: Call, text: str) -> None:
+        call.said = text
+        if is_id(token := part(call.request, "params", "_meta").get("progressToken")):
+            self._write(notice("notifications/progress", progressToken=token, progress=next(call.steps), message=text))
+
+    async def _work(self, call: Call) -> None:
+        try:
+            result = await self._jobs.result(call.request["params"], partial(self._run, call), partial(self._progress, call))
+            call.results.put_nowait(success(call.request, result))
+        except Exception:  # noqa: BLE001  # as in `_answer`
+            LOGGER.exception("a tool call failed")
+            call.results.put_nowait(_broken(call.request))
+
+    async def _run(self, call: Call, tool: str, payload: Any) -> Message:
+        """Run what was permitted; the raw result. Raises Failed."""
+        call.said = "This call runs"
+        meta = {key: value for key, value in part(call.request, "params", "_meta").items() if key in _META}
+        more: Message = {}
+        while True:
+            response = await self._server.request("tools/call", name=tool, arguments=payload, _meta=meta, **more)
+            result = part(response, "result")
+            if result.get("resultType") != "input_required":
+                break
+            more = {"requestState": result["requestState"]} if "requestState" in result else {}
+            more["inputResponses"] = await self._input(call, part(result, "inputRequests"))
+        if "result" not in response:
+            raise Failed({"error": response.get("error")})
+        if result.get("isError"):
+            raise Failed(result)
+        return result
+
+    async def _input(self, call: Call, requests: Message) -> Message:
+        """The client's answers. The job stays the same, and the server's state stays here."""
+        if any(part(each).get("method") not in _SERVER_ASKS for each in requests.values()):
+            raise Failed({"error": {"message": "the tool needs sampling, which Sluicegate does not relay"}})
+        self._asking[call.state] = call
+        asked = {"resultType": "input_required", "inputRequests": requests, "requestState": call.state}
+        call.results.put_nowait(success(call.request, asked))
+        try:
+            async with asyncio.timeout(INPUT_SEC_MAX):
+                return await call.inputs.get()
+        finally:
+            self._asking.pop(call.state, None)
+
+
+def _cancel(task: asyncio.Task[Any]) -> None:
+    if not task.cancelling():  # a second time would interrupt the withdrawal
+        task.cancel()
+
+
+def _not_relayed(request: Message) -> Message:
+    return failure(request, messages.NO_METHOD, "Sluicegate does not relay this method")
+
+
+def _broken(request: Message) -> Message:
+    return failure(request, messages.INTERNAL, "the proxy failed, and its log says why; the request may have had effect")
