@@ -78,7 +78,7 @@ bench: $(STAMP) ## the figures of docs/figures.md; BENCH="jobs gate" measures on
 campaign: $(DEV_STAMP) browser ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
 	$(BIN)/python -m pytest tests --campaign $(TEST_FLAGS)
 
-LOCKED := clickhouse dev embedded engine web
+LOCKED := clickhouse dev embedded engine kafka web
 
 lock: $(STAMP) ## compile requirements.lock from pyproject.toml anew (LOCK_FLAGS=--upgrade raises versions)
 	$(BIN)/uv pip compile pyproject.toml $(LOCKED:%=--extra %) --universal --python-version 3.11 --generate-hashes \
