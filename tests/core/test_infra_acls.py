@@ -42,6 +42,7 @@ def test_each_login_may_what_its_row_says_and_no_more(login: str) -> None:
         foreign = (role == "worker" and spec.per == "pool" and login != f"worker.{member}") or (
             role in TIMER_OWNERS and spec.per == "owner" and role != member
         )
+        foreign |= role == "door" and spec.per == "pool"  # it never reads the grants of workers
         if role in spec.readers and not foreign:
             read.add(name)
     own = {"gate", "outputs", "desk", "workflows"} & {login}
