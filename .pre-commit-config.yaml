@@ -1,4 +1,4 @@
-# Hooks run from .venv (`make install` makes it), so they check with the very versions that `make check` uses.
+# Hooks run from .venv (`make install-dev` makes it), so they check with the very versions that `make check` uses.
 repos:
   - repo: local
     hooks:

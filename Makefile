@@ -4,32 +4,43 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
+DEV_STAMP := $(VENV)/.installed-dev
 # uv installs the lock in seconds where pip takes minutes; it comes from the lock, too.
 UV := $(BIN)/uv pip install --quiet --no-deps --python $(BIN)/python
 # Without compiled modules every process compiles all of them again: dozens of processes start in a demo or a test run.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install demo play browser test test-core test-broker check bench campaign lock
+.PHONY: help install install-dev demo play browser test test-core test-broker check bench campaign lock
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-install: $(STAMP) ## make .venv with everything the project needs (PYTHON=... chooses another interpreter)
+install: $(STAMP) ## make .venv with everything that running Sluicegate needs (PYTHON=... chooses another interpreter)
 
 # The stamp is written last: an install that was interrupted is begun again, a finished one costs nothing.
+# pyproject.toml says which packages are needed; the lock gives their versions and hashes. Of the tools, setuptools
+# installs the project, and pytest runs examples/test_your_policy.py.
 $(STAMP): requirements.lock pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
 		{ echo 'python 3.11 or newer is needed; name one: make install PYTHON=python3.12' >&2; exit 1; }
 	@test -x $(BIN)/python && $(BIN)/python -m pip --version >/dev/null 2>&1 || $(PYTHON) -m venv --clear $(VENV) || \
 		{ echo '`$(PYTHON) -m venv` does not work here; on Debian install python3-venv' >&2; exit 1; }
-	@echo "installing `grep -c '^[a-z].*==' requirements.lock` packages into $(VENV), once (about 1.5 GB on disk, up to a few minutes)"
+	@echo "installing packages into $(VENV), once (about 0.9 GB on disk, up to a few minutes)"
 	@awk '/^[a-z]/ { own = /^uv==/ } own' requirements.lock > $(VENV)/uv.txt
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes --no-deps -r $(VENV)/uv.txt
-	@$(UV) --require-hashes -r requirements.lock
+	@printf 'setuptools\npytest\n' | $(BIN)/uv pip compile --quiet --no-build --python $(BIN)/python - pyproject.toml \
+		--extra all --constraints requirements.lock --output-file $(VENV)/needed.txt
+	@$(UV) --require-hashes -r $(VENV)/needed.txt --constraints requirements.lock
 	@$(UV) --no-build-isolation -e .
 	@touch $@
 	@echo "installed; next: make demo"
+
+install-dev: $(DEV_STAMP) ## add the tools for development; the targets that need them do this by themselves
+
+$(DEV_STAMP): $(STAMP)
+	@$(UV) --require-hashes -r requirements.lock
+	@touch $@
 
 demo: $(STAMP) ## agents, reviewers and an attack on a real Kafka, in a minute (DEMO_FLAGS=--all for every scene)
 	$(BIN)/python -m sluicegate.examples.demo $(DEMO_FLAGS)
@@ -47,16 +58,16 @@ browser: ## find Chromium for the tests of the page, or install it (as root, fro
 # longer than 20 s is listed at the end.
 TESTS := $(BIN)/python -m pytest --numprocesses=2 --dist=loadfile --no-loadscope-reorder --durations=0 --durations-min=20
 
-test: $(STAMP) browser ## every test but the long ones (TEST_FLAGS="-k word" chooses some)
+test: $(DEV_STAMP) browser ## every test but the long ones (TEST_FLAGS="-k word" chooses some)
 	$(TESTS) tests $(TEST_FLAGS)
 
-test-core: $(STAMP) ## the tests that need no broker
+test-core: $(DEV_STAMP) ## the tests that need no broker
 	$(TESTS) tests/core $(TEST_FLAGS)
 
-test-broker: $(STAMP) browser ## the tests against an embedded Kafka and ClickHouse, and of the page in Chromium
+test-broker: $(DEV_STAMP) browser ## the tests against an embedded Kafka and ClickHouse, and of the page in Chromium
 	$(TESTS) tests/broker $(TEST_FLAGS)
 
-check: $(STAMP) ## lint, format and types
+check: $(DEV_STAMP) ## lint, format and types
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
@@ -64,7 +75,7 @@ check: $(STAMP) ## lint, format and types
 bench: $(STAMP) ## the figures of docs/figures.md; BENCH="jobs gate" measures only these
 	$(BIN)/python -m bench.main $(BENCH)
 
-campaign: $(STAMP) browser ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
+campaign: $(DEV_STAMP) browser ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
 	$(BIN)/python -m pytest tests --campaign $(TEST_FLAGS)
 
 LOCKED := clickhouse dev embedded engine web
