@@ -254,10 +254,11 @@ class Entry:
                 return None
             ends = [until_ms for until_ms in (*self._claims.values(), *self._snoozed.values()) if until_ms > now_ms]
             self._shown, self._shown_until_ms = self._view(self.asked, now_ms), min(ends, default=FOR_EVER_MS)
-        known = reader is None or any(vote.person == reader for vote in self.votes)
         if self.drawn is not None and self.ended is None and reader not in (None, *self._shown.excluded):
             return msgspec.structs.replace(self._shown, excluded=())  # it would name the first reviewer
-        return self._shown if known or not self.is_blind else self._blinded(self._shown)
+        if reader is None or not self.is_blind or any(vote.person == reader for vote in self.votes):
+            return self._shown
+        return self._blinded(self._shown)
 
     def texts(self) -> SealedTexts | None:
         """The encrypted texts of the request; None if it is not known yet."""

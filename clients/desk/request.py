@@ -29,6 +29,8 @@ def visible(text: str) -> str:
     Otherwise terminal sequences, bidirectional or zero-width characters could change what a person reads, and invisible
     letters could carry instructions for a model past them.
     """
+    if text.isascii() and text.isprintable():
+        return text
     inked = BLANK.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
     return "".join(
         f"\\u{ord(sign):04x}"
@@ -208,7 +210,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
 
     def held_by(self, person: str) -> bool:
         """Whether a person has claimed the request."""
-        return any(claim.person == person for claim in self.claims)
+        return bool(self.claims) and any(claim.person == person for claim in self.claims)
 
 
 class VerdictAnswer(msgspec.Struct, frozen=True, kw_only=True):

@@ -6,8 +6,10 @@ has changed. Pure.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+
+from msgspec.structs import astuple
 
 from sluicegate.policies.people.thresholds import Said, Thresholds
 from sluicegate.schemas.records import RuleRef, Threshold, TierWord, VerdictWord
@@ -136,14 +138,31 @@ def offered(
     first. Requests that the person holds or has put off are left out.
     """
     acting = tuple(acts_for)
-    free = [
-        request
-        for request in requests
-        if all(each.person != person for each in (*request.claims, *request.snoozed))
-        and may_decide(terms, request, person, acting, at_ms)
-        and has_room(terms, request)
-    ]
-    return sorted(free, key=lambda request: (_left_ms(request, at_ms) / WEIGHTS[request.tier], request.created_at_ms))
+    answers: dict[Hashable, bool] = {}
+
+    def is_free(request: Offer) -> bool:
+        if request.claims or request.snoozed or request.votes:
+            return (
+                all(each.person != person for each in (*request.claims, *request.snoozed))
+                and may_decide(terms, request, person, acting, at_ms)
+                and has_room(terms, request)
+            )
+        # A long queue has many requests that nobody has touched, of few kinds.
+        kind = _kind(request)
+        if kind not in answers:
+            answers[kind] = may_decide(terms, request, person, acting, at_ms)
+        return answers[kind]
+
+    free = [request for request in requests if is_free(request)]
+    # Two stable sorts: a tuple for each request would start the garbage collector, which then stalls a page.
+    free.sort(key=lambda request: request.created_at_ms)
+    return sorted(free, key=lambda request: _left_ms(request, at_ms) / WEIGHTS[request.tier])
+
+
+def _kind(offer: Offer) -> Hashable:
+    """All that `may_decide` reads of a request without votes."""
+    barred = (offer.agent_owner, offer.on_behalf_of, *offer.excluded, *offer.approved_by)
+    return barred, tuple(offer.queues), tuple(offer.rules), *map(astuple, offer.thresholds)
 
 
 def _left_ms(offer: Offer, at_ms: int) -> int:

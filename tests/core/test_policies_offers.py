@@ -13,7 +13,7 @@ from clients_events import approval_request
 from world import CODEC, PEOPLE, World, policy_files
 
 from sluicegate.clients.desk.fold import DeskFold
-from sluicegate.clients.desk.request import Request
+from sluicegate.clients.desk.request import Claim, Request, Vote
 from sluicegate.policies.people.offers import has_room, may_decide, offered
 from sluicegate.processors.turn.control import Control
 from sluicegate.schemas.events import Duty, Handled, Handling, Threshold
@@ -112,6 +112,27 @@ def test_request_has_as_many_places_as_it_takes_people(world: World) -> None:
     for person, free in (("ken", True), ("mia", True), ("rosa", False)):
         assert has_room(terms(world), view(world, "r1")) == free
         assert claims(world, person, "r1") == free
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        {"queues": ("leads",)},
+        {"rules": ("a/b",)},
+        {"thresholds": (Threshold(layer="a", rule="c", groups="leads"),)},
+        {"agent_owner": "ken"},
+        {"on_behalf_of": "ken"},
+        {"excluded": ("ken",)},
+        {"approved_by": ("ken",)},
+        {"snoozed": (Claim("ken", 1),)},
+        {"votes": (Vote(person="ken", verdict="approve", at_ms=1),)},
+    ],
+)
+def test_similar_requests_get_their_own_answers(world: World, more: dict[str, Any]) -> None:
+    """One field that bars a person is enough, even if the request before it is the same in all others."""
+    asks(world, "r1", thresholds=[Threshold(layer="a", rule="b", groups="leads")])
+    free = msgspec.structs.replace(view(world, "r1"), rules=("a/c",))
+    assert offered(terms(world), [free, msgspec.structs.replace(free, **more)], "ken") == [free]
 
 
 def test_most_urgent_comes_first(world: World) -> None:

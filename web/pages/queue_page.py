@@ -18,11 +18,11 @@ def fitting(visit: Visit) -> list[Request]:
     """The open requests that match the filters in the address."""
     queue, kind, words = visit.asked("queue"), visit.asked("kind"), visit.asked("words").lower().split()
     found = visit.world.desk.requests(queue or None, reader=visit.me.id)
-    return [
-        request
-        for request in found
-        if (not kind or request.kind == kind) and all(word in _text(request) for word in words)
-    ]
+    if kind:
+        found = [request for request in found if request.kind == kind]
+    for word in words:
+        found = [request for request in found if word in _text(request)]
+    return found
 
 
 def _text(request: Request) -> str:
