@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 from collections.abc import Sequence
 from functools import cache
@@ -129,6 +130,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
 
 def main() -> None:
     """The console script."""
+    gc.freeze()  # what is imported stays, so the garbage collector need not look at it again, nor at the exit
     sys.exit(run())
 
 

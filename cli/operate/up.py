@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import signal
 import time
-import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -197,6 +196,8 @@ def _table(states: list[ProcessState]) -> Table:
 
 def _lag(state: ProcessState) -> int | None:
     """Records that a process has still to read, as it reports; None when it reports nothing."""
+    import urllib.request
+
     from sluicegate.infra.supervisor import health_url
 
     if state.health_port is None:
