@@ -31,9 +31,9 @@ from sluicegate.streams.log.clickhouse import Place, ReadingRoom
 from sluicegate.streams.log.tables import LOG_ENDS, LOG_IDENTITY
 
 WRITE_EVERY_SEC: Final = 1.0
-"""A table is written at most this often: many small parts would cost ClickHouse more than they are worth."""
+"""A batch that is not full is written at most this often, because each insert has a high fixed cost."""
 DISCOVER_EVERY_SEC: Final = 5.0
-BATCH_ROWS_MAX: Final = 50_000
+BATCH_ROWS_MAX: Final = 20_000
 BATCH_BYTES_MAX: Final = 64 * 1024 * 1024
 POLL_SEC: Final = 0.05
 IDLE_SEC: Final = 0.25
@@ -86,7 +86,8 @@ class Projector:
                 "enable.partition.eof": True,
                 "auto.offset.reset": "error",
                 "isolation.level": "read_committed",
-                "queued.max.messages.kbytes": 65_536,
+                "queued.max.messages.kbytes": 8_192,  # the process keeps the memory that a backlog once took
+                "fetch.queue.backoff.ms": 50,  # with the default of a second, a full queue can run empty
                 "fetch.min.bytes": 65_536,  # it writes once a second, so the broker may gather what comes
             }
         )
@@ -180,20 +181,15 @@ class Projector:
         if now >= self._due["discover"]:
             self._due["discover"] = now + DISCOVER_EVERY_SEC
             self._discover()
-        batch = self._batch
+        batch, consumer, count_max = self._batch, self._consumer, RECORDS_PER_POLL_MAX
+        more = consumer.consume(count_max, POLL_SEC) if batch.events else arrived(consumer, count_max, IDLE_SEC)
+        quiet = not self._take(more)
         full = len(batch.events) >= BATCH_ROWS_MAX or batch.size_bytes >= BATCH_BYTES_MAX
-        if full:
-            time.sleep(max(min(self._due["write"] - now, POLL_SEC), 0))
-            quiet = False
-        else:
-            consumer, count_max = self._consumer, RECORDS_PER_POLL_MAX
-            more = consumer.consume(count_max, POLL_SEC) if batch.events else arrived(consumer, count_max, IDLE_SEC)
-            quiet = not self._take(more)
         if batch.events and not self._due["latest"]:
             self._due["latest"] = time.monotonic() + WRITE_EVERY_SEC
         now = time.monotonic()
         # What comes together is written together: a batch waits for a quiet moment, but no longer than a second.
-        if batch.events and now >= self._due["write"] and (quiet or full or now >= self._due["latest"]):
+        if full or (batch.events and now >= self._due["write"] and (quiet or now >= self._due["latest"])):
             self._write()
         elif not batch.events:
             self._reach()

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import clickhouse_connect
 import msgspec
+from clickhouse_connect.datatypes.base import ClickHouseType
 from clickhouse_connect.driver.client import Client
 from clickhouse_connect.driver.exceptions import ClickHouseError
 
@@ -33,6 +34,12 @@ READER_MEMORY_BYTES_MAX: Final = 1024 * 1024 * 1024
 READERS: Final = 3
 """Number of queries that can run at the same time, so that a long one does not block the others."""
 
+EMBEDDED_OPTIONS: Final = {
+    "background_processing_pool_task_sleep_seconds_when_no_work_multiplier": 4,
+    "background_streaming_processing_pool_task_sleep_seconds_when_no_work_multiplier": 4,
+}
+"""Each table looks for background work, and waits longer each time it finds none; an insert wakes it. With the default
+factor of 1.1 our tables take 2 % of a core for minutes."""
 WRITE_SETTINGS: Final = {"max_threads": 1, "max_insert_threads": 1, "async_insert": 0}
 """One insert makes one part, in order, and is complete when it returns. Resuming after a crash depends on that."""
 READ_SETTINGS: Final = {
@@ -121,13 +128,16 @@ class ReadingRoom:
         if dsn.startswith(EMBEDDED):
             Path(dsn.removeprefix(EMBEDDED)).mkdir(mode=0o700, parents=True, exist_ok=True)
         self._writer = self._open({})
+        self._types: dict[tuple[str, ...], Sequence[ClickHouseType]] = {}
+        """Column types by table and column names. Asking for them takes a fifth of the time of a small insert."""
         self._is_prepared = False
         self._readers: queue.LifoQueue[Client] = queue.LifoQueue()
         """Free connections for reading; each takes one query at a time."""
 
     def _open(self, settings: Mapping[str, Any], database: str | None = None) -> Client:
+        more: dict[str, Any] = {"chdb_options": EMBEDDED_OPTIONS} if self.dsn.startswith(EMBEDDED) else {}
         try:
-            return clickhouse_connect.get_client(dsn=self.dsn, database=database, settings=dict(settings))
+            return clickhouse_connect.get_client(dsn=self.dsn, database=database, settings=dict(settings), **more)
         except Exception as error:  # noqa: BLE001  # the driver raises many kinds of errors; all mean the same here
             raise Unavailable(
                 f"ClickHouse does not open at `{_without_password(self.dsn)}` ({_engine_text(error)}); "
@@ -157,9 +167,14 @@ class ReadingRoom:
 
     def insert(self, table: str, names: Sequence[str], columns: Sequence[Sequence[Any]]) -> None:
         """Write rows, column by column, as one part. After an error the outcome is unknown: call `resume` first."""
-        self._writer.insert(
-            table, columns, column_names=names, database=self.database, column_oriented=True, settings=WRITE_SETTINGS
+        key = (table, *names)
+        context = self._writer.create_insert_context(
+            table, names, self.database, self._types.get(key), column_oriented=True, settings=WRITE_SETTINGS
         )
+        self._types[key] = context.column_types
+        data = list(columns)
+        self._writer.insert(data=data, context=context)
+        data.clear()  # the context refers to itself, so it would keep the rows until a full garbage collection
 
     def filled(self) -> set[str]:
         """The names of the tables that have rows."""

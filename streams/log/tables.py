@@ -26,6 +26,7 @@ UNDECODABLE: Final = "undecodable"
 """The type of a record that is not an event; its place, key and hash are stored, too."""
 
 SEALED: Final = "Sealed"
+_SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 _PRIMITIVES: Final = {
     "string": "String",
     "bytes": "String",
@@ -113,9 +114,10 @@ def body_of(event: Event) -> dict[str, Any]:
 def unsealed_body(value: Any) -> Any:
     """An event for storage: envelopes reduced to algorithm, key id and size, other bytes as text."""
     if isinstance(value, dict):
-        if "nonce" in value and "bytes" in value and "key_id" in value and "algorithm" in value:
+        # The headers in a dead letter can have the same names, but their values are all bytes.
+        if "nonce" in value and "bytes" in value and "key_id" in value and isinstance(value.get("algorithm"), str):
             return {"algorithm": value["algorithm"], "key_id": value["key_id"], "size_bytes": len(value["bytes"])}
-        return {key: unsealed_body(inner) for key, inner in value.items()}
+        return {key: inner if type(inner) in _SCALARS else unsealed_body(inner) for key, inner in value.items()}
     if isinstance(value, list):
         return [unsealed_body(inner) for inner in value]
     return text_of(value) if isinstance(value, bytes) else value

@@ -15,6 +15,7 @@ from confluent_kafka import Producer
 from fixtures_clickhouse import CODEC, rows, sample
 from fixtures_kafka import TenantFactory
 from house import ROOT
+from waiting import until
 
 from sluicegate.clients.auditor import Auditor
 from sluicegate.processors.clickhouse.projector import Projector
@@ -142,6 +143,23 @@ def test_a_new_projector_goes_on_where_events_end(tenant: TenantFactory, room: R
             assert projector.status().events == 1
     assert rows(room, "SELECT groupArray(offset) FROM events") == [[[0, 1]]]
     assert rows(room, "SELECT count() FROM intents") == [[2]]
+
+
+def test_a_full_batch_is_written_at_once(
+    tenant: TenantFactory, room: ReadingRoom, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With a backlog the projector does not wait between two writes."""
+    for name, value in {"WRITE_EVERY_SEC": 3_600, "BATCH_ROWS_MAX": 1}.items():
+        monkeypatch.setattr(f"sluicegate.processors.clickhouse.projector.{name}", value)
+    settings = tenant()
+    writer = Writer(settings)
+    with running(settings, room) as projector:
+        writer.write("job.intents", b"first")
+        writer.flush()
+        until(lambda: projector.status().events == 1)
+        writer.write("job.intents", b"second")
+        writer.flush()
+        until(lambda: projector.status().events == 2)
 
 
 def test_a_store_takes_one_log_only(tenant: TenantFactory, room: ReadingRoom) -> None:

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import sys
 from typing import Final
 
 from fixtures_clickhouse import SECRET, project, record, rows, sample
@@ -80,6 +81,21 @@ def test_a_dead_letter_keeps_no_value(room: ReadingRoom) -> None:
         ["some application", "some reason", len(SECRET)]
     ]
     assert PAYLOAD not in rows(room, "SELECT body FROM events")[0][0]
+
+
+def test_headers_are_never_taken_for_an_envelope(room: ReadingRoom) -> None:
+    """A writer chooses the names of its headers. Those of an envelope's fields do not stop the projector."""
+    names = ("algorithm", "key_id", "nonce", "bytes")
+    project(room, [record("dead.letters", 0, sample("DeadLetter", headers=dict.fromkeys(names, b"x")))])
+    assert rows(room, "SELECT headers FROM dead_letters") == [[dict.fromkeys(names, "x")]]
+
+
+def test_written_rows_are_not_kept_in_memory(room: ReadingRoom) -> None:
+    """After an insert nothing refers to its columns any more, without waiting for the garbage collector."""
+    column = ["job.intents"]
+    before = sys.getrefcount(column)
+    room.insert("events", ["topic"], [column])
+    assert sys.getrefcount(column) == before
 
 
 def test_a_missing_envelope_is_null(room: ReadingRoom) -> None:
