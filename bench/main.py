@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from bench import desk, figures, gate, jobs, latency, projection, review, trust
+from bench import desk, figures, gate, jobs, latency, projection, review, trust, verify
 from bench.figures import Findings
 from bench.stage import Stage
 
@@ -79,6 +79,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "desk": lambda stage, found, size: desk.measure(
         stage, found, rounds=min(size.rounds, 3), load=desk.WHOLE if size.rounds > 1 else desk.QUICK
     ),
+    "verify": lambda stage, found, size: verify.measure(stage, found, count=size.events // 2),
     "review": lambda _, found, size: review.measure(found, rounds=size.rounds, count=size.intents // 20),
     "trust": lambda _, found, size: trust.measure(found, trust.WHOLE if size.rounds > 1 else trust.TINY),
 }

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from sluicegate.processors.verify.report import Report
     from sluicegate.processors.verify.rows import RoomReport
     from sluicegate.streams.log.reading import Log
+    from sluicegate.streams.log.scratch import StoredRecords
     from sluicegate.streams.settings import Settings
 
 FAULTS_SHOWN: Final = 20
@@ -46,7 +47,7 @@ def verify(
     out = Output(as_json)
     found = settings()
     rows: RoomReport | None = None
-    read: Log | None = None
+    read: Log[StoredRecords] | None = None
     if log is None:
         from sluicegate.cli.audit.verify_log import verify_since, verify_whole
 
@@ -111,11 +112,11 @@ def verify_copy(found: Settings, path: Path) -> Report:
     from sluicegate.cli.audit.verify_log import timed, verifier_of
     from sluicegate.streams.log.copy import read_head, read_records
 
-    head, records = read_head(path), list(read_records(path))
+    head, records = read_head(path), read_records(path)
     return timed(lambda: verifier_of(found, *head).run(records))
 
 
-def _compared(out: Output, found: Settings, log: Log, report: Report) -> RoomReport:
+def _compared(out: Output, found: Settings, log: Log[StoredRecords], report: Report) -> RoomReport:
     from sluicegate.cli.audit.verify_log import verify_room
     from sluicegate.clients.auditor import Auditor
     from sluicegate.schemas.codec import Codec
@@ -127,7 +128,7 @@ def _compared(out: Output, found: Settings, log: Log, report: Report) -> RoomRep
         return verify_room(Auditor(found), codec, log, lambda: spans(found, log.ends)[1], report)
 
 
-def _copied(out: Output, file: Path, log: Log) -> None:
+def _copied(out: Output, file: Path, log: Log[StoredRecords]) -> None:
     from sluicegate.streams.log.copy import write_copy
 
     try:

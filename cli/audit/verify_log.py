@@ -21,7 +21,8 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS
 from sluicegate.streams.keys import folder as keys
-from sluicegate.streams.log.reading import KEYED, Log, Place, log_topics, read_joined, read_log, spans
+from sluicegate.streams.log.reading import KEYED, Log, Place, log_topics, read_into, read_joined, spans
+from sluicegate.streams.log.scratch import StoredRecords
 from sluicegate.streams.settings import Settings
 
 CONFIRMED_BY: Final = 3
@@ -61,19 +62,19 @@ def timed(run: Callable[[], Report]) -> Report:
     return report
 
 
-def verify_whole(found: Settings, out: Output) -> tuple[Report, Log]:
+def verify_whole(found: Settings, out: Output) -> tuple[Report, Log[StoredRecords]]:
     """Verify the whole log on the broker; also returns what was read."""
 
-    def look() -> tuple[Report, Log]:
+    def look() -> tuple[Report, Log[StoredRecords]]:
         with out.working("reading the log"):
-            log = read_log(found)
+            log = read_into(StoredRecords, found)
         with out.working("recomputing"):
             return timed(lambda: verifier_of(found, log.tenant, log.partitions, log.starts).run(log.records)), log
 
     return _confirmed(look)
 
 
-def verify_since(found: Settings, path: Path, whole: bool, out: Output) -> tuple[Report, Log | None]:
+def verify_since(found: Settings, path: Path, whole: bool, out: Output) -> tuple[Report, Log[StoredRecords] | None]:
     """Verify what is new since the checkpoint in a file, and write the next checkpoint when all is clean.
 
     Without a file, with ``whole``, and when anything new does not match, the whole log is verified and also returned:
@@ -83,7 +84,7 @@ def verify_since(found: Settings, path: Path, whole: bool, out: Output) -> tuple
     before = _read(found, path, master)
     made: list[Checkpoint] = []
 
-    def look(since: Checkpoint | None = None) -> tuple[Report, Log]:
+    def look(since: Checkpoint | None = None) -> tuple[Report, Log[StoredRecords]]:
         with out.working("reading the log"):
             log = _grown(found, since)
         with out.working("recomputing"):
@@ -93,7 +94,7 @@ def verify_since(found: Settings, path: Path, whole: bool, out: Output) -> tuple
             made.append(verifier.checkpoint())
         return report, log
 
-    log: Log | None = None
+    log: Log[StoredRecords] | None = None
     report = look(before)[0] if before is not None and not whole else None
     if report is None or not report.clean:
         if report is not None:
@@ -108,7 +109,7 @@ def verify_since(found: Settings, path: Path, whole: bool, out: Output) -> tuple
     return report, log
 
 
-def _confirmed(look: Callable[[], tuple[Report, Log]]) -> tuple[Report, Log]:
+def _confirmed(look: Callable[[], tuple[Report, Log[StoredRecords]]]) -> tuple[Report, Log[StoredRecords]]:
     """Look until nothing is wrong, or until every look has found the same faults.
 
     The ends of many partitions are not read at one moment: under load a decision may have been read, but not the grant
@@ -125,7 +126,7 @@ def _confirmed(look: Callable[[], tuple[Report, Log]]) -> tuple[Report, Log]:
     return report, log
 
 
-def _grown(found: Settings, since: Checkpoint | None) -> Log:
+def _grown(found: Settings, since: Checkpoint | None) -> Log[StoredRecords]:
     """What a growing log holds after a checkpoint.
 
     The ends are taken of what steps write first, then of their journals, then of their inputs. So nothing is read that
@@ -144,7 +145,7 @@ def _grown(found: Settings, since: Checkpoint | None) -> Log:
         ends |= highs
     begin = {} if since is None else {at: end for at, end in since.ends.items() if at[0] not in (COMMANDS, SNAPSHOTS)}
     reached, records = read_joined(found, begin, starts, ends)
-    return Log(found.tenant, topics[KEYED], reached, ends, records)
+    return Log(found.tenant, topics[KEYED], reached, ends, StoredRecords(records))
 
 
 def _read(found: Settings, path: Path, master: bytes) -> Checkpoint | None:
@@ -166,7 +167,9 @@ def _write(path: Path, content: bytes) -> None:
         raise BadInput(f"checkpoint `{path}` cannot be written ({error.strerror}); give another file") from None
 
 
-def verify_room(auditor: Auditor, codec: Codec, log: Log, ends_now: Callable[[], Spans], report: Report) -> RoomReport:
+def verify_room(
+    auditor: Auditor, codec: Codec, log: Log[Any], ends_now: Callable[[], Spans], report: Report
+) -> RoomReport:
     """Compare every row in ClickHouse with the log; faults go into ``report``.
 
     ``ends_now`` returns the ends of the log after the rows were read. Raises Unavailable without an answer.

@@ -83,12 +83,12 @@ def chained(chains: Mapping[Partition, Chain], records: Iterable[Record], starts
 
 
 def compare_chains(before: Checkpoint, records: Iterable[Record], starts: Offsets, report: Report) -> None:
-    """Report partitions whose records before a checkpoint have changed since.
+    """Report partitions whose records before a checkpoint have changed since. Each partition must be in order.
 
     A partition cannot be compared if Kafka has deleted more of its records since.
     """
-    below = [record for record in records if record.offset < before.ends.get(position_of(record)[:2], 0)]
-    found = chained({}, sorted(below, key=position_of), starts)
+    below = (record for record in records if record.offset < before.ends.get(position_of(record)[:2], 0))
+    found = chained({}, below, starts)
     for (topic, partition), chain in before.chains.items():
         if starts.get((topic, partition), 0) <= chain.start and found.get((topic, partition)) != chain:
             end = before.ends[topic, partition]

@@ -25,7 +25,7 @@ CLOCKS_APART_MS: Final = 2 * 3_600_000
 
 
 class ControlHistory:
-    """Every state of control, by offset. Faults go into ``report``."""
+    """Every state of control, by offset. Faults go into the ``report`` of each call."""
 
     def __init__(
         self,
@@ -35,7 +35,6 @@ class ControlHistory:
         trusted: tuple[dict[str, Ed25519Verifier], dict[str, Ed25519Verifier]],
         keys: Keyring,
         draws: Draws,
-        report: Report,
     ) -> None:
         """``trusted`` are those who may command, and those who may report incidents."""
         self._codec = codec
@@ -44,17 +43,14 @@ class ControlHistory:
         self._operators, self._reporters = trusted
         self._keys = keys
         self._draws = draws
-        self._report = report
         self._commands: dict[int, Record] = {}
         self._command_offsets: list[int] = []
         self._controls: dict[tuple[str, int], Control] = {}
         self._states: dict[int, ControlState] = {}
         self._snapshots: dict[int, Folded | None] = {}
         self.erasures = Erasures()
-        self.spoken_of: set[int] = set()
-        """The offsets of snapshots that a gate has acknowledged."""
 
-    def fold(self, snapshots: list[Record], commands: list[Record]) -> None:
+    def fold(self, snapshots: list[Record], commands: list[Record], report: Report) -> None:
         """Fold both topics, completely and in order."""
         fold = ControlFold(self._codec, self._tenant, self._operators, snapshot_terms)
         state = ControlState()
@@ -76,7 +72,7 @@ class ControlHistory:
                 self._draws.learn_key(event)
             fault = difference_fault(event, before, state)
             if fault is not None:
-                self._report.fault("difference", record, fault)
+                report.fault("difference", record, fault)
 
     def control(self, processor: str, offset: int) -> Control | None:
         """The control of a processor at an offset; None if there is no such offset."""
@@ -94,28 +90,28 @@ class ControlHistory:
             )
         return self._controls[processor, offset]
 
-    def check_acknowledged(self, record: Record, event: Acknowledged) -> None:
-        """Check that a gate acknowledged what is at that offset."""
+    def check_acknowledged(self, record: Record, event: Acknowledged, report: Report, spoken_of: set[int]) -> None:
+        """Check that a gate acknowledged what is at that offset. The offset of a snapshot goes into ``spoken_of``."""
         state = self._states.get(event.control_offset) if event.topic == COMMANDS else None
         known = self._snapshots.get(event.control_offset) if event.topic == SNAPSHOTS else None
         last = known if state is None else state.last
         active = None if state is None or state.active is None else state.active.name
         if last != Folded(event.command_id, event.accepted, event.code) or event.policy_snapshot != active:
             where = f"at offset {event.control_offset} of `{event.topic}`"
-            self._report.fault("acknowledgement", record, f"does not match the record {where}")
+            report.fault("acknowledgement", record, f"does not match the record {where}")
         elif record.key != f"gate/{event.instance}".encode():
-            self._report.fault("acknowledgement", record, f"gate `{event.instance}` writes under another key")
+            report.fault("acknowledgement", record, f"gate `{event.instance}` writes under another key")
         elif event.topic == SNAPSHOTS:
-            self.spoken_of.add(event.control_offset)
+            spoken_of.add(event.control_offset)
 
-    def check_snapshots(self) -> None:
-        """Check that a gate has refused every invalid snapshot."""
+    def check_snapshots(self, spoken_of: list[int], report: Report) -> None:
+        """Check that a gate has refused every invalid snapshot. ``spoken_of`` are the acknowledged offsets."""
         for offset, folded in self._snapshots.items():
-            if folded is not None and not folded.accepted and offset not in self.spoken_of:
+            if folded is not None and not folded.accepted and offset not in spoken_of:
                 message = f"invalid (`{folded.code}`), but no gate has refused it: none was running when it was written"
-                self._report.fault("snapshot", (SNAPSHOTS, 0, offset), message)
+                report.fault("snapshot", (SNAPSHOTS, 0, offset), message)
 
-    def check(self, record: Record, event: Any, reached: int) -> None:
+    def check(self, record: Record, event: Any, reached: int, report: Report) -> None:
         """Check an event's control offset: never below the one before it, nor above what existed at its time."""
         newer = self._commands.get(reached)
         if (
@@ -123,19 +119,19 @@ class ControlHistory:
             and newer is not None
             and newer.timestamp_ms + CONTROL_AGE_MS_MAX < record.timestamp_ms
         ):
-            self._report.fault(
+            report.fault(
                 "control_offset", record, f"control offset {event.control_offset} after {reached} had been reached"
             )
         command = self._commands.get(event.control_offset)
         following = self._following(event.control_offset)
         if following is not None and following.timestamp_ms + CLOCKS_APART_MS < record.timestamp_ms:
-            self._report.fault(
+            report.fault(
                 "control_offset",
                 record,
                 f"judged under {event.control_offset}, hours after the command at {following.offset} was written",
             )
         if command is not None and command.timestamp_ms > record.timestamp_ms + CLOCKS_APART_MS:
-            self._report.fault(
+            report.fault(
                 "control_offset", record, f"the command at {event.control_offset} was written after this event"
             )
 

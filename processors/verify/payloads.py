@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Any, Final
 
 import msgspec
@@ -19,33 +19,68 @@ import msgspec
 from sluicegate.policies.rules.windows import window_of
 from sluicegate.processors.turn.control import GRANTS, INTENTS, Control
 from sluicegate.processors.turn.turn import Overlay, ProcessorStep
-from sluicegate.processors.verify.draws import Draws
-from sluicegate.processors.verify.recalled import Recalled, Replayed
+from sluicegate.processors.verify.draws import DRAWN_ON
+from sluicegate.processors.verify.recalled import Drawn, Recalled, Replayed
 from sluicegate.processors.verify.report import AS_RECORDED, ERASED, RECOMPUTED
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import KeyErased, SealingError
-from sluicegate.schemas.events import ApprovalRequest, Command, Decision, Event, Grant, Intent
+from sluicegate.schemas.events import (
+    ApprovalRequest,
+    AuditDrawn,
+    Command,
+    Decision,
+    Event,
+    Grant,
+    Intent,
+    SecondReviewDrawn,
+)
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.key_ids import job_digits, parse_key_id
 from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import Keyring
-from sluicegate.streams.contract.engine import Out, Record, Store, position_of
+from sluicegate.streams.contract.engine import Out, Position, Record, Store, position_of
+from sluicegate.streams.log.scratch import Lists, StoredRecords, Table
 
 TRUTHS_MAX: Final = 6
 """The journal has 0 and 1 for false and true. For so many facts of a decision, both readings are tried."""
+CHANGES_BYTES_MAX: Final = 4_000_000
+"""After so many bytes were written to the state of a key, it moves from memory to a file."""
 RETRY_COUNT: Final = "retry_count"
 Group = Sequence[tuple[Record, Any]]
 """The journal events of one input, with their records."""
 
 
-class Memory(dict[str, bytes]):
-    """The state of one key while it is replayed."""
+class KeyState:
+    """The state of one key while it is replayed: the latest changes in memory, the rest in a temporary file."""
+
+    def __init__(self, entries: Mapping[str, bytes]) -> None:
+        self._latest: dict[str, bytes | None] = dict(entries)
+        self._older: Table[str, bytes] = Table(str, bytes)
+        self._written_bytes = 0
+
+    def get(self, name: str) -> bytes | None:
+        return self._latest[name] if name in self._latest else self._older.get(name)
 
     def set(self, name: str, value: bytes) -> None:
-        self[name] = value
+        self._latest[name] = value
+        self._written_bytes += len(name) + len(value)
+        if self._written_bytes > CHANGES_BYTES_MAX:
+            self._move_to_file()
 
     def delete(self, name: str) -> None:
-        self.pop(name, None)
+        self._latest[name] = None
+
+    def entries(self) -> dict[str, bytes]:
+        """The whole state, in memory."""
+        return {name: value for name, value in {**self._older, **self._latest}.items() if value is not None}
+
+    def _move_to_file(self) -> None:
+        for name, value in self._latest.items():
+            if value is None:
+                del self._older[name]
+            else:
+                self._older[name] = value
+        self._latest, self._written_bytes = {}, 0
 
 
 class Noticing:
@@ -118,27 +153,34 @@ class Turned(msgspec.Struct):
 class Replayer:
     """Runs the turns of one log again. Erased content is answered from the journal."""
 
-    def __init__(self, codec: Codec, keys: Noticing, draws: Draws, records: Callable[..., Iterable[Record]]) -> None:
-        """``records`` returns the records of all topics whose names begin with one of its arguments."""
+    def __init__(self, codec: Codec, keys: Noticing, records: StoredRecords) -> None:
         self._codec = codec
         self._keys = keys
-        self._draws = draws
-        self._records: Callable[..., Iterable[Record]] | None = records
-        self._requests: dict[str, ApprovalRequest] = {}
-        self._payloads: dict[str, Sealed] = {}
-        self._intents: dict[str, Intent] = {}
-        self._decisions: dict[tuple[bytes, str, str], list[Decision]] = defaultdict(list)
-        self._unsure: dict[bytes, set[str]] = defaultdict(set)
-        """For each key of state, the computed facts that depend on erased payloads; `*` means all windows."""
+        self._records = records
+        self._learned = False
+        self._requests: Table[str, ApprovalRequest] = Table(str, ApprovalRequest)
+        self._payloads: Table[str, Sealed] = Table(str, Sealed)
+        self._intents: Table[str, Intent] = Table(str, Intent)
+        self._decisions: Lists[tuple[bytes, str, str], Decision] = Lists(tuple[bytes, str, str], Decision)
+
+    @cached_property
+    def _draws(self) -> Table[Position, Drawn]:
+        """The recorded draws, by cause. They are used for epochs whose key is not known here."""
+        found: Table[Position, Drawn] = Table(Position, Drawn)
+        for record in self._records.of(*DRAWN_ON):
+            if isinstance(event := self._codec.decode_or_none(record.value), (AuditDrawn, SecondReviewDrawn)):
+                found[event.cause.topic, event.cause.partition, event.cause.offset] = Drawn(event.epoch, event.drawn)
+        return found
 
     def _learn(self) -> None:
         """Read what may be needed from the log, once, and only if something is erased."""
-        if self._records is None:
+        if self._learned:
             return
-        for record in self._records(GRANTS, INTENTS, "approval.requests", "job.decisions"):
+        grants = [topic for topic in self._records.partitions if topic.startswith(GRANTS)]
+        for record in self._records.of(*grants, INTENTS, "approval.requests", "job.decisions"):
             event = self._codec.decode_or_none(record.value)
             if isinstance(event, Decision):
-                self._decisions[record.key, event.job_id, event.job_hash].append(event)
+                self._decisions.append((record.key, event.job_id, event.job_hash), event)
             elif isinstance(event, Intent):
                 if record.key.startswith(WORKFLOW.encode()):
                     self._intents.setdefault(event.job_id, event)
@@ -146,15 +188,27 @@ class Replayer:
                 self._requests[event.request_id] = event
             elif isinstance(event, (ApprovalRequest, Grant)):
                 self._payloads[event.job_hash] = event.payload
-        self._records = None
+        self._learned = True
 
-    def run(self, step: ProcessorStep, store: Store, source: Record, control: Control, group: Group) -> Turned:
-        """Run a turn so that it matches the log if possible. Raises what the step raises."""
+    def run(
+        self,
+        step: ProcessorStep,
+        store: Store,
+        source: Record,
+        control: Control,
+        group: Group,
+        unsure_of: dict[bytes, set[str]],
+    ) -> Turned:
+        """Run a turn so that it matches the log if possible. Raises what the step raises.
+
+        ``unsure_of`` has, for each key of state, the computed facts that depend on erased payloads; `*` means all
+        windows. The turn adds to it.
+        """
         self._keys.erased.clear()
-        control = Replayed(control, self._draws.said.get(position_of(source)))
+        control = Replayed(control, lambda: self._draws.get(position_of(source)))
         first = self._run(step, store, source, control, RECOMPUTED)
         erased = dict(self._keys.erased)
-        unsure = self._unsure.get(source.key, set())
+        unsure = unsure_of.get(source.key, set())
         # A workflow's journal can match although the run submits another payload.
         same = _fits(step, first, group) and not (erased and step.processor.name == "workflows")
         if same or not (erased or unsure):
@@ -171,7 +225,7 @@ class Replayer:
             if _fits(step, found, group):
                 break
         if recalled.judged:
-            self._unsure[source.key] |= {RETRY_COUNT} if recalled.decision else {RETRY_COUNT, "*"}
+            unsure_of[source.key] = unsure | ({RETRY_COUNT} if recalled.decision else {RETRY_COUNT, "*"})
         return found
 
     def _run(self, step: ProcessorStep, store: Store, source: Record, control: Control, how: str) -> Turned:
@@ -196,7 +250,7 @@ class Replayer:
         """The later decision of a job that was judged but is held until its agent has fewer open requests."""
         for _, event in group:
             job_hash = getattr(event, "job_hash", None)
-            for decision in self._decisions.get((key, getattr(event, "job_id", "") or "", job_hash or ""), ()):
+            for decision in self._decisions.of((key, getattr(event, "job_id", "") or "", job_hash or "")):
                 if decision.seq > event.seq:
                     return decision
         return None

@@ -56,10 +56,17 @@ _WAITS: Final = Judgement(
 """The judgement of a job that is held until its agent has fewer open requests, if no decision has its facts."""
 
 
-class Replayed(Control):
-    """The control of one turn that is run again. ``drawn`` is the draw that the log has for it."""
+class Drawn(msgspec.Struct, array_like=True):
+    """A recorded draw: the number of its epoch, and whether it was taken."""
 
-    def __init__(self, control: Control, drawn: ev.AuditDrawn | ev.SecondReviewDrawn | None) -> None:
+    epoch: int
+    drawn: bool
+
+
+class Replayed(Control):
+    """The control of one turn that is run again. ``drawn`` returns the draw that the log has for it."""
+
+    def __init__(self, control: Control, drawn: Callable[[], Drawn | None]) -> None:
         vars(self).update(vars(control))
         self.drawn = drawn
         self.recalled: Recalled | None = None
@@ -73,7 +80,7 @@ class Replayed(Control):
 
     def draw(self, kind: str, name: str, probability: Decimal) -> tuple[int, Decimal, bool]:
         """As `Control.draw`, but as recorded if the epoch's key is not known here."""
-        epoch, drawn = self.state.epoch, self.drawn
+        epoch, drawn = self.state.epoch, self.drawn()
         if drawn is None or epoch is None or (drawn.epoch and self.epoch_key(epoch) is not None):
             return super().draw(kind, name, probability)
         return (epoch.number, probability, drawn.drawn) if drawn.epoch == epoch.number else (0, Decimal(1), True)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from collections.abc import Iterable, Iterator
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -10,6 +11,9 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.streams.contract.engine import Position, Record, position_of
 
+E = TypeVar("E")
+SCHEMA_BYTES: Final = 5
+"""The first bytes of a value, which name its schema."""
 FAULTS_MAX: Final = 1000
 """How many faults are kept; all are counted."""
 
@@ -32,11 +36,11 @@ class Report(msgspec.Struct):
     (a review, an edit, a fault of its content): that was taken as recorded, and only the rest was compared.
     """
 
-    recomputed: dict[str, int]
-    records: int
-    pending: int
-    faults: list[FaultFound]
-    faults_count: int
+    recomputed: dict[str, int] = {}
+    records: int = 0
+    pending: int = 0
+    faults: list[FaultFound] = []
+    faults_count: int = 0
     erased: dict[str, int] = {}
     as_recorded: dict[str, int] = {}
     elapsed_sec: float = 0.0
@@ -54,16 +58,25 @@ class Report(msgspec.Struct):
         if len(self.faults) < FAULTS_MAX:
             self.faults.append(FaultFound(kind, *place, message))
 
+    def add(self, part: Report) -> None:
+        """Add the faults, waiting inputs and verified events of a part of the log."""
+        self.pending += part.pending
+        self.faults_count += part.faults_count
+        self.faults += part.faults[: FAULTS_MAX - len(self.faults)]
+        for how in (RECOMPUTED, ERASED, AS_RECORDED):
+            for name, count in getattr(part, how).items():
+                counted(self, how, name, count)
+
 
 RECOMPUTED: Final = "recomputed"
 ERASED: Final = "erased"
 AS_RECORDED: Final = "as_recorded"
 
 
-def counted(report: Report, how: str, name: str) -> None:
-    """Count an event without a fault; ``how`` is the report's field."""
+def counted(report: Report, how: str, name: str, count: int = 1) -> None:
+    """Count events without a fault; ``how`` is the report's field."""
     found: dict[str, int] = getattr(report, how)
-    found[name] = found.get(name, 0) + 1
+    found[name] = found.get(name, 0) + count
 
 
 def class_name(codec: Codec, record: Record) -> str:
@@ -72,6 +85,18 @@ def class_name(codec: Codec, record: Record) -> str:
         return type(codec.decode(record.value)).__name__
     except Undecodable:
         return "undecodable"
+
+
+def events_of(codec: Codec, records: Iterable[Record], cls: type[E]) -> Iterator[E]:
+    """The events of one class in these records. Of every other schema only one record is decoded."""
+    others: set[bytes] = set()
+    for record in records:
+        if (schema := record.value[:SCHEMA_BYTES]) not in others:
+            event = codec.decode_or_none(record.value)
+            if isinstance(event, cls):
+                yield event
+            elif event is not None:
+                others.add(schema)
 
 
 def differing(a: Any, b: Any) -> str:
@@ -86,10 +111,12 @@ Identity = tuple[str, bytes, bytes]
 """Topic, key and value: what makes two records the same."""
 
 
-class Expected(msgspec.Struct):
+class Expected(msgspec.Struct, array_like=True):
     """How often a record must be in the log, and how it was computed: one of the report's fields."""
 
     count: int = 0
+    found: int = 0
+    """How many of them were found so far."""
     how: str = RECOMPUTED
     fresh: bool = False
     """Whether it may come after what was read of a growing log."""

@@ -1,4 +1,4 @@
-"""Verify ClickHouse: every record of the log has exactly one row, with the right content. Pure.
+"""Verify ClickHouse: every record of the log has exactly one row, with the right content.
 
 The rows are made again from the records, as the projector does it, and compared column by column. A hash alone is not
 enough: somebody who changes a decision in ClickHouse can leave the hash as it is.
@@ -12,14 +12,13 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.processors.clickhouse.projection import EVENT_NAMES, rows_of
-from sluicegate.processors.verify.report import Report
+from sluicegate.processors.verify.report import SCHEMA_BYTES, Report
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.engine import Position, Record
 from sluicegate.streams.contract.topics import COPIES
+from sluicegate.streams.log.scratch import Lists, Table, stored
 from sluicegate.streams.log.tables import EVENTS, PLACE_COLUMNS, Column, tables, unsealed_body
 
-SCHEMA_BYTES: Final = 5
-"""The first bytes of a value, which name its schema."""
 SUBJECTS: Final = ("job_id", "agent_id", "request_id")
 """Columns of `events` that come from an event's fields, besides its body."""
 Spans = Mapping[tuple[str, int], int]
@@ -61,30 +60,29 @@ class RoomVerifier:
         self._starts, self._ends = spans
         self._covered = covered
         self._report = report
-        self._records: dict[Position, Record] = {}
-        self._left: dict[str, set[Position]] = {EVENTS: set(), **{table.name: set() for table in tables().values()}}
-        self._beyond: list[tuple[Position, str]] = []
+        self._records = stored(records)
+        self._left: Table[tuple[str, Position], None] = Table(tuple[str, Position], None)
+        self._beyond: Lists[str, Position] = Lists(str, Position)
         self.found = RoomReport()
-        for record in records:
+        for record in self._records:
             place = (record.topic, record.partition, record.offset)
-            self._records[place] = record
-            self._left[EVENTS].add(place)
+            self._left[EVENTS, place] = None
             event = codec.decode_or_none(record.value)
             if event is not None and record.topic not in COPIES:
-                self._left[tables()[type(event).__name__].name].add(place)
+                self._left[tables()[type(event).__name__].name, place] = None
 
     @property
     def tables(self) -> list[str]:
         """The tables to compare: `events` and one for each event class."""
-        return list(self._left)
+        return list(dict.fromkeys([EVENTS, *[table.name for table in tables().values()]]))
 
     def take(self, table: str, rows: Iterable[Sequence[Any]]) -> None:
         """Compare rows, each with the columns of `columns_of`, times in milliseconds. Pass each row once."""
         for row in rows:
             topic, partition, offset = place = (str(row[0]), int(row[1]), int(row[2]))
-            record = self._records.get(place)
-            if place in self._left[table] and record is not None:
-                self._left[table].remove(place)
+            record = self._records.at(place)
+            if (table, place) in self._left and record is not None:
+                del self._left[table, place]
                 self.found.rows += 1
                 self._compare(table, record, row)
             elif record is not None:
@@ -92,7 +90,7 @@ class RoomVerifier:
                     "row_twice", place, f"`{table}` has a second row for this record, or one that does not belong there"
                 )
             elif offset >= self._ends.get((topic, partition), 0):
-                self._beyond.append((place, table))
+                self._beyond.append(table, place)
             elif offset < self._starts.get((topic, partition), 0):
                 self.found.aged += 1
             else:
@@ -100,19 +98,18 @@ class RoomVerifier:
 
     def finish(self, ends: Spans) -> RoomReport:
         """Report missing rows. ``ends`` are the log's end offsets after the last row was read."""
-        for (topic, partition, offset), table in self._beyond:
+        for (topic, partition, offset), table in ((at, name) for name in self._beyond for at in self._beyond.of(name)):
             if offset < ends.get((topic, partition), 0):
                 self.found.newer += 1
             else:
                 message = f"`{table}` has a row for an offset after the end of the log"
                 self._report.fault("row_foreign", (topic, partition, offset), message)
-        for table, places in self._left.items():
-            for topic, partition, offset in sorted(places):
-                if offset < self._covered.get((topic, partition), 0):
-                    message = f"`{table}` has no row for this record, though it was projected"
-                    self._report.fault("row_missing", (topic, partition, offset), message)
-                elif table == EVENTS:
-                    self.found.unprojected += 1
+        for table, (topic, partition, offset) in self._left:
+            if offset < self._covered.get((topic, partition), 0):
+                message = f"`{table}` has no row for this record, though it was projected"
+                self._report.fault("row_missing", (topic, partition, offset), message)
+            elif table == EVENTS:
+                self.found.unprojected += 1
         return self.found
 
     def _compare(self, table: str, record: Record, row: Sequence[Any]) -> None:

@@ -4,36 +4,49 @@ For each key of each processor, the journal is read in ``seq`` order. Each group
 The same step runs again on that input, with a fresh state and the control of the recorded offset. Its output must be in
 the log, byte for byte. Then the other way round: a record on a topic that only steps write, and that no step gives, was
 written by somebody else.
+
+The log is kept in a temporary file. Both halves are split into tasks, which run on several cores.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
-from itertools import zip_longest
+import hashlib
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cache, partial
+from pathlib import Path
 from typing import Any, Final
+
+import msgspec
 
 from sluicegate.processors.desk import step as desk
 from sluicegate.processors.gate import step as gate
 from sluicegate.processors.outputs import step as outputs
 from sluicegate.processors.turn.control import GRANTS
-from sluicegate.processors.turn.turn import JUDGE, Processor, ProcessorStep, key_text
-from sluicegate.processors.verify.checkpoint import Checkpoint, KeyFolded, Offsets, ProcessorFolded, Timer, chained
+from sluicegate.processors.turn.turn import Processor, key_text
+from sluicegate.processors.verify.checkpoint import Checkpoint, Offsets, ProcessorFolded, Timer, chained
 from sluicegate.processors.verify.control import CLOCKS_APART_MS, ControlHistory
-from sluicegate.processors.verify.draws import DRAWN_ON, Draws
-from sluicegate.processors.verify.payloads import Memory, Noticing, Replayer, Turned
-from sluicegate.processors.verify.report import RECOMPUTED, Expected, Identity, Report, class_name, counted, differing
-from sluicegate.processors.verify.times import JournalTimes, check_written
+from sluicegate.processors.verify.draws import Draws
+from sluicegate.processors.verify.journal import Reading, ReplayResult, check_partition, replay
+from sluicegate.processors.verify.parallel import results_of
+from sluicegate.processors.verify.payloads import Noticing, Replayer
+from sluicegate.processors.verify.report import (
+    Expected,
+    Identity,
+    Report,
+    class_name,
+    counted,
+    events_of,
+)
+from sluicegate.processors.verify.times import check_written
 from sluicegate.processors.workflows import step as workflows
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import Undecodable
-from sluicegate.schemas.events import Acknowledged, Event, Granted, Started, TimerFired, TimerRequest
+from sluicegate.schemas.events import Granted, Started, TimerFired, TimerRequest
 from sluicegate.schemas.sealing import Keyring, NoKeyring
-from sluicegate.streams.contract.engine import Out, Position, Record, position_of
-from sluicegate.streams.contract.partitioner import partition_for
+from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import APPLICATIONS, COPIES, FOR_EVER, TIMER_OWNERS, TOPICS, physical, spec_of
 from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS
 from sluicegate.streams.keys.identity import Ed25519Verifier, check_signature
+from sluicegate.streams.log.scratch import Folder, StoredRecords, Table, stored
 
 PROCESSORS: Final[tuple[Processor, ...]] = (gate.PROCESSOR, outputs.PROCESSOR, desk.PROCESSOR, workflows.PROCESSOR)
 WRITTEN_BY_STEPS: Final = tuple(
@@ -41,20 +54,16 @@ WRITTEN_BY_STEPS: Final = tuple(
 )
 NOT_RECOMPUTED: Final = ("approval.notices",)
 """Topics that a process writes, but no step. Only the class of their events is checked."""
-SETTLED_MS: Final = 20_000
-"""Within this time before the newest record, one partition may already show a transaction and another not yet."""
+Attempt = tuple[str, str, str, int]
+"""The ids of grant, agent and job, and the number of the attempt."""
 
 
-class ProcessorRun:
-    """The progress through one processor's journal, from the last checkpoint on."""
+class _Checked(msgspec.Struct):
+    """What one check found, and what it adds to the next checkpoint."""
 
-    def __init__(self, step: ProcessorStep, before: ProcessorFolded) -> None:
-        self.step = step
-        self.folded = ProcessorFolded(dict(before.keys), dict(before.answered))
-        self.waiting = {position_of(record): record for record in before.waiting}
-        self.answered: set[Position] = set()
-        self.put_off: set[Position] = set()
-        """Inputs whose answers will be read next time."""
+    report: Report
+    unseen: list[tuple[Identity, str]] = []
+    timers: list[Timer] = []
 
 
 class Verifier:
@@ -85,325 +94,252 @@ class Verifier:
         self._gates = {key_id: key for key_id, key in (services or {}).items() if key_id.startswith("gate/")}
         self._keys = Noticing(keys or NoKeyring())
         self._draws = Draws(codec, audit_master)
-        self._replayer = Replayer(codec, self._keys, self._draws, self._of_topic_beginning)
-        self._unspoken: set[str] = set()
         self._starts = dict(starts or {})
-        self._records: dict[Position, Record] = {}
-        self._topics: dict[str, list[Record]] = defaultdict(list)
-        self._expected: dict[Identity, Expected] = defaultdict(Expected)
-        self._report = Report(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
+        self._records: StoredRecords
+        self._replays: list[ReplayResult] = []
         self._since = Checkpoint(tenant, partitions)
         self._next = Checkpoint(tenant, partitions)
         self._newest_ms: int | None = None
         trusted = (operators, {**operators, **(monitors or {}), **(services or {})})
-        self._history = ControlHistory(codec, tenant, master, trusted, self._keys, self._draws, self._report)
+        self._history = ControlHistory(codec, tenant, master, trusted, self._keys, self._draws)
 
     def run(self, records: Iterable[Record], ends: Offsets | None = None, since: Checkpoint | None = None) -> Report:
         """Verify these records, in any order between partitions. Call once.
 
         ``ends`` are the offsets up to which a growing log was read: what belongs after them is not missing. With
-        ``since``, the records are those after a checkpoint, and the whole control topics.
+        ``since``, the records are those after a checkpoint, and the whole control topics. Raises Unavailable if
+        temporary files cannot be written or a process is killed.
         """
         self._since = since or self._since
-        for record in (*self._since.unread, *records):
-            self._records[position_of(record)] = record
-        for place in sorted(self._records):
-            self._topics[place[0]].append(self._records[place])
-        new = [record for records in self._topics.values() for record in records if self._is_new(position_of(record))]
-        self._report.records = len(new)
-        self._next.records = self._since.records + len(new)
-        for identity, how in self._since.unseen:
-            self._expected[identity].add(how)
-        if ends is not None:
-            self._newest_ms = max((record.timestamp_ms for record in new), default=0)
-            self._next.ends = dict(ends)
-            self._next.chains = chained(self._since.chains, new, self._starts)
-        self._check_starts()
-        self._history.fold(list(self._of_topic(SNAPSHOTS)), list(self._of_topic(COMMANDS)))
-        self._history.spoken_of.update(self._since.spoken_of)
-        self._draws.learn(self._of_topic(*DRAWN_ON))
-        for processor in PROCESSORS:
-            self._verify_processor(processor)
-        self._history.check_snapshots()
-        self._unexplained()
-        self._check_grants()
-        self._check_started()
-        self._check_timers()
-        return self._report
+        self._records = stored(records)
+        report, folder = Report(), Folder()
+        log = self._begin(ends, report)
+        self._replays = self._replay_all(log, folder.path, report.records)
+        self._fold_replays(report)
+        self._history.check_snapshots(self._next.spoken_of, report)
+        for checked in results_of(self._checks(), report.records):
+            report.add(checked.report)
+            self._next.unseen += checked.unseen
+            self._next.timers += checked.timers
+        return report
 
     def checkpoint(self) -> Checkpoint:
         """Where the next run can go on, after a clean run with ``ends``."""
-        self._next.spoken_of = sorted(self._history.spoken_of)
         return self._next
 
-    def _is_new(self, place: Position) -> bool:
-        return place[2] >= self._since.ends.get(place[:2], 0)
+    def _begin(self, ends: Offsets | None, report: Report) -> Reading:
+        """Count and hash the new records, and fold the control topics."""
+        records, since = self._records, self._since
+        if since.unread:
+            records.add(since.unread)
+        places = [(topic, partition) for topic, partitions in records.partitions.items() for partition in partitions]
+        report.records = sum(records.count(*place, since.ends.get(place, 0)) for place in places)
+        self._next.records = since.records + report.records
+        if ends is not None:
+            self._newest_ms = max((record.timestamp_ms for record in self._new()), default=0)
+            self._next.ends = dict(ends)
+            self._next.chains = chained(since.chains, self._new(), self._starts)
+        self._check_starts(report)
+        self._history.fold(list(records.of(SNAPSHOTS)), list(records.of(COMMANDS)), report)
+        records.close()  # each forked process opens the file for itself
+        replayer = Replayer(self._codec, self._keys, records)
+        return Reading(records, self._starts, ends, self._newest_ms, since, self._history, self._draws, replayer)
 
-    def _is_behind(self, place: Position) -> bool:
-        """Whether a record comes after what was read."""
-        return self._newest_ms is not None and place[2] >= self._next.ends.get(place[:2], 0)
+    def _new(self) -> Iterator[Record]:
+        return (each for each in self._records if each.offset >= self._since.ends.get((each.topic, each.partition), 0))
 
-    def _check_starts(self) -> None:
+    def _check_starts(self, report: Report) -> None:
         for (topic, partition), start in self._starts.items():
             if start > 0 and spec_of(topic).retention_ms == FOR_EVER:
-                self._report.fault(
+                report.fault(
                     "truncated",
                     (topic, partition, start),
                     f"records before offset {start} are missing from a topic that is kept forever",
                 )
 
-    def _of_topic(self, *names: str) -> Iterator[Record]:
-        for name in sorted(set(names)):
-            yield from self._topics.get(name, ())
+    # --- the journals
 
-    def _of_topic_beginning(self, *beginnings: str) -> Iterator[Record]:
-        return self._of_topic(*[name for name in self._topics if name.startswith(beginnings)])
+    def _replay_all(self, log: Reading, folder: Path, count: int) -> list[ReplayResult]:
+        """Replay each partition by itself. A journal whose partitions refer to each other is replayed in one piece."""
+        steps = [processor.bound(self._codec, self._tenant, self._partitions) for processor in PROCESSORS]
+        tasks = [partial(replay, log, step, at, folder) for step in steps for at in self._partitions_of(step.processor)]
+        results = results_of(tasks, count)
+        crossed = {result.processor for result in results if result.crosses}
+        tasks = [partial(replay, log, step, None, folder) for step in steps if step.processor.name in crossed]
+        results = [result for result in results if result.processor not in crossed] + results_of(tasks, count)
+        return [result for processor in PROCESSORS for result in results if result.processor == processor.name]
 
-    # --- one processor
+    def _partitions_of(self, processor: Processor) -> list[int]:
+        """The partitions on which a processor has events or inputs."""
+        topics = (processor.journal_topic, *APPLICATIONS[processor.name].inputs)
+        found = {partition for topic in topics for partition in self._records.partitions.get(topic, ())}
+        waiting = self._since.processors.get(processor.name, ProcessorFolded()).waiting
+        return sorted(found | {record.partition for record in waiting})
 
-    def _verify_processor(self, processor: Processor) -> None:
-        step = processor.bound(self._codec, self._tenant, self._partitions)
-        by_key: dict[bytes, list[tuple[Record, Any]]] = defaultdict(list)
-        times = JournalTimes(self._report)
-        for record in self._of_topic(processor.journal_topic):
-            try:
-                event = self._codec.decode(record.value)
-            except Undecodable as error:
-                self._report.fault("undecodable", record, str(error))
+    def _fold_replays(self, report: Report) -> None:
+        """Add the results of the replays to the report and to the next checkpoint."""
+        for processor in PROCESSORS:
+            before = self._since.processors.get(processor.name) or ProcessorFolded()
+            self._next.processors[processor.name] = ProcessorFolded(dict(before.keys), dict(before.answered))
+        for result in self._replays:
+            report.add(result.report)
+            folded = self._next.processors[result.processor]
+            folded.keys |= result.folded.keys
+            folded.answered |= result.folded.answered
+            folded.waiting += result.folded.waiting
+            self._next.unread += result.unread
+        self._next.spoken_of = sorted(set(self._since.spoken_of).union(*[each.spoken_of for each in self._replays]))
+
+    # --- the other topics
+
+    def _checks(self) -> list[Callable[[], _Checked]]:
+        """What is left to check after the replays. No check depends on another."""
+        present = self._records.partitions
+        written = {identity[0] for identity, _ in self._since.unseen}.union(*[each.topics for each in self._replays])
+        topics = {*present, *written} - {processor.journal_topic for processor in PROCESSORS}
+        grants = [(topic, partition) for topic in present if topic.startswith(GRANTS) for partition in present[topic]]
+        return [
+            self._check_erasures,
+            self._check_classes,
+            *[
+                partial(self._unexplained, each)
+                for each in sorted(topics)
+                if each in written or each.startswith(WRITTEN_BY_STEPS)
+            ],
+            *[partial(self._check_grants, *place) for place in grants if self._gates],
+            self._check_started,
+            self._check_timers,
+        ]
+
+    def _check_erasures(self) -> _Checked:
+        """Report each key that was erased without a command, at the first event that needed it."""
+        report = Report()
+        reported: Table[str, None] = Table(str, None)
+        for unspoken in (result.unspoken() for result in self._replays if result.has_unspoken):
+            for key_id in (each for each in unspoken if each not in reported):
+                reported[key_id] = None
+                message = f"key `{key_id}` was erased, but the log has no accepted `erase` command for its agent or job"
+                report.fault("erased", next(unspoken.of(key_id)), message)
+        return _Checked(report)
+
+    def _check_classes(self) -> _Checked:
+        """Check the topics that no step reads or writes."""
+        report = Report()
+        for record in self._records.of(*[topic for topic in self._records.partitions if not spec_of(topic).types]):
+            report.fault("foreign", record, "this topic must be empty")
+        for record in self._records.of(*NOT_RECOMPUTED):
+            if class_name(self._codec, record) not in spec_of(record.topic).types:
+                report.fault("foreign", record, "such an event does not belong on this topic")
+        return _Checked(report)
+
+    def _written(self, topic: str) -> Iterator[tuple[bytes, bytes, str, bool, int | None]]:
+        """What the steps write to a topic, as `Written`, after what the last checkpoint still expects there."""
+        yield from ((key, value, how, False, None) for (to, key, value), how in self._since.unseen if to == topic)
+        for result in self._replays:
+            if topic in result.topics:
+                yield from result.written().of(topic)
+
+    def _expected(self, topic: str) -> Table[bytes, Expected]:
+        """What must be on a topic, by `_digest`."""
+        table: Table[bytes, Expected] = Table(bytes, Expected)
+        for key, value, how, fresh, written_ms in self._written(topic):
+            digest = _digest(key, value)
+            expected = table.get(digest) or Expected()
+            expected.add(how, fresh, written_ms)
+            table[digest] = expected
+        return table
+
+    def _unexplained(self, topic: str) -> _Checked:
+        """Compare a topic with what the steps write to it."""
+        report, table = Report(), self._expected(topic)
+        # Where others write, too, only records that a step must have written are checked.
+        shared = not topic.startswith(WRITTEN_BY_STEPS)
+        for record in self._records.of(topic):
+            if not shared:
+                check_partition(record, self._partitions, report)
+            digest = _digest(record.key, record.value)
+            expected = table.get(digest) or Expected()
+            if expected.found < expected.count:
+                expected.found += 1
+                table[digest] = expected
+                if topic not in COPIES:
+                    counted(report, expected.how, class_name(self._codec, record))
+                    check_written(record, expected.written_ms, report)
+            elif not shared:
+                twice = "it was written twice" if expected.count else "somebody else did"
+                report.fault("foreign", record, f"no step wrote this record: {twice}")
+        return _Checked(report, unseen=[] if self._aged(topic) else self._missing(topic, table, report))
+
+    def _missing(self, topic: str, table: Table[bytes, Expected], report: Report) -> list[tuple[Identity, str]]:
+        """Report the expected records that were not found. Those that may still come are returned instead."""
+        unseen: list[tuple[Identity, str]] = []
+        for key, value, *_ in self._written(topic):
+            digest = _digest(key, value)
+            expected = table.get(digest) or Expected()
+            if not (short := expected.count - expected.found):
                 continue
-            if isinstance(event, Acknowledged):
-                self._expected[record.topic, record.key, record.value].add()
-                self._history.check_acknowledged(record, event)
-            elif not hasattr(event, "seq"):
-                self._report.fault("foreign", record, f"a `{type(event).__name__}` does not belong in this journal")
+            del table[digest]
+            if expected.fresh:
+                unseen += [((topic, key, value), expected.how)] * short
             else:
-                times.check(record, event)
-                by_key[record.key].append((record, event))
-        run = ProcessorRun(step, self._since.processors.get(processor.name) or ProcessorFolded())
-        for key, events in by_key.items():
-            self._verify_key(run, key, events)
-        self._verify_complete(run)
-        self._next.processors[processor.name] = run.folded
+                name = type(self._codec.decode(value)).__name__
+                message = f"{short} `{name}` under key `{key_text(key)}` missing from the log"
+                report.fault("missing", (topic, -1, -1), message)
+        return unseen
 
-    def _check_grants(self) -> None:
-        """Check the gate's signature on every grant, if the gate's key is known here."""
-        for record in self._of_topic_beginning(GRANTS):
-            topic = physical(self._tenant, record.topic)
-            checked = check_signature(record.headers, topic, record.key, record.value, self._gates.get)
-            ours = self._expected[record.topic, record.key, record.value].count > 0
-            if self._gates and ours and checked.code is not None:
-                self._report.fault("signature", record, f"no worker would accept this grant: {checked.message}")
+    def _check_grants(self, topic: str, partition: int) -> _Checked:
+        """Check the gate's signature on every grant that a step wrote."""
+        report, kafka = Report(), physical(self._tenant, topic)
+        ours = cache(partial(self._expected, topic))
+        for record in self._records.of(topic, partition=partition):
+            checked = check_signature(record.headers, kafka, record.key, record.value, self._gates.get)
+            if checked.code is not None and _digest(record.key, record.value) in ours():
+                report.fault("signature", record, f"no worker would accept this grant: {checked.message}")
+        return _Checked(report)
 
-    def _check_started(self) -> None:
+    def _check_started(self) -> _Checked:
         """Check that each start repeats the terms of the grant it names. `outputs` refuses starts without a grant."""
-        granted = {}
-        for record in self._of_topic("job.decisions"):
-            if isinstance(event := self._codec.decode_or_none(record.value), Granted):
-                granted[event.grant_id, event.agent_id, event.job_id, event.attempt] = event
-        for record in self._of_topic("job.starts"):
+        report = Report()
+        granted: Table[Attempt, dict[str, Any]] = Table(Attempt, dict)
+        for grant in events_of(self._codec, self._records.of("job.decisions"), Granted):
+            terms = {"pool": grant.pool, "granted_seq": grant.seq, "plan_hash": grant.plan_hash}
+            granted[grant.grant_id, grant.agent_id, grant.job_id, grant.attempt] = terms
+        for record in self._records.of("job.starts"):
             if not isinstance(started := self._codec.decode_or_none(record.value), Started):
                 continue
-            grant = granted.get((started.grant_id, started.agent_id, started.job_id, started.attempt))
-            if grant is None:
-                continue
-            said = {"pool": started.pool, "granted_seq": started.granted_seq, "plan_hash": started.plan_hash}
-            given = {"pool": grant.pool, "granted_seq": grant.seq, "plan_hash": grant.plan_hash}
-            names = ", ".join(f"`{name}`" for name in said if said[name] != given[name])
-            if names:
-                self._report.fault("start", record, f"its {names} differs from grant `{grant.grant_id}`")
+            terms = granted.get((started.grant_id, started.agent_id, started.job_id, started.attempt), {})
+            if names := ", ".join(f"`{name}`" for name in terms if getattr(started, name) != terms[name]):
+                report.fault("start", record, f"its {names} differs from grant `{started.grant_id}`")
+        return _Checked(report)
 
-    def _check_timers(self) -> None:
+    def _check_timers(self) -> _Checked:
         """Check that a step asked for every timer that fired. A repeated firing has the same bytes and is harmless."""
-        asked = set(self._since.timers)
-        for record in self._of_topic("timer.requests"):
+        report = Report()
+        has_fired: Table[Timer, bool] = Table(Timer, bool)
+        has_fired.update(dict.fromkeys(self._since.timers, False))
+        for record in self._records.of("timer.requests"):
             if isinstance(event := self._codec.decode_or_none(record.value), TimerRequest):
-                asked.add((event.owner, record.key, event.key, event.timer_id, event.fire_at_ms))
-        fired: set[Timer] = set()
-        for record in self._of_topic(*[f"timer.fired.{owner}" for owner in TIMER_OWNERS]):
+                has_fired[event.owner, record.key, event.key, event.timer_id, event.fire_at_ms] = False
+        for record in self._records.of(*[f"timer.fired.{owner}" for owner in TIMER_OWNERS]):
             told = self._codec.decode_or_none(record.value)
             if isinstance(told, TimerFired) and record.topic.endswith(f".{told.owner}"):
                 timer = (told.owner, record.key, told.key, told.timer_id, told.fire_at_ms)
-                fired.add(timer)
-                if timer in asked:
+                if timer in has_fired:
+                    has_fired[timer] = True
                     continue
             if not self._aged("timer.requests"):
                 message = "no step asked for this timer, so somebody else wrote it"
-                self._report.fault("foreign", record, message)
-        due_ms = (self._newest_ms or 0) - CLOCKS_APART_MS
-        self._next.timers = [timer for timer in asked - fired if timer[4] >= due_ms]
-
-    def _verify_key(self, run: ProcessorRun, key: bytes, events: list[tuple[Record, Any]]) -> None:
-        before = run.folded.keys.get(key) or KeyFolded()
-        store = Memory(before.entries)
-        number, control_offset = before.seq, before.control_offset
-        groups: list[tuple[Position, list[tuple[Record, Any]]]] = []
-        for record, event in events:
-            number += 1
-            if event.seq != number:
-                message = f"key `{key_text(key)}` has seq {event.seq} here, expected {number}"
-                self._report.fault("seq", record, message)
-                number = event.seq
-            self._history.check(record, event, control_offset)
-            control_offset = max(control_offset, event.control_offset)
-            cause = (event.cause.topic, event.cause.partition, event.cause.offset)
-            if groups and groups[-1][0] == cause:
-                groups[-1][1].append((record, event))
-            else:
-                groups.append((cause, [(record, event)]))
-        seq, control_offset = before.seq, before.control_offset
-        for at, (cause, group) in enumerate(groups):
-            if self._is_behind(cause):
-                run.put_off |= {cause for cause, _ in groups[at:]}
-                self._next.unread += [record for _, group in groups[at:] for record, _ in group]
-                break
-            seq, control_offset = group[-1][1].seq, max(control_offset, group[-1][1].control_offset)
-            if cause in run.answered:
-                self._report.fault("twice", group[0][0], f"input {cause} is answered twice")
-                continue  # a second run would only report what follows from this
-            run.answered.add(cause)
-            self._replay(run, store, cause, group)
-        run.folded.keys[key] = KeyFolded(seq, control_offset, store)
-
-    def _replay(self, run: ProcessorRun, store: Memory, cause: Position, group: list[tuple[Record, Any]]) -> None:
-        step = run.step
-        first_record, first = group[0]
-        where = position_of(first_record)
-        if any(event.judge != JUDGE for _, event in group):
-            self._report.fault(
-                "judge",
-                where,
-                f"written by version {first.judge} of the steps; this build can only verify version {JUDGE}",
-            )
-        source = self._records.get(cause) if self._is_new(cause) else run.waiting.get(cause)
-        if source is None:
-            gone = cause[2] < self._starts.get(cause[:2], 0)
-            why = ": Kafka has deleted it, and no archive has it (`sluicegate archive`)" if gone else ""
-            self._report.fault("missing_input", where, f"its cause {cause} is not in the log{why}")
-            return
-        control = self._history.control(step.processor.name, first.control_offset)
-        if control is None:
-            self._report.fault("control_offset", where, f"control offset {first.control_offset} is not in the log")
-            return
-        try:
-            turned = self._replayer.run(step, store, source, control, group)
-        except Exception as error:  # noqa: BLE001  # whatever fails is the finding
-            self._report.fault("step_failed", where, f"computing it again failed with {type(error).__name__}: {error}")
-            return
-        turned.store.flush()
-        self._check_erased(turned, first_record)
-        journal = [out for out in turned.outs if out.topic == step.processor.journal_topic]
-        fresh = self._newest_ms is not None and first_record.timestamp_ms + SETTLED_MS > self._newest_ms
-        for out in turned.outs:
-            how = self._draws.how(out, turned.how, control)
-            self._expected[out.topic, out.key, out.value].add(how, fresh, first_record.timestamp_ms)
-        for out, recorded in zip_longest(journal, group):
-            self._compare(out, recorded, where, turned.how)
-
-    def _check_erased(self, turned: Turned, record: Record) -> None:
-        """Check that the log says who erased a key, and that nothing used its content afterwards."""
-        for key_id, at_ms in sorted(turned.erased.items()):
-            if key_id not in self._unspoken and not self._history.erasures.speak_of(key_id):
-                self._unspoken.add(key_id)
-                message = f"key `{key_id}` was erased, but the log has no accepted `erase` command for its agent or job"
-                self._report.fault("erased", record, message)
-            if turned.how != RECOMPUTED and at_ms is not None and at_ms + CLOCKS_APART_MS < record.timestamp_ms:
-                message = f"uses content of key `{key_id}`, hours after it was erased"
-                self._report.fault("erased", record, message)
-
-    def _compare(self, out: Out | None, recorded: tuple[Record, Any] | None, where: Position, how: str) -> None:
-        if recorded is None:
-            if out is None:
-                return
-            name = type(self._codec.decode(out.value)).__name__
-            self._report.fault("missing", where, f"a `{name}` is missing here: the step writes one")
-            return
-        record, event = recorded
-        name = type(event).__name__
-        if out is None:
-            self._report.fault("extra", record, f"the step does not write this `{name}`")
-        elif out.key != record.key:
-            self._report.fault("differs", record, f"the step writes this `{name}` under another key")
-        elif out.value != record.value:
-            fields = differing(self._codec.decode(out.value), event)
-            self._report.fault("differs", record, f"`{name}` differs from what the step writes in {fields}")
-        else:
-            counted(self._report, how, name)
-
-    def _verify_complete(self, run: ProcessorRun) -> None:
-        """Check that every input addressed to the processor has an answer. The last ones may still be waiting."""
-        processor, last = run.step.processor, run.folded.answered
-        newest_ms = max((record.timestamp_ms for record in self._of_topic(processor.journal_topic)), default=0)
-        for topic, partition, offset in run.answered:
-            last[topic, partition] = max(offset, last.get((topic, partition), -1))
-        read = [
-            record
-            for record in self._of_topic(*APPLICATIONS[processor.name].inputs)
-            if self._is_new(position_of(record))
-        ]
-        for record in (*run.waiting.values(), *read):
-            place = position_of(record)
-            if place in run.answered or not _is_addressed(run.step, record):
-                continue
-            if place in run.put_off:
-                run.folded.waiting.append(record)
-            elif record.offset < last.get((record.topic, record.partition), -1):
-                self._report.fault(
-                    "skipped", place, f"`{processor.name}` answered later inputs of this partition, but not this one"
-                )
-            elif record.timestamp_ms + CLOCKS_APART_MS < newest_ms:
-                self._report.fault("skipped", place, f"`{processor.name}` has not answered this input for hours")
-            else:
-                self._report.pending += 1
-                run.folded.waiting.append(record)
-
-    def _unexplained(self) -> None:
-        found: Counter[Identity] = Counter()
-        # Others write there, too, so only records that a step must have written are checked.
-        shared = {topic for topic, _, _ in self._expected if not topic.startswith(WRITTEN_BY_STEPS)}
-        for record in self._of_topic(*self._topics):
-            if not spec_of(record.topic).types:
-                self._report.fault("foreign", record, "this topic must be empty")
-            elif record.topic in NOT_RECOMPUTED and class_name(self._codec, record) not in spec_of(record.topic).types:
-                self._report.fault("foreign", record, "such an event does not belong on this topic")
-            if record.topic not in shared and not record.topic.startswith(WRITTEN_BY_STEPS):
-                continue
-            if record.topic not in shared and record.partition != partition_for(record.key, self._partitions):
-                self._report.fault("misrouted", record, "its key belongs on another partition")
-            identity = (record.topic, record.key, record.value)
-            found[identity] += 1
-            expected = self._expected[identity]
-            if found[identity] > expected.count and not self._is_journal(record):
-                if record.topic in shared:
-                    continue
-                twice = "it was written twice" if expected.count else "somebody else did"
-                self._report.fault("foreign", record, f"no step wrote this record: {twice}")
-            elif not self._is_journal(record) and record.topic not in COPIES:
-                counted(self._report, expected.how, class_name(self._codec, record))
-                check_written(record, expected.written_ms, self._report)
-        journals = {processor.journal_topic for processor in PROCESSORS}
-        for (topic, key, value), expected in self._expected.items():
-            short = expected.count - found[(topic, key, value)]
-            if short <= 0 or topic in journals or self._aged(topic):
-                continue
-            if expected.fresh:
-                self._next.unseen += [((topic, key, value), expected.how)] * short
-            else:
-                name = type(self._codec.decode(value)).__name__
-                self._report.fault(
-                    "missing", (topic, -1, -1), f"{short} `{name}` under key `{key_text(key)}` missing from the log"
-                )
-
-    def _is_journal(self, record: Record) -> bool:
-        return any(record.topic == processor.journal_topic for processor in PROCESSORS)
+                report.fault("foreign", record, message)
+        if self._newest_ms is None:
+            return _Checked(report)
+        due_ms = self._newest_ms - CLOCKS_APART_MS
+        return _Checked(report, timers=[timer for timer in has_fired if timer[4] >= due_ms and not has_fired[timer]])
 
     def _aged(self, topic: str) -> bool:
         """Whether Kafka has deleted records of a topic that were never read."""
         return any(start > self._since.ends.get(at, 0) for at, start in self._starts.items() if at[0] == topic)
 
 
-def _is_addressed(step: ProcessorStep, record: Record) -> bool:
-    try:
-        event: Event = step.codec.decode(record.value)
-    except Undecodable:
-        return True
-    return step.processor.addressed(record.topic, event)
+def _digest(key: bytes, value: bytes) -> bytes:
+    """What makes two records of a topic the same."""
+    return hashlib.sha256(b"%d:%b%b" % (len(key), key, value)).digest()

@@ -263,6 +263,8 @@ class Tail:
         self._errors = BrokerErrors(user)
         self._settings = settings
         self._options = {"enable_partition_eof": True, "fetch_wait_max_ms": 10 if once else 500}
+        if once:  # by default librdkafka keeps 100,000 records of a backlog in memory, and then rests for a second
+            self._options.update(queued_min_messages=10_000, queued_max_messages_kbytes=4_096, fetch_queue_backoff_ms=5)
         self.consumer = self._open()
         self._asking: Consumer | None = None
         self._next: dict[tuple[str, int], int] = dict(start) if not isinstance(start, str) else {}

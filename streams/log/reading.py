@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from itertools import chain
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import msgspec
 
@@ -24,16 +25,17 @@ STALL_SEC_MAX: Final = 30.0
 """How long reading may make no progress. An open transaction is aborted after 10 s."""
 KEYED: Final = "job.decisions"
 Place = tuple[str, int]
+R_co = TypeVar("R_co", bound=Iterable[Record], covariant=True)
 
 
-class Log(msgspec.Struct, frozen=True):
+class Log(msgspec.Struct, Generic[R_co], frozen=True):
     """The log as it was when reading began."""
 
     tenant: str
     partitions: int
     starts: dict[Place, int]
     ends: dict[Place, int]
-    records: list[Record]
+    records: R_co
 
 
 def log_topics(settings: Settings, user: str = READER) -> dict[str, int]:
@@ -77,19 +79,31 @@ def _ours(tenant: str, kafka: str) -> str | None:
     return None if spec.per and name in BY_NAME else name
 
 
-def read_log(settings: Settings, progress: Callable[[int], Any] = int, only: Collection[str] | None = None) -> Log:
+def read_log(
+    settings: Settings, progress: Callable[[int], Any] = int, only: Collection[str] | None = None
+) -> Log[list[Record]]:
     """Read everything that is committed now, or ``only`` some topics; ``progress`` gets the number of records so far.
 
     Records that Kafka has deleted come from the archive, if the settings name one.
     Raises NotPermitted, LoginRefused or Unavailable, also when a writer keeps a transaction open for too long; BadInput
     for an archive that was changed.
     """
+    return read_into(list, settings, progress, only)
+
+
+def read_into(
+    keep: Callable[[Iterable[Record]], R_co],
+    settings: Settings,
+    progress: Callable[[int], Any] = int,
+    only: Collection[str] | None = None,
+) -> Log[R_co]:
+    """As `read_log`, but ``keep`` collects the records, for example in a file."""
     topics = log_topics(settings)
     wanted = {topic: count for topic, count in topics.items() if only is None or topic in only}
     places = [(topic, partition) for topic, count in wanted.items() for partition in range(count)]
     starts, ends = spans(settings, places)
     reached, records = read_joined(settings, {}, starts, ends, progress)
-    return Log(settings.tenant, topics[KEYED], reached, ends, records)
+    return Log(settings.tenant, topics[KEYED], reached, ends, keep(records))
 
 
 def read_joined(
@@ -98,27 +112,26 @@ def read_joined(
     starts: Mapping[Place, int],
     ends: Mapping[Place, int],
     progress: Callable[[int], Any] = int,
-) -> tuple[dict[Place, int], list[Record]]:
+) -> tuple[dict[Place, int], Iterator[Record]]:
     """The first offset that archive and log together hold of each place, and the records from ``since`` on.
 
-    ``starts`` is where Kafka's log begins, ``ends`` how far it is read. Raises as `read_log`.
+    ``starts`` is where Kafka's log begins, ``ends`` how far it is read. Reading the records raises as `read_log`.
     """
-    reached, records = dict(starts), list[Record]()
+    reached, archived = dict(starts), list[Iterator[Record]]()
     if settings.archive_dir is not None:
         segments = Segments(settings.archive_dir / settings.tenant)
         for place, start in starts.items():
             reached[place] = segments.reach(place, start)
-            records += segments.records(place, max(reached[place], since.get(place, 0)), start)
+            archived.append(segments.records(place, max(reached[place], since.get(place, 0)), start))
     live = {place: max(start, since.get(place, 0)) for place, start in starts.items()}
-    records += read_from(settings, live, ends, progress)
-    return reached, records
+    return reached, chain(*archived, read_from(settings, live, ends, progress))
 
 
 def read_from(
     settings: Settings, starts: Mapping[Place, int], ends: Mapping[Place, int], progress: Callable[[int], Any] = int
 ) -> Iterator[Record]:
     """The committed records from ``starts`` to before ``ends``; raises as `read_log`."""
-    tail = Tail(settings, READER, (), start=starts)
+    tail = Tail(settings, READER, (), start=starts, once=True)
     try:
         yield from _to_ends(tail, ends, progress)
     finally:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import fcntl
 import gzip
 import hashlib
+import io
 import json
 import os
 from collections.abc import Iterable, Iterator, Mapping
@@ -157,14 +158,14 @@ class Segments:
         """The records from ``start`` to before ``end``. Raises BadInput for a segment that was changed."""
         for segment in self._known.get(place, []):
             if segment.end > start and segment.start < end:
-                yield from [record for record in self._read(place, segment) if start <= record.offset < end]
+                yield from (record for record in self._read(place, segment) if start <= record.offset < end)
 
     def _read(self, place: Place, segment: Segment) -> Iterable[Record]:
         path = self._folder / place[0] / str(place[1]) / segment.file
         content = self._content(place, segment)
         if content is None:
             raise BadInput(f"segment `{path}` was changed after it was written; restore it from a backup")
-        return [record_of(json.loads(line)) for line in gzip.decompress(content).splitlines()]
+        return (record_of(json.loads(line)) for line in gzip.GzipFile(fileobj=io.BytesIO(content)))
 
     def _content(self, place: Place, segment: Segment) -> bytes | None:
         """The content of a segment's file; None if it was changed."""

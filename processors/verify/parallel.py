@@ -1,0 +1,68 @@
+"""Run the parts of a verification in forked processes, one for each core."""
+
+from __future__ import annotations
+
+import gc
+import multiprocessing
+import os
+import signal
+import threading
+from collections.abc import Callable, Sequence
+from concurrent.futures.process import BrokenProcessPool, ProcessPoolExecutor
+from typing import Any, Final, TypeVar
+
+from sluicegate.schemas.errors import Unavailable
+
+T = TypeVar("T")
+PROCESSES_MAX: Final = 4
+"""Each process needs memory of its own."""
+RECORDS_PER_PROCESS_MIN: Final = 5_000
+"""For fewer records a process costs more than it saves."""
+TASK_SEC_MIN: Final = 600
+RECORDS_PER_SEC_MIN: Final = 10
+"""A task may take `TASK_SEC_MIN`, plus the time for the whole log at this speed."""
+_tasks: Final[list[Callable[[], Any]]] = []
+"""In a forked process: all tasks. They are inherited, because keys and compiled policies cannot be sent."""
+
+
+def processes_for(records: int) -> int:
+    """How many processes verify a log of so many records."""
+    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else 1
+    return max(1, min(cores, PROCESSES_MAX, records // RECORDS_PER_PROCESS_MIN))
+
+
+def results_of(tasks: Sequence[Callable[[], T]], records: int) -> list[T]:
+    """What each task returns, in order, for a log of so many records. What it changes in memory may be lost.
+
+    Raises what a task raises, and Unavailable if a process is killed or takes too long.
+    """
+    processes = processes_for(records)
+    if processes == 1 or not tasks:
+        return [task() for task in tasks]
+    limits_sec = [TASK_SEC_MIN + records // RECORDS_PER_SEC_MIN] * len(tasks)
+    try:
+        with ProcessPoolExecutor(processes, multiprocessing.get_context("fork"), _begin, (tasks,)) as pool:
+            return list(pool.map(_run, range(len(tasks)), limits_sec))
+    except BrokenProcessPool:
+        raise Unavailable(
+            "a process of `verify` was killed or took too long, so there is no result; try again"
+        ) from None
+
+
+def _begin(tasks: Sequence[Callable[[], Any]]) -> None:
+    gc.freeze()  # or the collector would copy every inherited page
+    _tasks[:] = tasks
+    for number in (signal.SIGALRM, signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, signal.SIG_DFL)
+    threading.Thread(target=_end_with_parent, daemon=True).start()
+
+
+def _end_with_parent() -> None:
+    if (parent := multiprocessing.parent_process()) is not None:
+        parent.join()
+        os._exit(1)
+
+
+def _run(number: int, limit_sec: int) -> Any:
+    signal.alarm(limit_sec)
+    return _tasks[number]()

@@ -1,0 +1,208 @@
+"""Collections in temporary files, for work on a log that does not fit into memory.
+
+The files are in the folder that `TMPDIR` names, and only this user can read them. Every call raises ScratchFailed if
+a file cannot be written or read. Values are copies: to change one, store it again.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sqlite3
+import tempfile
+import weakref
+from collections.abc import Iterable, Iterator, MutableMapping, Sequence
+from pathlib import Path
+from typing import Any, Final, Generic, TypeVar
+
+import msgspec
+
+from sluicegate.schemas.codec import decoder_of
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.contract.engine import Position, Record
+
+K = TypeVar("K")
+V = TypeVar("V")
+_packed: Final = msgspec.msgpack.Encoder().encode
+
+
+class ScratchFailed(Unavailable):
+    """A temporary file cannot be written or read. This says nothing about the log."""
+
+
+def _failed(error: Exception) -> ScratchFailed:
+    return ScratchFailed(f"a temporary file cannot be used ({error}); set `TMPDIR` to a folder with enough free space")
+
+
+class Folder:
+    """A temporary folder. It is removed with this object, or when the process that made it ends."""
+
+    def __init__(self) -> None:
+        try:
+            self.path = Path(tempfile.mkdtemp(prefix="sluicegate-scratch-"))
+        except OSError as error:
+            raise _failed(error) from None
+        weakref.finalize(self, _remove, self.path, os.getpid())
+
+
+def _remove(path: Path, owner: int) -> None:
+    if os.getpid() == owner:
+        shutil.rmtree(path, ignore_errors=True)
+
+
+class _Database:
+    """An SQLite database that is opened at its first use. It keeps 2 MB in memory.
+
+    Without a path it belongs to one process. With a path, others may read it after `close`. Close it before a fork.
+    """
+
+    _connection: sqlite3.Connection | None = None
+
+    def __init__(self, schema: str, path: Path | None = None) -> None:
+        self._schema = schema
+        self._path = path
+
+    def _open(self) -> sqlite3.Connection:
+        self._connection = sqlite3.connect(self._path or "", isolation_level=None, check_same_thread=False)
+        # Nothing here has to survive a crash.
+        self._connection.executescript(f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; BEGIN; {self._schema}")
+        return self._connection
+
+    def _one(self, sql: str, *values: Any) -> Any:
+        """Run a statement; returns its first row, or None."""
+        try:
+            return (self._connection or self._open()).execute(sql, values).fetchone()
+        except sqlite3.Error as error:
+            raise _failed(error) from None
+
+    def _rows(self, sql: str, *values: Any) -> Iterator[Any]:
+        try:
+            yield from iter((self._connection or self._open()).execute(sql, values).fetchone, None)
+        except sqlite3.Error as error:
+            raise _failed(error) from None
+
+    def _write(self, sql: str, rows: Iterable[Sequence[Any]]) -> None:
+        try:
+            (self._connection or self._open()).executemany(sql, rows)
+        except sqlite3.Error as error:
+            raise _failed(error) from None
+
+    def close(self) -> None:
+        """Write everything to the file and close it. The next call opens it again."""
+        if self._connection is not None:
+            self._one("COMMIT")
+            self._connection.close()
+            self._connection = None
+
+    def __del__(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+
+
+class Table(_Database, MutableMapping[K, V]):
+    """A dictionary for one process, in the order of insertion. ``keys`` and ``values`` are types that msgspec knows."""
+
+    def __init__(self, keys: Any, values: Any) -> None:
+        super().__init__("CREATE TABLE entries(key BLOB UNIQUE, value BLOB)")
+        self._key, self._value = decoder_of(keys).decode, decoder_of(values).decode
+
+    def get(self, key: K, default: Any = None) -> Any:
+        if self._connection is None:
+            return default
+        row = self._one("SELECT value FROM entries WHERE key = ?", _packed(key))
+        return default if row is None else self._value(row[0])
+
+    def __contains__(self, key: Any) -> bool:
+        return self.get(key, self) is not self
+
+    def __getitem__(self, key: K) -> V:
+        found: V = self.get(key, self)
+        if found is self:
+            raise KeyError(key)
+        return found
+
+    def __setitem__(self, key: K, value: V) -> None:
+        sql = "INSERT INTO entries VALUES(?, ?) ON CONFLICT(key) DO UPDATE SET value = excluded.value"
+        self._one(sql, _packed(key), _packed(value))
+
+    def __delitem__(self, key: K) -> None:
+        """Remove a key, if it is there."""
+        self._one("DELETE FROM entries WHERE key = ?", _packed(key))
+
+    def __iter__(self) -> Iterator[K]:
+        if self._connection is not None:
+            yield from (self._key(key) for (key,) in self._rows("SELECT key FROM entries ORDER BY rowid"))
+
+    def __len__(self) -> int:
+        return int(self._one("SELECT count(*) FROM entries")[0])
+
+
+class Lists(_Database, Generic[K, V]):
+    """A list of values for each key; types as in `Table`. With ``path``, other processes may read it after `close`."""
+
+    def __init__(self, keys: Any, values: Any, path: Path | None = None) -> None:
+        schema = "CREATE TABLE IF NOT EXISTS items(key BLOB, value BLOB); CREATE INDEX IF NOT EXISTS keys ON items(key)"
+        super().__init__(schema, path)
+        self._key, self._value = decoder_of(keys).decode, decoder_of(values).decode
+
+    def append(self, key: K, value: V) -> None:
+        """Add a value to the end of a key's list."""
+        self._one("INSERT INTO items VALUES(?, ?)", _packed(key), _packed(value))
+
+    def of(self, key: K) -> Iterator[V]:
+        """The values of a key, in order."""
+        for (value,) in self._rows("SELECT value FROM items WHERE key = ? ORDER BY rowid", _packed(key)):
+            yield self._value(value)
+
+    def __iter__(self) -> Iterator[K]:
+        """The keys, in the order of their first values."""
+        for (key,) in self._rows("SELECT key FROM items GROUP BY key ORDER BY min(rowid)"):
+            yield self._key(key)
+
+
+class StoredRecords(_Database):
+    """Records, ordered by position. Processes that are forked after `close` may read them."""
+
+    def __init__(self, records: Iterable[Record]) -> None:
+        self._folder = Folder()
+        schema = "CREATE TABLE IF NOT EXISTS records(topic, part, at, record BLOB, UNIQUE(topic, part, at))"
+        super().__init__(schema, self._folder.path / "records")
+        self._record = decoder_of(Record).decode
+        self.partitions: dict[str, list[int]] = {}
+        """The partitions with records of each topic, both in order."""
+        self.add(records)
+
+    def add(self, records: Iterable[Record]) -> None:
+        """Store more records. Each replaces an earlier one at its position."""
+        rows = ((record.topic, record.partition, record.offset, _packed(record)) for record in records)
+        self._write("INSERT OR REPLACE INTO records VALUES(?, ?, ?, ?)", rows)
+        self.partitions = {}
+        for topic, partition in self._rows("SELECT DISTINCT topic, part FROM records ORDER BY topic, part"):
+            self.partitions.setdefault(topic, []).append(partition)
+
+    def at(self, position: Position) -> Record | None:
+        """The record at a position, or None."""
+        row = self._one("SELECT record FROM records WHERE topic = ? AND part = ? AND at = ?", *position)
+        return None if row is None else self._record(row[0])
+
+    def of(self, *topics: str, partition: int | None = None) -> Iterator[Record]:
+        """The records of these topics: of one partition, or of all."""
+        sql = "SELECT record FROM records WHERE topic = ? AND part = ? ORDER BY at"
+        for topic in sorted(set(topics)):
+            for each in self.partitions.get(topic, ()):
+                if partition in (None, each):
+                    for (record,) in self._rows(sql, topic, each):
+                        yield self._record(record)
+
+    def count(self, topic: str, partition: int, start: int = 0) -> int:
+        """How many records a partition has from offset ``start`` on."""
+        sql = "SELECT count(*) FROM records WHERE topic = ? AND part = ? AND at >= ?"
+        return int(self._one(sql, topic, partition, start)[0])
+
+    def __iter__(self) -> Iterator[Record]:
+        return self.of(*self.partitions)
+
+
+def stored(records: Iterable[Record]) -> StoredRecords:
+    """These records in a temporary file, unless they are in one already."""
+    return records if isinstance(records, StoredRecords) else StoredRecords(records)
