@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -58,6 +59,9 @@ def measure(
 
     A round has as many intents as the gate judges in a few seconds, at most ``count_max``.
     """
+    step, avro = zip(*[_step_us(min(count_max, TRIED * 3)) for _ in range(rounds)], strict=True)
+    name = "special setup, unencrypted: the gate's step without Kafka (aim 60)"
+    findings.figures.append(figure(name, "us/intent", step, "only reading and writing its events as Avro", avro))
     count = count_max
     for processes, interval_ms, rules in settings:
         outs = outs_of_an_intent(rules)
@@ -75,6 +79,22 @@ def measure(
         _tell(
             findings, f"special setup, unencrypted: gate alone{loaded}, {many}, commits every {interval_ms} ms", found
         )
+
+
+def _step_us(count: int) -> tuple[float, float]:
+    """Processor time for an allowed intent: of the step, and of the Avro in it."""
+    offline = Offline()
+    codec, (first, *records) = offline.codec, offline.records("step", count + 1)
+    events = [codec.decode(out.value) for out in offline.meet(first)]
+    began = time.process_time()
+    for record in records:
+        offline.meet(record)
+    stepped = time.process_time()
+    for record in records:
+        codec.decode(record.value)
+        for event in events:
+            codec.encode(event)
+    return (stepped - began) / count * 1e6, (time.process_time() - stepped) / count * 1e6
 
 
 def _tell(findings: Findings, name: str, found: dict[str, list[Round]]) -> None:

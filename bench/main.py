@@ -40,17 +40,16 @@ class Size(msgspec.Struct, frozen=True):
 
 
 WHOLE: Final = Size(
-    rounds=5,
-    gates=((1, 5, 0), (2, 5, 0), (1, 50, 0), (1, 50, 1_000)),
+    rounds=3,
+    gates=((1, 50, 0), (1, 50, 1_000)),
     intents=20_000,
     rates=(100, 1_000),
     seconds=2.0,
-    events=20_000,
+    events=100_000,
     jobs=800,
     idle_sec=15.0,
     against="3d25004",
 )
-"""`up` commits every 50 ms; 5 ms shows what the gate itself can do."""
 QUICK: Final = Size(
     rounds=1,
     gates=((1, 5, 50),),
@@ -66,7 +65,7 @@ QUICK: Final = Size(
 Measure = Callable[[Stage, Findings, Size], None]
 MEASUREMENTS: Final[dict[str, Measure]] = {
     "jobs": lambda _, found, size: jobs.measure(
-        found, size.against, rounds=min(size.rounds, 3), count=size.jobs, idle_sec=size.idle_sec
+        found, size.against, rounds=size.rounds, count=size.jobs, idle_sec=size.idle_sec
     ),
     "install": lambda _, found, size: jobs.measure_install(found, size.against),
     "gate": lambda stage, found, size: gate.measure(
@@ -77,7 +76,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     ),
     "projection": lambda stage, found, size: projection.measure(stage, found, rounds=size.rounds, count=size.events),
     "desk": lambda stage, found, size: desk.measure(
-        stage, found, rounds=min(size.rounds, 3), load=desk.WHOLE if size.rounds > 1 else desk.QUICK
+        stage, found, rounds=size.rounds, load=desk.WHOLE if size.rounds > 1 else desk.QUICK
     ),
     "verify": lambda stage, found, size: verify.measure(stage, found, count=size.events // 2),
     "review": lambda _, found, size: review.measure(found, rounds=size.rounds, count=size.intents // 20),
