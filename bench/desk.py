@@ -38,6 +38,7 @@ PERCENTILES: Final = (50, 99)
 OVERDUE: Final = 100
 """Requests whose deadlines come at once."""
 DUE_SEC: Final = 3
+SPECIAL: Final = "special setup, unencrypted: "
 FEW: Final = "the same with hardly anything open"
 OPENED_SEC_MAX: Final = 120.0
 _LOOK_SEC: Final = 0.05
@@ -94,14 +95,14 @@ def measure(stage: Stage, findings: Findings, *, rounds: int, load: Load) -> Non
             memory, many_pages = _memory_mb(desk), [_pages(tenant, load.pages) for _ in range(rounds)]
         finally:
             flow.close()
-    name = f"verdict to grant at {VERDICTS_PER_SEC}/s, {load.requests} open, {load.reviewers} reviewers"
+    name = f"{SPECIAL}verdict to grant at {VERDICTS_PER_SEC}/s, {load.requests} open, {load.reviewers} reviewers"
     for percentile in PERCENTILES:
         values, base = ([percentile_of(each, percentile) for each in flows] for flows in (many, few))
         findings.figures.append(figure(f"{name}, p{percentile}", "ms", values, FEW, base))
-    name = f"a deadline's end is late, {OVERDUE} at once, {load.requests} open"
+    name = f"{SPECIAL}a deadline's end is late, {OVERDUE} at once, {load.requests} open"
     late = [max(1.0, *each) for each in many_late]
     findings.figures.append(figure(name, "ms at most", late, FEW, [max(1.0, *each) for each in few_late]))
-    name = f"the queue's page for one who may decide all, {load.requests} open, p99"
+    name = f"{SPECIAL}the queue's page for one who may decide all, {load.requests} open, p99"
     pages = [percentile_of(each, 99) for each in many_pages]
     findings.figures.append(figure(name, "ms", pages, FEW, [percentile_of(each, 99) for each in few_pages]))
     findings.figures.append(figure(f"memory of the desk's process, {load.requests} open", "MB", [memory], FEW, [lean]))

@@ -78,14 +78,14 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "desk": lambda stage, found, size: desk.measure(
         stage, found, rounds=size.rounds, load=desk.WHOLE if size.rounds > 1 else desk.QUICK
     ),
-    "verify": lambda stage, found, size: verify.measure(stage, found, count=size.events // 2),
+    "verify": lambda stage, found, size: verify.measure(stage, found, count=size.intents // 2),
     "review": lambda _, found, size: review.measure(found, rounds=size.rounds, count=size.intents // 20),
     "trust": lambda _, found, size: trust.measure(found, trust.WHOLE if size.rounds > 1 else trust.TINY),
 }
 
 
-def measure(names: Sequence[str], size: Size) -> Findings:
-    """The findings of these measurements, in this order."""
+def measure(names: Sequence[str], size: Size, *, printing: bool) -> Findings:
+    """The findings of these measurements, in this order; with ``printing`` each is printed as soon as it is done."""
     findings = figures.begin()
     with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as folder:
         stage = Stage(Path(folder))
@@ -93,7 +93,12 @@ def measure(names: Sequence[str], size: Size) -> Findings:
             for name in names:
                 began = time.monotonic()
                 print(f"{name}: measuring", file=sys.stderr, flush=True)
-                MEASUREMENTS[name](stage, findings, size)
+                own = figures.begin()
+                MEASUREMENTS[name](stage, own, size)
+                findings.figures += own.figures
+                findings.texts += own.texts
+                if printing:
+                    print(figures.table(own), end="\n\n", flush=True)
                 print(f"{name}: done in {time.monotonic() - began:.0f} s", file=sys.stderr, flush=True)
         finally:
             stage.close()
@@ -112,8 +117,9 @@ def main() -> None:
         parser.error(f"no measurement is called `{unknown[0]}`; there are {', '.join(MEASUREMENTS)}")
     size = QUICK if asked.quick else WHOLE
     size = msgspec.structs.replace(size, against=asked.against or size.against)
-    found = measure(asked.names or tuple(MEASUREMENTS), size)
-    print(msgspec.json.encode(found).decode() if asked.json else figures.table(found))
+    found = measure(asked.names or tuple(MEASUREMENTS), size, printing=not asked.json)
+    if asked.json:
+        print(msgspec.json.encode(found).decode())
 
 
 if __name__ == "__main__":
