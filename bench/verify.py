@@ -21,8 +21,8 @@ import psutil
 from bench.figures import Findings, figure
 from bench.material import INTENTS, TOPIC, Message, agents
 from bench.stage import ROUND_SEC_MAX, Held, Stage, now_ms, running
-from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.clients.grants.attempts import Finished, WorkerEvents
+from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.infra.supervisor import settings_environment
 from sluicegate.processors.run import step_keyring
 from sluicegate.schemas.codec import Codec
