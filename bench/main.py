@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from bench import desk, door, figures, gate, jobs, latency, projection, review, trust
+from bench import desk, door, figures, gate, jobs, latency, projection, review, trust, verify
 from bench.figures import Findings
 from bench.stage import Stage
 
@@ -40,17 +40,16 @@ class Size(msgspec.Struct, frozen=True):
 
 
 WHOLE: Final = Size(
-    rounds=5,
-    gates=((1, 5, 0), (2, 5, 0), (1, 50, 0), (1, 50, 1_000)),
+    rounds=3,
+    gates=((1, 50, 0), (1, 50, 1_000)),
     intents=20_000,
     rates=(100, 1_000),
     seconds=2.0,
-    events=20_000,
+    events=100_000,
     jobs=800,
     idle_sec=15.0,
     against="3d25004",
 )
-"""`up` commits every 50 ms; 5 ms shows what the gate itself can do."""
 QUICK: Final = Size(
     rounds=1,
     gates=((1, 5, 50),),
@@ -66,9 +65,9 @@ QUICK: Final = Size(
 Measure = Callable[[Stage, Findings, Size], None]
 MEASUREMENTS: Final[dict[str, Measure]] = {
     "jobs": lambda _, found, size: jobs.measure(
-        found, size.against, rounds=min(size.rounds, 3), count=size.jobs, idle_sec=size.idle_sec
+        found, size.against, rounds=size.rounds, count=size.jobs, idle_sec=size.idle_sec
     ),
-    "door": lambda _, found, size: door.measure(found, rounds=min(size.rounds, 3), count=size.jobs // 4),
+    "door": lambda _, found, size: door.measure(found, rounds=size.rounds, count=size.jobs // 4),
     "install": lambda _, found, size: jobs.measure_install(found, size.against),
     "gate": lambda stage, found, size: gate.measure(
         stage, found, rounds=size.rounds, count_max=size.intents, settings=size.gates
@@ -78,15 +77,16 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     ),
     "projection": lambda stage, found, size: projection.measure(stage, found, rounds=size.rounds, count=size.events),
     "desk": lambda stage, found, size: desk.measure(
-        stage, found, rounds=min(size.rounds, 3), load=desk.WHOLE if size.rounds > 1 else desk.QUICK
+        stage, found, rounds=size.rounds, load=desk.WHOLE if size.rounds > 1 else desk.QUICK
     ),
+    "verify": lambda stage, found, size: verify.measure(stage, found, count=size.intents // 2),
     "review": lambda _, found, size: review.measure(found, rounds=size.rounds, count=size.intents // 20),
     "trust": lambda _, found, size: trust.measure(found, trust.WHOLE if size.rounds > 1 else trust.TINY),
 }
 
 
-def measure(names: Sequence[str], size: Size) -> Findings:
-    """The findings of these measurements, in this order."""
+def measure(names: Sequence[str], size: Size, *, printing: bool) -> Findings:
+    """The findings of these measurements, in this order; with ``printing`` each is printed as soon as it is done."""
     findings = figures.begin()
     with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as folder:
         stage = Stage(Path(folder))
@@ -94,7 +94,12 @@ def measure(names: Sequence[str], size: Size) -> Findings:
             for name in names:
                 began = time.monotonic()
                 print(f"{name}: measuring", file=sys.stderr, flush=True)
-                MEASUREMENTS[name](stage, findings, size)
+                own = figures.begin()
+                MEASUREMENTS[name](stage, own, size)
+                findings.figures += own.figures
+                findings.texts += own.texts
+                if printing:
+                    print(figures.table(own), end="\n\n", flush=True)
                 print(f"{name}: done in {time.monotonic() - began:.0f} s", file=sys.stderr, flush=True)
         finally:
             stage.close()
@@ -113,8 +118,9 @@ def main() -> None:
         parser.error(f"no measurement is called `{unknown[0]}`; there are {', '.join(MEASUREMENTS)}")
     size = QUICK if asked.quick else WHOLE
     size = msgspec.structs.replace(size, against=asked.against or size.against)
-    found = measure(asked.names or tuple(MEASUREMENTS), size)
-    print(msgspec.json.encode(found).decode() if asked.json else figures.table(found))
+    found = measure(asked.names or tuple(MEASUREMENTS), size, printing=not asked.json)
+    if asked.json:
+        print(msgspec.json.encode(found).decode())
 
 
 if __name__ == "__main__":
