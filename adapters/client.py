@@ -11,13 +11,13 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Cor
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import fields
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Generic, NoReturn, Self, TypeVar
 
 import anyio
 import httpx2
 
 from sluicegate.adapters.connection import Exchange, client_options
-from sluicegate.adapters.life import Life, Patience, Request, about, live
+from sluicegate.adapters.life import Life, Patience, Request, about, live, permit, watch
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported, message_of
 
 __all__ = ["AsyncDoor", "Door", "Failed", "Refused", "Status", "Unreported", "constraints", "message_of", "new_id"]
@@ -48,6 +48,10 @@ def _under(permission: Status) -> Iterator[None]:
         yield
     finally:
         _CONSTRAINTS.reset(token)
+
+
+def _never(_: Any) -> NoReturn:
+    raise AssertionError("this life runs nothing")
 
 
 def _status(body: dict[str, Any]) -> Status:
@@ -91,8 +95,8 @@ class _Operations(ABC, Generic[Answer, Output]):
         ``enforces`` names the constraints that ``run`` keeps; with any other it is not called. ``more`` is as in
         `submit`. A call that is cancelled withdraws its job. Raises Unreported if the door is lost after the run.
         """
-        submission, patience = {"topic": topic, "payload": payload, **more}, Patience(wait_sec, work_sec)
-        return self._live(live(job_id or new_id(), claim or new_id(), submission, patience, enforces), run)
+        submission, waits = {"topic": topic, "payload": payload, **more}, Patience(wait_sec, work_sec)
+        return self._live(live(permit(job_id or new_id(), claim or new_id(), submission, waits), waits, enforces), run)
 
     def resume(
         self,
@@ -105,7 +109,17 @@ class _Operations(ABC, Generic[Answer, Output]):
         enforces: Collection[str] = (),
     ) -> Answer:
         """As `call`, for a job that any process of this agent has submitted. ``run`` must be that of its topic."""
-        return self._live(live(job_id, claim or new_id(), None, Patience(wait_sec, work_sec), enforces), run)
+        waits = Patience(wait_sec, work_sec)
+        return self._live(live(permit(job_id, claim or new_id(), None, waits), waits, enforces), run)
+
+    def prepare(self, topic: str, payload: Any, *, job_id: str, claim: str, wait_sec: float, **more: Any) -> Answer:
+        """The first half of `call`. If the job is `permitted`, go on at once with `call` and the same ``claim``."""
+        submission = {"topic": topic, "payload": payload, **more}
+        return self._live(permit(job_id, claim, submission, Patience(wait_sec, WAIT_SEC)), _never)
+
+    def wait(self, job_id: str, *, wait_sec: float = WAIT_SEC) -> Answer:
+        """Wait while a job is ``pending``, for any number of seconds. It changes nothing."""
+        return self._live(watch(job_id, Patience(wait_sec, 0)), _never)
 
     def submit(
         self,

@@ -19,8 +19,8 @@ from sluicegate.adapters.status import Failed, Refused, Status, Unreported
 from sluicegate.schemas.errors import BadPayload, SluicegateError
 
 POLL_SEC_MAX: Final = 50.0
-OUTPUT_BYTES_MAX: Final = 1_900_000
-"""The door reads no request that is much larger."""
+OUTPUT_BYTES_MAX: Final = 900_000
+"""A record of the log holds no more."""
 KEPT_BY_THE_DOOR: Final = ("max_runtime_sec", "max_output_bytes")
 LOGGER: Final = logging.getLogger("sluicegate.adapters")
 
@@ -99,16 +99,24 @@ class Patience:
         return max(0, min(POLL_SEC_MAX, self._began + most - time.monotonic()))
 
 
-def live(job_id: str, claim: str, submission: dict[str, Any] | None, time: Patience, enforces: Collection[str]) -> Life:
-    """The whole life of a job, or the rest of it if there is no ``submission``."""
+def watch(job_id: str, waits: Patience) -> Life:
+    """Wait while a job is ``pending``."""
+    status: Status = yield about(job_id, "GET", wait_sec=0)
+    while status.pending and (left := waits.left(status)):
+        status = yield about(job_id, "GET", wait_sec=left)
+    return status
+
+
+def permit(job_id: str, claim: str, submission: dict[str, Any] | None, waits: Patience) -> Life:
+    """The life of a job up to its permission. Without a ``submission`` the job must exist."""
     status: Status
     try:
         if submission is None:
-            status = yield about(job_id, "POST", "/start", claim=claim, wait_sec=time.left())
+            status = yield about(job_id, "POST", "/start", claim=claim, wait_sec=waits.left())
         else:
-            given = submission | {"job_id": job_id, "claim": claim, "wait_sec": time.left()}
+            given = submission | {"job_id": job_id, "claim": claim, "wait_sec": waits.left()}
             status = yield Request("POST", "/v1/jobs", given)
-        while left := time.left(status):
+        while left := waits.left(status):
             status = yield about(status.job_id, "POST", "/start", claim=claim, wait_sec=left)
     except (Exception, GeneratorExit):
         raise
@@ -116,12 +124,18 @@ def live(job_id: str, claim: str, submission: dict[str, Any] | None, time: Patie
         with suppress(SluicegateError):
             yield from _give_up(job_id, claim)
         raise
+    return status
+
+
+def live(permitting: Life, waits: Patience, enforces: Collection[str]) -> Life:
+    """The whole life of a job, which begins with `permit`."""
+    status = yield from permitting
     if status.state != "permitted":
         return status
     status = yield from _run(status, enforces)
     error = status.error
     with suppress(SluicegateError):  # the last status says that it has run, which an error would hide
-        while left := time.left(status):
+        while left := waits.left(status):
             status = yield about(status.job_id, "GET", wait_sec=left)
     return dataclasses.replace(status, error=error)
 

@@ -40,6 +40,12 @@ class Status:
         return self.state == "succeeded" and self.review != "withheld"
 
     @property
+    def pending(self) -> bool:
+        """Whether it waits for a person, an operator or a worker. A run that can be parked should be."""
+        ours = self.state in ("ready", "permitted") or (self.state == "running" and self.run_by == "agent")
+        return not self.done and not ours
+
+    @property
     def text(self) -> str:
         """For the model: the reviewed output, or else the message with the reviewed error."""
         output = self.output if isinstance(self.output, str) else json.dumps(self.output, ensure_ascii=False)

@@ -1,0 +1,95 @@
+"""`@gated`: any Python function runs only with a permission."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Callable, Collection, Coroutine
+from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
+
+from sluicegate.adapters.client import WAIT_SEC, AsyncDoor, Door, Status, new_id
+from sluicegate.schemas.errors import BadInput
+
+P = ParamSpec("P")
+Answer_co = TypeVar("Answer_co", covariant=True)
+
+
+class Gated(Protocol, Generic[P, Answer_co]):
+    """A gated function. It returns a `Status`, and raises as `Door.call` does."""
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Answer_co:
+        """Ask for a new job."""
+
+    def once(self, key: str) -> Callable[P, Answer_co]:
+        """The function with your own key (letters, digits, `_.:@+=-`): the same call after a crash is the same job."""
+
+    def resume(self, job_id: str, *, wait_sec: float = WAIT_SEC) -> Answer_co:
+        """Go on with a call that was not ``done``, in any process. Raises BadInput for a job of another topic."""
+
+
+class _Decorator(Protocol):
+    @overload
+    def __call__(  # type: ignore[overload-overlap]  # the first that fits counts
+        self, function: Callable[P, Coroutine[Any, Any, Any]]
+    ) -> Gated[P, Coroutine[Any, Any, Status]]: ...
+
+    @overload
+    def __call__(self, function: Callable[P, Any]) -> Gated[P, Status]: ...
+
+
+def gated(
+    topic: str,
+    *,
+    wait_sec: float = WAIT_SEC,
+    enforces: Collection[str] = (),
+    door: Door | AsyncDoor | None = None,
+    **more: Any,
+) -> _Decorator:
+    """Make each call of a function, plain or `async`, a job. Its arguments by name are the payload and must be JSON.
+
+    The options are those of `Door.call`. Without a ``door``, the first call reads the environment. Raises BadInput for
+    a generator, a method without its object, or the wrong kind of door.
+    """
+    if callable(topic):
+        raise BadInput('`@gated` needs a topic; write `@gated("job.refund.pay")`')
+
+    def decorate(function: Callable[..., Any]) -> Any:
+        signature, kind = inspect.signature(function), AsyncDoor if inspect.iscoroutinefunction(function) else Door
+        _check(function, signature)
+        if door is not None and not isinstance(door, kind):
+            raise BadInput(f"the door of `{topic}` does not fit its function; use `{kind.__name__}`")
+        client: Callable[[], Any] = functools.cache(lambda: door or kind())
+
+        def run(payload: Any) -> Any:
+            bound = inspect.BoundArguments(signature, payload)
+            return function(*bound.args, **bound.kwargs)
+
+        def once(key: str | None) -> Any:
+            def call(*args: Any, **kwargs: Any) -> Any:
+                bound, job_id = signature.bind(*args, **kwargs), f"{topic}:{new_id() if key is None else key}"
+                bound.apply_defaults()  # rules and reviewers see all that the function gets
+                options = {"job_id": job_id, "wait_sec": wait_sec, "enforces": enforces, **more}
+                return client().call(topic, bound.arguments, run, **options)
+
+            async def call_async(*args: Any, **kwargs: Any) -> Any:
+                return await call(*args, **kwargs)
+
+            return functools.wraps(function)(call if kind is Door else call_async)
+
+        def resume(job_id: str, *, wait_sec: float = WAIT_SEC) -> Any:
+            if not job_id.startswith(f"{topic}:"):  # else a permission to read could run a function that pays
+                raise BadInput(f"job `{job_id}` is no call of `{topic}`; resume it with the function that began it")
+            return client().resume(job_id, run, wait_sec=wait_sec, enforces=enforces)
+
+        wrapper = once(None)
+        wrapper.once, wrapper.resume = once, resume
+        return wrapper
+
+    return cast(_Decorator, decorate)
+
+
+def _check(function: Callable[..., Any], signature: inspect.Signature) -> None:
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise BadInput("a generator cannot be gated, because its output is reviewed as a whole; return a list")
+    if next(iter(signature.parameters), "") in ("self", "cls"):
+        raise BadInput("gate a method together with its object: `pay = gated(TOPIC)(bank.pay)`")

@@ -1,0 +1,126 @@
+"""What the adapters of agent frameworks share: tools as topics, tool calls as jobs, and parked runs."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, Final, Generic, TypeVar
+
+from sluicegate.adapters.client import WAIT_SEC, AsyncDoor, Door, Refused, Status, message_of
+from sluicegate.adapters.life import LOGGER
+from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.schemas.files.names import tool_topic
+
+JOB: Final = "sluicegate_job_id"
+"""The key by which a parked call names its job."""
+
+Parked = TypeVar("Parked")
+Resumed = TypeVar("Resumed")
+
+
+def job_id_of(*parts: Any) -> str:
+    """The same id for the same parts, in every process."""
+    return "call-" + hashlib.sha256(json.dumps(parts, sort_keys=True, default=str).encode()).hexdigest()[:32]
+
+
+@contextmanager
+def _accepting(*codes: str) -> Iterator[None]:
+    try:
+        yield
+    except Refused as error:
+        if error.code not in codes:
+            raise
+
+
+def _without_result(job_id: str, tool: str, error: SluicegateError) -> Status:
+    LOGGER.warning("the call of `%s` (job `%s`) has no result: %s", tool, job_id, error)
+    return Status(job_id, "unknown", done=True, message=message_of(error), error=error)
+
+
+class ToolGate(ABC, Generic[Parked, Resumed]):
+    """Gates all tools but those named in ``ungated``. A tool is `job.GROUP.TOOL`, unless ``topics`` has its name.
+
+    ``enforces`` gives, by name of the tool, the constraints that it keeps. A call waits ``wait_sec`` seconds for a
+    person and 30 s for a worker; then its run is parked. ``connection`` are the arguments of `Door`. Raises BadInput.
+    An error of the door during a call goes to the logger `sluicegate.adapters`, and the model reads a fixed text.
+    """
+
+    def __init__(
+        self,
+        group: str,
+        *,
+        topics: Mapping[str, str] | None = None,
+        ungated: Collection[str] = (),
+        enforces: Mapping[str, Collection[str]] | None = None,
+        wait_sec: float = 0,
+        **connection: Any,
+    ) -> None:
+        if isinstance(ungated, str):
+            raise BadInput(f'`ungated` is a list of names; write `["{ungated}"]`')
+        self.door, self.async_door = Door(**connection), AsyncDoor(**connection)
+        self.ungated, self.wait_sec = frozenset(ungated), wait_sec
+        self._group, self._topics, self._enforces = group, topics or {}, enforces or {}
+
+    @abstractmethod
+    def job_ids(self, parked: Parked) -> list[str]:
+        """The jobs that a parked run waits for."""
+
+    @abstractmethod
+    def _resumed(self, parked: Parked, pending: Collection[str]) -> Resumed: ...
+
+    def resume(self, parked: Parked, *, wait_sec: float = WAIT_SEC) -> Resumed:
+        """Wait up to ``wait_sec`` seconds for the jobs of a parked run; what the framework needs to go on with it.
+
+        It approves no job: a call that still waits parks the run again. Raises Unavailable; the run then stays parked.
+        """
+        deadline, pending = time.monotonic() + wait_sec, []
+        for job_id in self.job_ids(parked):
+            with _accepting("unknown_job"):
+                if self.door.wait(job_id, wait_sec=deadline - time.monotonic()).pending:
+                    pending.append(job_id)
+        return self._resumed(parked, pending)
+
+    async def aresume(self, parked: Parked, *, wait_sec: float = WAIT_SEC) -> Resumed:
+        """`resume` for asyncio."""
+        deadline, pending = time.monotonic() + wait_sec, []
+        for job_id in self.job_ids(parked):
+            with _accepting("unknown_job"):
+                if (await self.async_door.wait(job_id, wait_sec=deadline - time.monotonic())).pending:
+                    pending.append(job_id)
+        return self._resumed(parked, pending)
+
+    def withdraw(self, parked: Parked) -> None:
+        """Close a parked run: withdraw its jobs that have not started. Raises Unavailable."""
+        for job_id in self.job_ids(parked):
+            with _accepting("unknown_job", "too_late"):
+                self.door.withdraw(job_id)
+
+    def topic(self, tool: str) -> str:
+        """The topic of a tool."""
+        return self._topics.get(tool) or tool_topic(self._group, tool)
+
+    def _options(self, tool: str, job_id: str) -> dict[str, Any]:
+        return {"job_id": job_id, "wait_sec": self.wait_sec, "enforces": self._enforces.get(tool, ())}
+
+    def call(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any]) -> Status:
+        """`Door.call` for a tool. An error is a status too."""
+        try:
+            return self.door.call(self.topic(tool), payload, run, **self._options(tool, job_id))
+        except SluicegateError as error:
+            return _without_result(job_id, tool, error)
+
+    async def acall(
+        self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Awaitable[Any]], **more: Any
+    ) -> Status:
+        """`call` for asyncio. If ``payload`` is None, the job exists."""
+        options = self._options(tool, job_id) | more
+        try:
+            if payload is None:
+                return await self.async_door.resume(run=run, **options)
+            return await self.async_door.call(self.topic(tool), payload, run, **options)
+        except SluicegateError as error:
+            return _without_result(job_id, tool, error)
