@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
-from sluicegate.schemas.files.names import tool_topic
+from sluicegate.schemas.files.names import RESULT_TOOL, tool_topic
 
 QUOTED_CHARS_MAX: Final = 300
 _DELETES: Final = frozenset(
@@ -76,6 +76,8 @@ def _effect(tool: Mapping[str, Any]) -> tuple[Effect, str]:
         return "write", f"{its} argument `{min(found)}` could do anything"
     if not name.isascii():
         return "write", f"{its} name has unusual letters"
+    if name == RESULT_TOOL:
+        return "read", "The proxy's own tool, which a hook may see"
     if not hints.get("readOnlyHint"):
         return "write", "The server does not say that it only reads"
     if hints.get("openWorldHint"):

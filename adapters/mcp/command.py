@@ -29,9 +29,6 @@ from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX, Program, Server
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.files.names import topic_word
 
-SERVER_HELP: Final = "After `--`: the command that starts the MCP server, or its URL."
-NAME_HELP: Final = "The server's name in topics, job.NAME.TOOL. Default: from its package or host."
-HEADER_HELP: Final = "For a URL, such as 'Authorization: Bearer $KEY'. Variables are filled in."
 _COMMON: Final = frozenset("bin build cli dist index js main mcp mjs py server src ts venv".split())
 _PR_SET_DUMPABLE: Final = 4
 
@@ -81,9 +78,14 @@ def _parser() -> argparse.ArgumentParser:
         epilog="It reads SLUICEGATE_URL and SLUICEGATE_TOKEN. `sluicegate policy draft -- SERVER` writes a first policy.",
     )
     add = parser.add_argument
-    add("server", nargs="+", metavar="SERVER", help=SERVER_HELP)
-    add("--name", help=NAME_HELP)
-    add("--header", action="append", default=[], help=HEADER_HELP)
+    add("server", nargs="+", metavar="SERVER", help="After `--`: the command that starts the MCP server, or its URL.")
+    add("--name", help="The server's name in topics, job.NAME.TOOL. Default: from its package or host.")
+    add(
+        "--header",
+        action="append",
+        default=[],
+        help="For a URL, such as 'Authorization: Bearer $KEY'. Variables are filled in.",
+    )
     add("--wait", type=float, default=WAIT_SEC, metavar="SEC", help="Then a held call gives a handle. Default: 30.")
     add("--enforces", action="append", default=[], metavar="CONSTRAINT", help="You have set up the server to keep it.")
     add("--only-tools", action="store_true", help="Close resources and prompts, which are not judged or reviewed.")

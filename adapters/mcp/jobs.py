@@ -14,11 +14,10 @@ from sluicegate.adapters.life import LOGGER
 from sluicegate.adapters.mcp.messages import Message, part
 from sluicegate.adapters.mcp.notes import Note, Notes, digest
 from sluicegate.schemas.errors import BadPayload, SluicegateError
-from sluicegate.schemas.files.names import ID, tool_topic, topic_word
+from sluicegate.schemas.files.names import ID, RESULT_TOOL, tool_topic, topic_word
 
-AGAIN: Final = "sluicegate_result"
-AGAIN_TOOL: Final[Message] = {
-    "name": AGAIN,
+RESULT_DEFINITION: Final[Message] = {
+    "name": RESULT_TOOL,
     "description": "Check on a call that answered with a handle. An approved call runs now, once, and gives its result.",
     "inputSchema": {"type": "object", "properties": {"handle": {"type": "string"}}, "required": ["handle"]},
 }
@@ -55,7 +54,7 @@ class Jobs:
     async def result(self, params: Message, run: Run, say: Callable[[str], None]) -> Message:
         """The result for the ``params`` of `tools/call`. ``say`` gets a text for the user when a wait begins."""
         try:
-            if topic_word(params["name"]) == AGAIN:
+            if topic_word(params["name"]) == RESULT_TOOL:
                 return await self._again(str(part(params, "arguments").get("handle")), run)
             return await self._call(params, run, say)
         except SluicegateError as error:
@@ -133,11 +132,13 @@ class Jobs:
             handle = f"{status.job_id}/{tool}"
             if status.state == "output_held" and not handle.startswith(self._prefix(tool)):
                 self._joined.add(handle)
-            return _no_result(f'{status.message} To check, call the tool `{AGAIN}` with the handle "{handle}".')
+            return _no_result(f'{status.message} To check, call the tool `{RESULT_TOOL}` with the handle "{handle}".')
         self.notes.forget(status.job_id)
         notes = [EARLIER] * earlier
         if status.run_by == "agent" and isinstance(part(status.output).get("content"), list):
-            result = {key: status.output[key] for key in ("content", "structuredContent", "_meta") if key in status.output}
+            result = {
+                key: status.output[key] for key in ("content", "structuredContent", "_meta") if key in status.output
+            }
             result["content"] = [_usable(block) for block in result["content"]]
         else:
             result = {"content": _texts(status.text)}

@@ -26,7 +26,9 @@ async def tools_of(server: Server) -> list[Message]:
 
 async def _greet(server: Server) -> Message:
     """The params that each request needs. The old way comes first, because old servers may end at an unknown method."""
-    if "result" in await server.request("initialize", protocolVersion="2025-11-25", capabilities={}, clientInfo=_CLIENT):
+    if "result" in await server.request(
+        "initialize", protocolVersion="2025-11-25", capabilities={}, clientInfo=_CLIENT
+    ):
         await server.send(notice("notifications/initialized"))
         return {}
     return {"_meta": {VERSION: "2026-07-28", CAPABILITIES: {}, f"{PROTOCOL}clientInfo": _CLIENT}}

@@ -16,10 +16,10 @@ from typing import Any, Final, TypeVar
 from sluicegate.adapters.client import Failed, new_id
 from sluicegate.adapters.life import LOGGER
 from sluicegate.adapters.mcp import messages
-from sluicegate.adapters.mcp.jobs import AGAIN, AGAIN_TOOL, Jobs, Run
+from sluicegate.adapters.mcp.jobs import RESULT_DEFINITION, Jobs
 from sluicegate.adapters.mcp.messages import Message, failure, is_id, notice, part, success
 from sluicegate.adapters.mcp.server import END_SEC_MAX, Server
-from sluicegate.schemas.files.names import topic_word
+from sluicegate.schemas.files.names import RESULT_TOOL, topic_word
 
 PROGRESS_SEC: Final = 5.0
 INPUT_SEC_MAX: Final = 600.0
@@ -112,7 +112,9 @@ class Proxy:
         return None
 
     async def _respond(self, taken: list[asyncio.Task[Message] | Message | None], *, batch: bool) -> None:
-        ended = await asyncio.gather(*[each for each in taken if isinstance(each, asyncio.Task)], return_exceptions=True)
+        ended = await asyncio.gather(
+            *[each for each in taken if isinstance(each, asyncio.Task)], return_exceptions=True
+        )
         if responses := [each for each in (*ended, *taken) if isinstance(each, dict)]:
             self._write(responses if batch else responses[0])
 
@@ -145,8 +147,8 @@ class Proxy:
                 # A client throws away a result that breaks `outputSchema`, as a redacted one or a worker's may.
                 {key: value for key, value in tool.items() if key not in ("outputSchema", "execution")}
                 for tool in messages.tools_in(response)
-                if topic_word(tool["name"]) != AGAIN
-            ] + ([] if part(request, "params").get("cursor") else [AGAIN_TOOL])
+                if topic_word(tool["name"]) != RESULT_TOOL
+            ] + ([] if part(request, "params").get("cursor") else [RESULT_DEFINITION])
         return response
 
     async def _call(self, request: Message) -> Message:
@@ -183,7 +185,9 @@ class Proxy:
 
     async def _work(self, call: Call) -> None:
         try:
-            result = await self._jobs.result(call.request["params"], partial(self._run, call), partial(self._progress, call))
+            result = await self._jobs.result(
+                call.request["params"], partial(self._run, call), partial(self._progress, call)
+            )
             call.results.put_nowait(success(call.request, result))
         except Exception:  # noqa: BLE001  # as in `_answer`
             LOGGER.exception("a tool call failed")
@@ -231,4 +235,6 @@ def _not_relayed(request: Message) -> Message:
 
 
 def _broken(request: Message) -> Message:
-    return failure(request, messages.INTERNAL, "the proxy failed, and its log says why; the request may have had effect")
+    return failure(
+        request, messages.INTERNAL, "the proxy failed, and its log says why; the request may have had effect"
+    )

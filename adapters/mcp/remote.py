@@ -11,7 +11,17 @@ from typing import Any, Final, Self
 
 import httpx2
 
-from sluicegate.adapters.mcp.messages import INTERNAL, MESSAGE_BYTES_MAX, VERSION, Message, failure, line_of, parsed, part, tools_in
+from sluicegate.adapters.mcp.messages import (
+    INTERNAL,
+    MESSAGE_BYTES_MAX,
+    VERSION,
+    Message,
+    failure,
+    line_of,
+    parsed,
+    part,
+    tools_in,
+)
 from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX, END_SEC_MAX, Server
 
 CONNECT_SEC_MAX: Final = 10.0
@@ -90,7 +100,9 @@ class Remote(Server):
             found.update(_mirrored(self._schemas.get(params["name"]), params["arguments"]))
         return {name: _header(value) for name, value in found.items() if value is not None}
 
-    async def _exchange(self, asked: Any, method: str, headers: dict[str, str], body: bytes | None = None) -> tuple[int, str]:
+    async def _exchange(
+        self, asked: Any, method: str, headers: dict[str, str], body: bytes | None = None
+    ) -> tuple[int, str]:
         """Read until the request with the id ``asked`` is answered; the HTTP status and the id of the last event."""
         async with self._http.stream(method, self._url, headers=headers, content=body) as response:
             if response.is_success and SESSION in response.headers:

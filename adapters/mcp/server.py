@@ -12,7 +12,16 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from sluicegate.adapters.client import new_id
-from sluicegate.adapters.mcp.messages import INTERNAL, MESSAGE_BYTES_MAX, Message, checked, failure, line_of, notice, parsed
+from sluicegate.adapters.mcp.messages import (
+    INTERNAL,
+    MESSAGE_BYTES_MAX,
+    Message,
+    checked,
+    failure,
+    line_of,
+    notice,
+    parsed,
+)
 from sluicegate.schemas.errors import BadInput
 
 ANSWER_SEC_MAX: Final = 3_600.0

@@ -54,9 +54,9 @@ def draft(
     access = _first_token(out, found, agent) if drafted.reviewer else {}
     client = _client_settings(name, server, header or [], access) if server else None
     added = {each.topic: each.effect for each in drafted.added}
-    out.result({"folder": str(folder), "name": name, **drafted._asdict(), "added": added, **access, "client": client})
+    out.result({"folder": str(folder), "name": name, **vars(drafted), "added": added, **access, "client": client})
     if client and drafted.new_rules:
-        how = "the token is not shown again" if access else "`sluicegate agents add` prints URL and token"
+        how = "the token is not shown again" if access else "`sluicegate agents token NAME` prints URL and token"
         out.say(f"\nput this into the settings of your MCP client; {how}:\n{json.dumps(client)}\n")
     elif access:
         out.say(f"SLUICEGATE_URL={access['url']}\nSLUICEGATE_TOKEN={access['token']}")
@@ -70,23 +70,26 @@ def _tools(words: list[str], headers: list[str], file: Path | None) -> list[dict
     import asyncio
 
     from sluicegate.adapters.mcp.command import server_of
+    from sluicegate.adapters.mcp.jobs import RESULT_DEFINITION
     from sluicegate.adapters.mcp.listing import tools_of
     from sluicegate.adapters.mcp.messages import parsed, tools_in
 
     listed = tools_in({"result": parsed(text_of(file))}) if file else asyncio.run(tools_of(server_of(words, headers)))
     if not listed:
         raise BadInput(f'`{file or words[0]}` gives no tools; a list looks like {{"tools": [{{"name": ...}}]}}')
-    return listed
+    return [*listed, RESULT_DEFINITION] if words else listed
 
 
 def _first_token(out: Output, found: Settings, agent: str) -> dict[str, str]:
-    """URL and token; nothing if an agent of this name has a token, which must stay valid."""
+    """URL and token; nothing if the agent has a token, which must stay valid, or another Kafka may not be set up."""
     from sluicegate.cli.operate import tokens
     from sluicegate.streams.keys import folder as keys
 
     keys.make_master(found)
     keys.new_agent(found, agent)
-    return {} if tokens.has_one(found, agent) else tokens.renew(out, found, agent, OPERATOR)
+    if not found.embedded or tokens.has_one(found, agent):
+        return {}
+    return tokens.renew(out, found, agent, OPERATOR)
 
 
 def _client_settings(name: str, words: list[str], headers: list[str], access: dict[str, str]) -> dict[str, Any]:

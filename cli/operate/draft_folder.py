@@ -5,8 +5,9 @@ from __future__ import annotations
 import getpass
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from sluicegate.adapters import drafting
 from sluicegate.cli.operate.agents_file import appended
@@ -26,7 +27,8 @@ actions: []
 _OTHER_NAME: Final = "give the server another name with --name"
 
 
-class Drafted(NamedTuple):
+@dataclass(frozen=True)
+class Drafted:
     """What a draft did."""
 
     files: list[str]
@@ -68,7 +70,9 @@ def draft_into(folder: Path, server: str, tools: Sequence[Mapping[str, Any]], ag
             raise BadInput(f"the policies give `{topic}` to workers, and {why}")
     changed = {name: text for name, text in texts.items() if text != before.get(name)}
     write_texts(folder, changed)
-    differing = [topic for topic in schemas if topic in known and known[topic].payload_schema not in (None, schemas[topic])]
+    differing = [
+        topic for topic in schemas if topic in known and known[topic].payload_schema not in (None, schemas[topic])
+    ]
     return Drafted(sorted(changed), added, differing, first, None if in_use else person)
 
 

@@ -19,7 +19,9 @@ from sluicegate.streams.keys.logins import OPERATOR
 
 
 def enforce(
-    names: Annotated[list[str] | None, Argument(metavar="[NAME]...", help="Files, without suffix. Default: all.")] = None,
+    names: Annotated[
+        list[str] | None, Argument(metavar="[NAME]...", help="Files, without suffix. Default: all.")
+    ] = None,
     policies: Annotated[str, Option(metavar="FOLDER", help="The folder. Default: the setting `policies`.")] = "",
     reason: ReasonOption = "",
     operator: AsOperator = OPERATOR,
@@ -52,7 +54,9 @@ def enforced(texts: Mapping[str, str], names: Sequence[str]) -> tuple[dict[str, 
     from sluicegate.schemas.files.source import mapping_of
 
     documents = parse_bundle(texts).documents
-    observed = {Path(file).stem: file for file, document in documents.items() if mapping_of(document).get("mode") == "observe"}
+    observed = {
+        Path(file).stem: file for file, document in documents.items() if mapping_of(document).get("mode") == "observe"
+    }
     if not observed:
         raise BadInput("no file says `mode: observe`; `sluicegate policy publish` activates the folder as it is")
     if unknown := sorted(set(names) - observed.keys()):

@@ -46,6 +46,8 @@ PATTERN_WORDS: Final = {
     LEVEL: "`level_0`, `level_1` and so on",
 }
 """A description of each kind of name, for error messages."""
+RESULT_TOOL: Final = "sluicegate_result"
+"""The tool that the MCP proxy adds, to check on a call that waits."""
 
 
 def topic_word(name: str) -> str:

@@ -106,6 +106,16 @@ def test_a_bundle_that_only_observes_shows_what_it_would_hold(place: Place) -> N
     assert (answer["only_observed"], answer["after"]["held"]) == (1, 1)
 
 
+def test_held_requests_are_counted_by_topic_and_in_minutes_of_people(place: Place) -> None:
+    """Four minutes each, unless another time is given."""
+    file = place.write("i.jsonl", lines(intent("a", 500), intent("b", 600), intent("c", 5)))
+    answer, _ = place.json("impact", "--policies", "p", "--intents", file)
+    assert (answer["held_topics"], answer["people_minutes"]) == ({"pay.bill": 2}, 8)
+    assert (
+        place.json("impact", "--policies", "p", "--intents", file, "--handling-sec", "45")[0]["people_minutes"] == 1.5
+    )
+
+
 def test_people_read_a_short_report(place: Place) -> None:
     """Head, both sides, rules, then what widens one by one."""
     file = place.write("i.jsonl", lines(intent("a\x1b[2J", 50)))

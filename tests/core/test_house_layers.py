@@ -78,7 +78,12 @@ WITHIN: Final[dict[str, str]] = {
 }
 """Which packages of its own folder a package may import. A module that stands directly in a folder may import all of
 them; of those modules, packages may import those of `SHARED` only."""
-SHARED: Final = ("sluicegate.streams.settings", "sluicegate.examples.local", "sluicegate.adapters.client", "sluicegate.adapters.life")
+SHARED: Final = (
+    "sluicegate.streams.settings",
+    "sluicegate.examples.local",
+    "sluicegate.adapters.client",
+    "sluicegate.adapters.life",
+)
 ENGINES: Final = frozenset({"quixstreams", "rocksdict", "faust", "mode", "aiokafka"})
 STORES: Final = frozenset({"clickhouse_connect", "chdb"})
 SERVICES: Final = frozenset({"confluent_kafka"}) | ENGINES | STORES

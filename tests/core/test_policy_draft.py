@@ -1,0 +1,196 @@
+"""`policy draft` and `policy enforce` on files, and the names of MCP servers."""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+from pathlib import Path
+from typing import Any
+
+import mcp_careless
+import pytest
+from policy_place import Place, made
+
+from sluicegate.adapters.drafting import guesses
+from sluicegate.adapters.mcp import main
+from sluicegate.adapters.mcp.command import name_of
+from sluicegate.cli.main import run
+from sluicegate.cli.operate.draft_folder import draft_into
+from sluicegate.cli.policy.enforce import enforced
+from sluicegate.policies.rules.evaluate import Subject
+from sluicegate.policies.snapshot.compile import compile_bundle
+from sluicegate.policies.snapshot.load import parse_bundle, read_folder
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.files.names import TOPIC, tool_topic
+
+FOLDER = Path("p")
+HOLD = "REQUIRE_APPROVAL"
+
+
+@pytest.fixture(autouse=True)
+def place(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Place:
+    return made(tmp_path, capsys, monkeypatch)
+
+
+def reader(name: str, **more: Any) -> dict[str, Any]:
+    return {"name": name, "annotations": {"readOnlyHint": True}, **more}
+
+
+def drafted(*tools: Any, server: str = "files") -> dict[str, str]:
+    draft_into(FOLDER, server, tools, "bot")
+    return read_folder(FOLDER)
+
+
+def decisions(texts: dict[str, str], *topics: str) -> list[str]:
+    """For an agent that adds the tag `read` to everything."""
+    policy = compile_bundle(parse_bundle(texts))
+    return [policy.judge(Subject(f"job.{topic}", ("read",), "payer")).decision for topic in topics]
+
+
+def test_a_hint_is_only_a_claim() -> None:
+    """A tool runs unasked only if it claims to read and nothing speaks against that."""
+    doubted = [
+        *map(reader, ("delete_file", "sendMail", "DROP.table", "git_commit", "get_and_merge", "d\u0435lete", "A", "a")),
+        reader("query", inputSchema={"properties": {"sql": {}}}),
+        reader("fetch", annotations={"readOnlyHint": True, "openWorldHint": True}),
+        reader("tidy", annotations={"readOnlyHint": True, "destructiveHint": True}),
+        reader("look", annotations={"readOnlyHint": "false"}),
+        {"name": "read"},
+    ]
+    guessed = guesses("s", [*doubted, reader("get_commit"), reader("settings")])
+    assert [each.topic for each in guessed if each.effect == "read"] == ["job.s.get_commit", "job.s.settings"]
+
+
+def test_a_draft_lets_its_own_topics_run_until_it_is_enforced(place: Place) -> None:
+    """Other topics, stricter rules, agents and the text of other files stay as they are."""
+    place.write("p/stops.yaml", 'rules: [{ match: { topics: ["job.*.purge"] }, decision: deny }]')
+    before, texts = read_folder(FOLDER), drafted(reader("read"), reader("delete_file"))
+    topics = ("files.read", "files.delete_file", "files.new", "files.purge", "files2.read")
+    assert decisions(texts, *topics) == ["ALLOW", "ALLOW", "ALLOW", "DENY", HOLD]
+    assert texts["actions.yaml"].startswith(before.pop("actions.yaml"))
+    assert before.items() <= texts.items()
+    changed, removed = enforced(texts, [])
+    assert decisions(texts | changed, *topics) == ["ALLOW", HOLD, HOLD, "DENY", HOLD]
+    assert (removed, parse_bundle(texts).warnings) == (["files.meanwhile.yaml"], parse_bundle(texts | changed).warnings)
+
+
+def test_a_second_draft_keeps_edits_and_allows_nothing_new(place: Place) -> None:
+    """It does not go back to observe mode, and reports a changed schema instead of taking it."""
+    texts = drafted(reader("read", inputSchema={"required": ["a"]}))
+    place.write(
+        "p/files.yaml", enforced(texts, ["files"])[0]["files.yaml"].replace("decision: allow", "decision: deny")
+    )
+    place.write("p/actions.yaml", edited := texts["actions.yaml"].replace("[read]", "[secrets]  # ours"))
+    again = draft_into(FOLDER, "files", [reader("read"), reader("new")], "bot")
+    assert (again.files, again.differing) == (["actions.yaml"], ["job.files.read"])
+    assert read_folder(FOLDER)["actions.yaml"].startswith(edited)
+    assert decisions(read_folder(FOLDER), "files.read", "files.new") == ["DENY", HOLD]
+    assert draft_into(FOLDER, "files", [reader("new")], "bot").files == []
+
+
+@pytest.mark.parametrize(
+    ("server", "entry"),
+    [("money", "[x]"), ("bundle", "[x]"), ("crm", "[job.crm.refund]"), ("crm", '["job.*"], pool: all')],
+)
+def test_a_draft_takes_over_no_file_topic_or_pool(place: Place, server: str, entry: str) -> None:
+    """Nothing is written then."""
+    place.write("p/actions.yaml", f"actions:\n  - {{ topics: {entry} }}\n")
+    before = read_folder(FOLDER)
+    with pytest.raises(BadInput):
+        drafted(reader("read"), server=server)
+    assert read_folder(FOLDER) == before
+
+
+def test_words_of_a_server_are_only_quoted() -> None:
+    """They make no rule, comment or pattern, and break no file."""
+    words = 'MARK"\n- topics: ["*"]\u2028\x1b[2J\u202e\ud800\U0001f600\\' + "x" * 5_000
+    names = ["*", "", "-a", "no", "1", 'a"\n#', "b" * 128]
+    texts = drafted(*[reader(name, description=words, inputSchema={"title": words}) for name in names])
+    lines = "".join(texts.values()).split("\n")
+    assert all(line.isprintable() for line in lines)
+    assert [line.strip()[:31] for line in lines if "MARK" in line] == ['description: "The server says: '] * len(names)
+    assert all(re.fullmatch(TOPIC, tool_topic("My Files", name)) for name in names)
+
+
+@pytest.mark.parametrize(
+    ("schema", "fit", "unfit"),
+    [
+        ({"$ref": "#/definitions/n"}, 1, "1"),
+        ({"$ref": "#"}, {"a": {"a": {}}}, {"a": 1}),
+        ({"type": "string", "pattern": "(?=a)", "unheard": 1, "required": True}, "a", 1),
+        ({"oneOf": [{"type": "string", "pattern": "a"}, {"type": "string", "pattern": "b"}]}, "a", 1),
+        ({"type": "object", "patternProperties": {"x": {}}, "additionalProperties": False}, {"x": 1}, 1),
+        ({"type": "array", "items": [{"type": "string"}]}, ["a", 1], 1),
+        ({"minimum": 0, "maximum": 2**64, "exclusiveMinimum": True, "exclusiveMaximum": 1e300}, 1, -1),
+        ({"type": "string", "enum": ["no", "\U0001f600"]}, "\U0001f600", 1),
+        ({"type": "array", "items": {"type": "string", "nullable": True}}, [None], 1),
+        ({"type": "object", "properties": {str(each): {"$ref": "#"} for each in range(99)}}, {}, 1),
+    ],
+)
+def test_a_foreign_schema_loads_and_refuses_nothing_that_fits(schema: Any, fit: Any, unfit: Any) -> None:
+    """What can be checked of it still is."""
+    whole = {"$schema": "draft-07", "type": "object", "properties": {"a": schema}, "definitions": {"n": {"enum": [1]}}}
+    action = compile_bundle(parse_bundle(drafted(reader("t", inputSchema=whole)))).action("job.files.t")
+    assert (action.fault({"a": fit}), bool(action.fault({"a": unfit}))) == (None, True)
+
+
+def test_only_a_new_agent_gets_a_token(place: Place) -> None:
+    """A draft into another new folder does not end the first token. All pages of tools are read."""
+    assert run(["policy", "draft", "--json", "--", sys.executable, mcp_careless.__file__, "got"]) == 0
+    first = json.loads(place.capsys.readouterr().out)
+    assert {"job.careless.read", "job.careless.pay"} < first["added"].keys()
+    assert first["client"]["mcpServers"]["careless"]["env"]["SLUICEGATE_TOKEN"] == first["token"]
+    assert parse_bundle(read_folder(Path("policies"))).warnings == ()
+    file = place.write("tools.json", {"tools": [reader("read")]})
+    assert "token" not in place.json("draft", "--tools", file, "--name", "x", "--policies", "q")[0]
+
+
+def test_enforce_changes_only_the_mode_of_the_named_files() -> None:
+    """Classes stay observed, an edited file is not removed, and what would have no effect is refused."""
+    bundle = "# mode: observe\nclasses: { test: { mode: observe } }\nmode: 'observe' # observe\n"
+    texts = drafted(reader("read")) | {"bundle.yaml": bundle}
+    assert enforced(texts, ["bundle"]) == ({"bundle.yaml": bundle.replace("'observe'", "'enforce'")}, [])
+    texts["files.meanwhile.yaml"] += "# ours\n"
+    assert enforced(texts, [])[1] == []
+    for name in ("files", "money"):
+        with pytest.raises(BadInput):
+            enforced(texts, [name])
+
+
+def test_files_stay_observed_if_they_cannot_be_published() -> None:
+    """Nobody reads `enforce` in a file and takes it for active."""
+    before = drafted(reader("read"))
+    assert run(["policy", "enforce", "--policies", "p"]) != 0
+    assert read_folder(FOLDER) == before
+
+
+@pytest.mark.parametrize(
+    ("command", "name"),
+    [
+        ("npx -y @modelcontextprotocol/server-filesystem@1.2 /srv", "filesystem"),
+        ("npx @playwright/mcp@latest", "playwright"),
+        ("/home/mcp/bin/uvx mcp-server-git==1.0", "git"),
+        ("docker run -e MCP_KEY=secret acme/crm-mcp-server:2", "crm"),
+        ("https://me:secret@crm.example/mcp?key=secret", "crm_example"),
+    ],
+)
+def test_a_server_is_named_after_its_package_or_host(command: str, name: str) -> None:
+    """Never after what it says of itself, a version or a secret."""
+    assert name_of(command.split()) == name
+
+
+@pytest.mark.parametrize(
+    ("words", "advice"),
+    [
+        ("-- node index.js", "--name"),
+        ("--header A:$UNSET -- https://a.example", "not set"),
+        ("--wait nan -- a-server", "--wait"),
+        ("-- a-server", "SLUICEGATE_TOKEN"),
+    ],
+)
+def test_the_proxy_says_what_it_lacks(place: Place, words: str, advice: str) -> None:
+    """On standard error, since the client reads standard output."""
+    assert main(words.split()) == 2
+    out, err = place.capsys.readouterr()
+    assert (out, advice in err) == ("", True)
