@@ -75,7 +75,7 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="sluicegate mcp",
         description="Stand before an MCP server, so that each tool call passes the gate. Your MCP client starts this.",
-        epilog="It reads SLUICEGATE_URL and SLUICEGATE_TOKEN. `sluicegate policy draft -- SERVER` writes a first policy.",
+        epilog="It reads SLUICEGATE_URL and SLUICEGATE_TOKEN. `sluicegate policy draft -- SERVER` writes a policy.",
     )
     add = parser.add_argument
     add("server", nargs="+", metavar="SERVER", help="After `--`: the command that starts the MCP server, or its URL.")

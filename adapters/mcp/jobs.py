@@ -18,7 +18,7 @@ from sluicegate.schemas.files.names import ID, RESULT_TOOL, tool_topic, topic_wo
 
 RESULT_DEFINITION: Final[Message] = {
     "name": RESULT_TOOL,
-    "description": "Check on a call that answered with a handle. An approved call runs now, once, and gives its result.",
+    "description": "Check on a call that gave a handle. An approved call runs now, once, and gives its result.",
     "inputSchema": {"type": "object", "properties": {"handle": {"type": "string"}}, "required": ["handle"]},
 }
 NO_HANDLE: Final = "This server has no call with this handle. Give the handle exactly as you got it."

@@ -1,7 +1,7 @@
 """Relays messages between a client and a server. A tool call goes to the door first, and its result after review.
 
-Nothing else may start a tool or carry its output. So the server gets only tool calls that are built here, and what could
-bring its words to the model another way is turned off: tasks, sampling, and its log and progress notifications.
+Nothing else may start a tool or carry its output. So the server gets only tool calls that are built here, and what
+could bring its words to the model is turned off: tasks, sampling, and its log and progress notifications.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Turn somebody else's JSON Schema into a payload schema that accepts at least the same. Pure.
 
 Local references are written out. Texts are left out, and so is what we cannot check, or might read more strictly than
-its author: patterns (another dialect), `multipleOf` (rounding), and `not` and `if`, where a wider part narrows the whole.
+its author: patterns (another dialect), `multipleOf` (rounding), and `not` and `if`, where a wider part can refuse more.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`sluicegate mcp` with the official clients and servers, and the way from nothing to a policy as the guide shows it."""
+"""`sluicegate mcp` with the official clients and servers, and the way from nothing to a policy in the guide."""
 
 from __future__ import annotations
 
