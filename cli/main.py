@@ -6,7 +6,7 @@ import gc
 import sys
 from collections.abc import Sequence
 from functools import cache
-from typing import Any, Final
+from typing import Any
 
 import typer
 import typer.core
@@ -15,6 +15,7 @@ import typer.main
 from sluicegate.cli.approvals import approvals, autonomy, reviewers
 from sluicegate.cli.audit import audit
 from sluicegate.cli.audit.verify import verify
+from sluicegate.cli.entry import INTERRUPTED, LIGHT, run_light, version_line
 from sluicegate.cli.jobs import job, workflow
 from sluicegate.cli.log.archive import archive
 from sluicegate.cli.log.dead_letters import dead_letters
@@ -26,8 +27,6 @@ from sluicegate.cli.operate.up import up
 from sluicegate.cli.policy import activation, enforce, impact, new, offline
 from sluicegate.cli.printing import output
 from sluicegate.schemas.errors import SluicegateError
-
-INTERRUPTED: Final = 130
 
 RUN, WORK, RULES, CHECK = PANELS = ("Run", "Jobs and approvals", "Policies and agents", "Audit and maintenance")
 
@@ -55,9 +54,7 @@ app = typer.Typer(
 
 def _version(asked: bool) -> None:
     if asked:
-        from importlib.metadata import version
-
-        typer.echo(f"sluicegate {version('sluicegate')}")
+        typer.echo(version_line())
         raise typer.Exit
 
 
@@ -71,6 +68,8 @@ def _options(
 app.command(rich_help_panel=RUN)(up)
 app.command("run", rich_help_panel=RUN)(run_processor)
 app.command(rich_help_panel=RUN)(tail)
+for name, (_, summary) in LIGHT.items():  # only for the list of commands: they read their own arguments
+    app.command(name, help=summary, rich_help_panel=RUN)(lambda: None)
 app.add_typer(job.app, name="job", rich_help_panel=WORK)
 app.add_typer(workflow.app, name="workflow", rich_help_panel=WORK)
 app.add_typer(approvals.app, name="approvals", rich_help_panel=WORK)
@@ -116,8 +115,11 @@ def command_tree() -> typer.core.TyperGroup:
 
 def run(arguments: Sequence[str] | None = None) -> int:
     """Run one command line; its exit code. Errors are one line on stderr."""
+    words = _today(sys.argv[1:] if arguments is None else arguments)
     try:
-        command_tree()(args=_today(sys.argv[1:] if arguments is None else arguments), prog_name="sluicegate")
+        if words and words[0] in LIGHT:
+            return run_light(words[0], words[1:])
+        command_tree()(args=words, prog_name="sluicegate")
     except SystemExit as end:
         return end.code if isinstance(end.code, int) else int(end.code is not None)
     except SluicegateError as error:
@@ -129,7 +131,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
 
 
 def main() -> None:
-    """The console script."""
+    """For `python -m`."""
     gc.freeze()  # what is imported stays, so the garbage collector need not look at it again, nor at the exit
     sys.exit(run())
 

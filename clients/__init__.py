@@ -5,6 +5,11 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
+from sluicegate.schemas.extras import is_light, needs_extra
+
+if is_light():
+    raise ModuleNotFoundError(f"{needs_extra(__name__)}, or use `sluicegate.adapters`")
+
 if TYPE_CHECKING:
     from sluicegate.clients.agent import Agent, AsyncAgent
     from sluicegate.clients.handler.stopping import Stopped

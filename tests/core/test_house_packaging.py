@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import compileall
 import json
 import re
 import shutil
@@ -10,13 +11,14 @@ import sys
 import tarfile
 import zipfile
 from collections.abc import Iterable
-from importlib.metadata import packages_distributions
+from importlib.metadata import distribution, packages_distributions
 from itertools import chain
 from pathlib import Path
 from typing import Final
 
 import pytest
-from house import NAMESPACE, ROOT, pyproject, reached, rooms
+from house import NAMESPACE, ROOT, module_of, pyproject, reached, rooms
+from packaging.requirements import Requirement
 
 from sluicegate.schemas.events import EVENT_TYPES
 
@@ -98,11 +100,65 @@ def test_the_source_archive_is_enough_and_follows_no_link(source: Path) -> None:
     assert [name for name in held if "typings" in name] == []
 
 
-def test_the_installed_wheel_works_outside_the_checkout(wheel: Path, tmp_path: Path) -> None:
-    """Modules and data files come from the installed wheel: nothing asks for the checkout."""
-    site = tmp_path / "site"
+@pytest.fixture(scope="module")
+def site(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """What `pip install` without extras leaves, compiled modules included. Dependencies are copied from here."""
+    site = tmp_path_factory.mktemp("site")
     install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-index", "--target", str(site)]
     subprocess.run([*install, str(wheel)], check=True, timeout=120)
+    wanted = list(pyproject()["project"]["dependencies"])
+    while wanted:
+        each = Requirement(wanted.pop())
+        if each.marker is None or each.marker.evaluate({"extra": ""}):
+            found = distribution(each.name)
+            wanted += found.requires or ()
+            for file in found.files or ():
+                if ".." not in file.parts:
+                    (site / file).parent.mkdir(parents=True, exist_ok=True)
+                    shutil.copy(str(file.locate()), site / file)
+    compileall.compile_dir(site, quiet=2)
+    return site
+
+
+def in_light(site: Path, *words: str) -> tuple[int, str]:
+    """Exit code and output of a Python that has only the light install."""
+    command, variables = [sys.executable, "-S", *words], {"PYTHONPATH": str(site)}
+    done = subprocess.run(command, env=variables, cwd=site, capture_output=True, text=True, check=False, timeout=60)
+    return done.returncode, done.stdout + done.stderr
+
+
+def test_the_light_install_is_small_and_has_the_adapters(site: Path) -> None:
+    """At most 15 MB and no Kafka. The adapter of a framework needs that framework, and nothing else of ours."""
+    assert sum(path.stat().st_size for path in site.rglob("*") if path.is_file()) <= 15_000_000
+    assert list(site.glob("*kafka*")) == []
+    frameworks = tuple(f"sluicegate.adapters.{name}" for name in ("langchain", "openai_agents", "pydantic_ai"))
+    modules = {module_of(path) for path in (ROOT / "adapters").rglob("[a-z]*.py")} - set(frameworks)
+    assert in_light(site, "-c", f"import {', '.join(modules)}") == (0, "")
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "said"),
+    [
+        ("--help", 0, "hooks"),
+        ("--version", 0, "sluicegate 0."),
+        ("mcp -- cat", 2, "SLUICEGATE_URL"),
+        ("hooks --help", 0, "usage: sluicegate hooks"),
+        ("up", 2, "pip install 'sluicegate[all]'"),
+    ],
+)
+def test_a_command_of_the_light_install_works_or_names_its_extra(site: Path, words: str, code: int, said: str) -> None:
+    """Never a traceback."""
+    ended, printed = in_light(site, "bin/sluicegate", *words.split())
+    assert (ended, said in printed) == (code, True), printed
+
+
+def test_a_kafka_client_in_the_light_install_names_its_extra(site: Path) -> None:
+    """Not the first library that happens to be missing."""
+    assert "pip install 'sluicegate[kafka]'" in in_light(site, "-c", "from sluicegate.clients import Agent")[1]
+
+
+def test_the_installed_wheel_works_outside_the_checkout(site: Path, tmp_path: Path) -> None:
+    """Modules and data files come from the installed wheel: nothing asks for the checkout."""
     program = "import pathlib, sluicegate.schemas.export as e; e.export(pathlib.Path('avro')); print(e.__file__)\n"
     done = subprocess.run(
         [sys.executable, "-c", program],
@@ -128,9 +184,9 @@ def test_the_installed_wheel_works_outside_the_checkout(wheel: Path, tmp_path: P
     assert json.loads(checked.stdout)["ok"] is True
 
 
-def test_the_base_dependencies_are_enough_for_clients() -> None:
-    """Without any extra a program can submit, work and review: each library that clients reach is a base dependency."""
-    base = names_of(pyproject()["project"]["dependencies"])
+def test_the_extra_kafka_is_enough_for_clients() -> None:
+    """With it a program can submit, work and review: it names each library that clients reach."""
+    base = names_of(pyproject()["project"]["optional-dependencies"]["kafka"])
     owners = packages_distributions()
     for path in sorted((ROOT / "clients").rglob("*.py")):
         for module in reached(path):
@@ -140,9 +196,10 @@ def test_the_base_dependencies_are_enough_for_clients() -> None:
             assert {normal(owner) for owner in owners[top]} & base, f"{path.name} reaches `{top}`"
 
 
-def test_the_base_dependencies_name_no_engine() -> None:
+def test_the_extra_kafka_names_no_engine() -> None:
     """Quix Streams and Faust come by the extra `engine`, ClickHouse by its own."""
-    base = names_of(pyproject()["project"]["dependencies"])
+    project = pyproject()["project"]
+    base = names_of([*project["dependencies"], *project["optional-dependencies"]["kafka"]])
     assert base.isdisjoint({"quixstreams", "faust-streaming", "aiokafka", "clickhouse-connect", "chdb"})
 
 

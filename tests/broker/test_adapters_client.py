@@ -1,0 +1,157 @@
+"""The light client and the decorator before a real door: lost answers, odd outputs, cancelling, the token's safety."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from decimal import Decimal
+from functools import reduce
+from typing import Any
+
+import anyio
+import httpx2
+import pytest
+from fixtures_door import Site
+
+from sluicegate.adapters import AsyncDoor, Door, gated
+from sluicegate.adapters.client import Refused, Unreported, new_id
+from sluicegate.schemas.errors import BadInput, Unavailable
+
+READ, PAY = "job.refund.read", "job.refund.pay"
+
+
+@pytest.fixture
+def door(site: Site) -> Iterator[Door]:
+    with Door(site.url, site.token) as found:
+        yield found
+
+
+def spoil(monkeypatch: pytest.MonkeyPatch, faults: list[Any]) -> None:
+    """Each request reaches the door. Its answer is replaced by the next fault, unless that is None."""
+    send = httpx2.HTTPTransport.handle_request
+
+    def handle(transport: httpx2.HTTPTransport, request: httpx2.Request) -> httpx2.Response:
+        answer, fault = send(transport, request), faults.pop(0) if faults else None
+        if fault is not None:
+            answer.close()
+        if isinstance(fault, BaseException):
+            raise fault
+        return fault or answer
+
+    monkeypatch.setattr(httpx2.HTTPTransport, "handle_request", handle)
+
+
+def test_lost_answers_are_asked_for_again_and_it_runs_once(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each retry has the same job id and claim."""
+    ran: list[Any] = []
+    spoil(monkeypatch, [httpx2.ReadError(""), httpx2.Response(503), httpx2.Response(429), None, httpx2.ReadError("")])
+    assert (door.call(READ, 1, ran.append, wait_sec=0).ok, ran) == (True, [1])
+
+
+def test_a_lost_report_says_that_the_job_has_run(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A `Retry-After` beyond the client's limit is not waited for."""
+    spoil(monkeypatch, [None, httpx2.Response(429, headers={"Retry-After": "3600"})])
+    with pytest.raises(Unreported, match="has run"):
+        door.call(READ, {}, str)
+
+
+def test_without_the_door_or_with_a_wrong_token_nothing_runs(site: Site) -> None:
+    """Retries end."""
+    ran: list[Any] = []
+    with pytest.raises(Unavailable, match="sluicegate up"):
+        gated(READ, door=Door("http://127.0.0.1:1", "t", retry_sec=0.1))(lambda: ran.append(1))()
+    with pytest.raises(Refused) as refused:
+        Door(site.url, "wrong").call(READ, {}, ran.append)
+    assert (refused.value.code, ran) == ("wrong_token", [])
+
+
+@pytest.mark.parametrize("url", ["http://192.0.2.1", "http://localhost.example", "http://127.0.0.1@a.example", "a:1"])
+def test_the_token_does_not_leave_the_host_in_clear(url: str) -> None:
+    """The client cannot even be made."""
+    with pytest.raises(BadInput, match="https://"):
+        Door(url, "token")
+
+
+def test_no_proxy_gets_the_token_of_a_local_door(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The proxy may be on another host."""
+    monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
+    monkeypatch.setenv("no_proxy", "")
+    assert Door(site.url, site.token, retry_sec=0).tools()["agent_id"] == "bot"
+
+
+@pytest.mark.parametrize(
+    ("output", "read"),
+    [
+        (lambda _: {"sum": Decimal("1.50")}, '{"sum": "1.50"}'),
+        (lambda _: [float("nan")], "[nan]"),
+        (lambda _: "a\ud800", "a?"),
+        (lambda _: "x" * 950_000, "has run, but its output is too large"),
+        (lambda _: reduce(lambda inner, _: [inner], range(300), list[Any]()), "not strict JSON"),
+    ],
+)
+def test_any_output_is_reported_as_a_job_that_ran(door: Door, output: Callable[[Any], Any], read: str) -> None:
+    """A failure would invite a second try."""
+    status = door.call(READ, {}, output)
+    assert (status.ok, read in status.text) == (True, True), status
+
+
+@pytest.mark.parametrize(
+    ("topic", "answers", "state"), [(PAY, 0, "withdrawn"), (READ, 0, "failed"), (READ, 1, "succeeded")]
+)
+def test_ctrl_c_leaves_no_job_open(
+    door: Door, monkeypatch: pytest.MonkeyPatch, topic: str, answers: int, state: str
+) -> None:
+    """While it waits, while its permission is on the way, and while it reports."""
+    job_id = new_id()
+    spoil(monkeypatch, [*[None] * answers, KeyboardInterrupt()])
+    with pytest.raises(KeyboardInterrupt):
+        door.call(topic, {}, str, job_id=job_id, wait_sec=0)
+    assert door.get(job_id, wait_sec=5).state == state
+
+
+def test_a_cancelled_call_leaves_no_job_open(site: Site, door: Door) -> None:
+    """While it waits and while it runs. One client serves one event loop after another."""
+    shared, key, running = AsyncDoor(site.url, site.token), new_id(), asyncio.Event()
+
+    async def forever() -> None:
+        running.set()
+        await asyncio.Future()
+
+    async def cancel(topic: str, when: Any) -> None:
+        async with asyncio.timeout(15), anyio.create_task_group() as tasks:
+            tasks.start_soon(gated(topic, door=shared)(forever).once(key))
+            await when
+            tasks.cancel_scope.cancel()
+
+    asyncio.run(cancel(PAY, asyncio.to_thread(site.request, key)))
+    asyncio.run(cancel(READ, running.wait()))
+    assert [door.get(f"{topic}:{key}", wait_sec=5).state for topic in (PAY, READ)] == ["withdrawn", "failed"]
+
+
+def test_an_async_function_waits_for_the_person(site: Site) -> None:
+    """The person can edit a default too."""
+
+    @gated(PAY, door=AsyncDoor(site.url, site.token))
+    async def pay(order: str, /, *notes: str, amount: int = 900, **more: int) -> Any:
+        return [notes, amount, more]
+
+    async def both(order: str) -> Any:
+        return await asyncio.gather(pay(order, "a", b=1), asyncio.to_thread(site.approve, order, edits={"amount": 5}))
+
+    assert asyncio.run(both(new_id()))[0].output == [["a"], 5, {"b": 1}]
+
+
+def test_a_key_names_one_job_of_one_topic(door: Door) -> None:
+    """The function of another topic cannot use its permission."""
+    ran: list[Any] = []
+    read = gated(READ, door=door)(lambda: ran.append(1)).once(new_id())
+    assert (read() == read(), ran) == (True, [1])
+    with pytest.raises(BadInput, match="no call of"):
+        gated(PAY, door=door)(lambda: None).resume(read().job_id)
+
+
+@pytest.mark.parametrize("function", [lambda: (yield), lambda self: self])
+def test_a_generator_or_a_method_is_refused_when_it_is_decorated(function: Callable[..., Any]) -> None:
+    """Its output, or its object, is not JSON."""
+    with pytest.raises(BadInput):
+        gated(READ)(function)

@@ -1,0 +1,64 @@
+"""The OpenAI Agents SDK with a scripted model."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from typing import Any
+
+from agents import (
+    Agent,
+    FunctionTool,
+    Model,
+    ModelResponse,
+    Runner,
+    RunState,
+    Usage,
+    function_tool,
+    set_tracing_disabled,
+)
+from agents.testing import assistant_message, function_call
+from scripted_run import Run
+
+from sluicegate.adapters.openai_agents import Sluicegate
+
+set_tracing_disabled(True)
+
+
+class Scripted(Model):
+    """See `Run`."""
+
+    def __init__(self, run: Run) -> None:
+        self.run = run
+
+    async def get_response(self, *_: Any, **given: Any) -> ModelResponse:
+        read = [each["output"] for each in given["input"] if each.get("type") == "function_call_output"]
+        call = function_call("pay", self.run.arguments, call_id=secrets.token_hex(8))
+        return ModelResponse([call if len(read) < self.run.turns else assistant_message(read[-1])], Usage(), None)
+
+    def stream_response(self, *_: Any, **__: Any) -> Any:
+        raise NotImplementedError
+
+
+class OpenAIRun(Run):
+    """It keeps its `RunState` as text."""
+
+    def model(self) -> Scripted:
+        return Scripted(self)
+
+    def parts(self) -> tuple[Sluicegate, Agent[Any], Any]:
+        gate = Sluicegate("none", topics={"pay": self.topic}, **self.options)
+        tool = self.tool if isinstance(self.tool, FunctionTool) else function_tool(self.tool)
+        agent = gate.gated(Agent[Any]("helper", model=self.model(), tools=[tool]))
+        return gate, agent, self.saved and asyncio.run(RunState.from_string(agent, self.saved))
+
+    def go(self, wait_sec: float = 10) -> str | None:
+        gate, agent, state = self.parts()
+        given = asyncio.run(gate.aresume(state, wait_sec=wait_sec)) if state else "go"
+        result = asyncio.run(Runner.run(agent, given))
+        self.saved = result.to_state().to_string()
+        return None if result.interruptions else str(result.final_output)
+
+    def close(self) -> None:
+        gate, _, state = self.parts()
+        gate.withdraw(state)

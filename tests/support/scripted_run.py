@@ -1,0 +1,47 @@
+"""One interface to a run of each Python adapter. The frameworks are slow to import, so each has its own module."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import Any
+
+from sluicegate.adapters import Door, gated
+
+
+class Run(ABC):
+    """A model calls ``tool`` with ``arguments`` in each of ``turns`` turns, and then repeats what it last read.
+
+    ``saved`` is all that a parked run keeps, and can be pickled. ``options`` are those of the adapter.
+    """
+
+    def __init__(
+        self, topic: str, tool: Callable[..., Any], arguments: dict[str, Any], turns: int = 1, **options: Any
+    ) -> None:
+        self.topic, self.tool, self.arguments, self.turns, self.options = topic, tool, arguments, turns, options
+        self.saved: Any = None
+
+    @abstractmethod
+    def go(self, wait_sec: float = 10) -> str | None:
+        """Begin, or go on from ``saved``. What the model read, or None if the run is parked."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Give up the parked run."""
+
+
+class FunctionRun(Run):
+    """The decorator."""
+
+    def go(self, wait_sec: float = 10) -> str | None:
+        function = gated(self.topic, wait_sec=0, enforces=self.options.get("enforces", {}).get("pay", ()))(self.tool)
+        job: Any
+        for _ in range(self.turns):
+            if self.saved:
+                Door().wait(self.saved, wait_sec=wait_sec)
+            job = function.resume(self.saved, wait_sec=0) if self.saved else function(**self.arguments)
+        self.saved = job.job_id
+        return None if job.pending else str(job.text)
+
+    def close(self) -> None:
+        Door().withdraw(self.saved)
