@@ -2,7 +2,3 @@
 
 It relays JSON-RPC and uses no MCP library, so it works in the light install and with any revision of the protocol.
 """
-
-from sluicegate.adapters.mcp.command import main
-
-__all__ = ["main"]

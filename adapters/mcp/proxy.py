@@ -67,7 +67,7 @@ class Proxy:
             return
         batch = isinstance(value, list) and bool(value)
         responses = [self._take(messages.checked(each)) for each in (value if batch else [value])]
-        self._start(self._respond(responses, batch=batch))
+        _ = self._start(self._respond(responses, batch=batch))
 
     async def close(self) -> None:
         """End all requests, which withdraws their jobs. A job whose handle the client has stays open."""
@@ -87,7 +87,7 @@ class Proxy:
         if message["method"] in _SERVER_ASKS if "id" in message else _SERVER_TELLS.fullmatch(message["method"]):
             self._write(message)
         elif "id" in message:
-            self._start(self._tell(_not_relayed(message)))
+            _ = self._start(self._tell(_not_relayed(message)))
 
     async def _tell(self, message: Message) -> None:
         async with self._order:
@@ -108,7 +108,7 @@ class Proxy:
             if is_id(which := part(message, "params").get("requestId")) and which in self._requests:
                 _cancel(self._requests[which])
         elif method is None or method.startswith("notifications/"):  # a server may run a `tools/call` without an id
-            self._start(self._tell(message))
+            _ = self._start(self._tell(message))
         return None
 
     async def _respond(self, taken: list[asyncio.Task[Message] | Message | None], *, batch: bool) -> None:

@@ -54,7 +54,7 @@ class Server(ABC):
 
     async def ask(self, request: Message) -> Message:
         """The response to a request; an error response if none comes. A cancellation is passed on."""
-        response = self._asked[request["id"]] = asyncio.get_running_loop().create_future()
+        response = self._asked[request["id"]] = asyncio.Future[Message]()
         try:
             # A subscription is not a wait: it is answered when it ends.
             async with asyncio.timeout(None if request["method"] == "subscriptions/listen" else ANSWER_SEC_MAX):

@@ -227,7 +227,7 @@ def test_a_worker_runs_its_jobs_instead_of_the_server(start: Start, mark: str) -
 
 def test_cancelling_and_leaving_withdraw_a_call(site: Site, start: Start, mark: str) -> None:
     """An equal call after that is a new request."""
-    wire, jobs = start("--wait", "15"), set()
+    wire, jobs = start("--wait", "15"), set[str | None]()
     cancel = {"method": "notifications/cancelled", "params": {"requestId": 0}}
     for number, end in enumerate((lambda: wire.send(cancel), wire.close)):
         wire.send(calling("pay", {"id": mark}, number, _meta={"progressToken": number}))

@@ -13,8 +13,7 @@ import pytest
 from policy_place import Place, made
 
 from sluicegate.adapters.drafting import guesses
-from sluicegate.adapters.mcp import main
-from sluicegate.adapters.mcp.command import name_of
+from sluicegate.adapters.mcp.command import main, name_of
 from sluicegate.cli.main import run
 from sluicegate.cli.operate.draft_folder import draft_into
 from sluicegate.cli.policy.enforce import enforced
