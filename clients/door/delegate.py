@@ -82,15 +82,24 @@ class Delegate:
         """A job as far as this door has read the log; its ``job_hash`` is empty if there is none."""
         return Job(self.agent_id, job_id, self._backend.index.entries(self.agent_id, job_id), self._keys)
 
-    def claimed(self, claim: str) -> Job | None:
-        """The last job that was started with a claim."""
-        job_id = self._backend.index.started_by(self.agent_id, runner_of(claim))
+    def claimed(self, claim: str, prefix: str = "") -> Job | None:
+        """The last job that was started with a claim, of those whose id begins with a prefix."""
+        job_id = self._backend.index.started_by(self.agent_id, runner_of(claim), prefix)
         return None if job_id is None else self.job(job_id)
 
     def last_with(self, prefix: str) -> Job | None:
         """The job with the greatest id that begins with a prefix."""
         job_id = self._backend.index.last_with(self.agent_id, prefix)
         return None if job_id is None else self.job(job_id)
+
+    def last_started(self, prefix: str) -> Job | None:
+        """The job that started last, of those whose id begins with a prefix."""
+        job_id = self._backend.index.last_started(self.agent_id, prefix)
+        return None if job_id is None else self.job(job_id)
+
+    def open_with(self, prefix: str) -> list[Job]:
+        """The jobs that the gate has not ended, of those whose id begins with a prefix."""
+        return [self.job(job_id) for job_id in self._backend.index.open_with(self.agent_id, prefix)]
 
     async def until(self, job_id: str, reached: Callable[[Job], object], deadline: float) -> Job:
         """The job as soon as ``reached`` is true of it, or as it stands at the deadline."""

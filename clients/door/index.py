@@ -82,9 +82,21 @@ class JobIndex:
         records = [decoder_of(Record).decode(row[0]) for row in rows]
         return [Entry(record, self._codec.decode(record.value)) for record in records]
 
-    def started_by(self, agent: str, runner: str) -> str | None:
-        """The id of the last job that a runner has started."""
-        return self._one("SELECT job FROM records WHERE agent = ? AND runner = ? ORDER BY rowid DESC", agent, runner)
+    def started_by(self, agent: str, runner: str, prefix: str = "") -> str | None:
+        """The id of the last job with a prefix that a runner has started."""
+        query = "SELECT job FROM records WHERE agent = ? AND runner = ? AND instr(job, ?) = 1 ORDER BY rowid DESC"
+        return self._one(query, agent, runner, prefix)
+
+    def last_started(self, agent: str, prefix: str) -> str | None:
+        """The id of the last job with a prefix that anybody has started."""
+        query = "SELECT job FROM records WHERE agent = ? AND job BETWEEN ? AND ? AND runner > '' ORDER BY rowid DESC"
+        return self._one(query, agent, prefix, f"{prefix}\x7f")
+
+    def open_with(self, agent: str, prefix: str) -> list[str]:
+        """The ids with a prefix whose jobs have not ended."""
+        query = "SELECT job FROM records WHERE agent = ? AND job BETWEEN ? AND ? GROUP BY job HAVING NOT max(ends)"
+        with self._lock:
+            return [row[0] for row in self._db.execute(query, (agent, prefix, f"{prefix}\x7f"))]
 
     def last_with(self, agent: str, prefix: str) -> str | None:
         """The greatest job id with a prefix."""

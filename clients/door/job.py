@@ -53,6 +53,7 @@ class Job:
 
     ``job_hash`` is that of the submitted content, and empty until the gate has accepted the job. ``grant`` is the
     current one if the agent runs the job itself, and ``runner`` whoever has started the current attempt.
+    ``succeeded`` is what its report said, and None without one.
     """
 
     def __init__(self, agent_id: str, job_id: str, entries: Iterable[Entry], keys: Keyring) -> None:
@@ -62,6 +63,7 @@ class Job:
         self.grant: Grant | None = None
         self.grant_record: Record | None = None
         self.runner: str | None = None
+        self.succeeded: bool | None = None
         self.phase: Phase = "queued"
         self._granted: Granted | None = None
         current = _current(list(entries))
@@ -104,8 +106,9 @@ class Job:
                 attempt = event.attempt + 1
                 phase = "queued" if attempt > granted.attempt else None  # the gate says what follows
             elif isinstance(event, Quarantined):
-                phase = "output_held"
+                phase, self.succeeded = "output_held", event.succeeded
             elif isinstance(event, Result):
+                self.succeeded = event.succeeded
                 closed = any(isinstance(each.event, Closed) for each in entries)
                 phase = "ended" if event.output is not None or closed else "output_held"
         if self.phase != "ended":

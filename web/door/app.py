@@ -20,12 +20,13 @@ from sluicegate.clients.door.backend import Backend
 from sluicegate.clients.door.delegate import Declined
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.web.door.callers import Caller, Callers
+from sluicegate.web.door.hooks import HOOK_OPERATIONS
 from sluicegate.web.door.models import JobStatus
 from sluicegate.web.door.openapi import document
 from sluicegate.web.door.operations import JOB_OPERATIONS, Call, Operation
 from sluicegate.web.door.problems import explained, invalid, problem
 
-OPERATIONS: Final = JOB_OPERATIONS
+OPERATIONS: Final = (*JOB_OPERATIONS, *HOOK_OPERATIONS)
 BODY_BYTES_MAX: Final = 2_000_000
 BODY_SEC_MAX: Final = 10.0
 CALL_SEC_MAX: Final = 59.0
@@ -76,7 +77,8 @@ async def _handle(callers: Callers, methods: Mapping[str, Operation], request: R
             with caller.calling(reports=operation.reports):
                 given = await _given(request, operation, caller)
                 traced = traceparent if TRACEPARENT.fullmatch(traceparent) else ""
-                call = Call(caller.jobs, catalogue, confirm, request.path_params.get("job_id", ""), traced, began)
+                job_id = request.path_params.get("job_id", "")
+                call = Call(caller.jobs, catalogue, confirm, job_id, traced, began, request.headers)
                 await caller.jobs.caught_up()
                 work = operation.run(call, given)
                 # A report and a withdrawal count even if nobody waits for the answer.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
@@ -30,6 +30,7 @@ class Call:
     job_id: str
     traceparent: str
     began: float
+    headers: Mapping[str, str]
 
     async def status(self, job: Job) -> JobStatus:
         """The answer about a job."""
