@@ -1,0 +1,30 @@
+import type { CallOptions, Door } from "./index.js";
+
+export interface GateOptions<Name extends PropertyKey> {
+  /** The id of the conversation. With it and the same messages, a repeated call is the same job, and runs once. */
+  runId: string;
+  /** The topic of each tool. Default: `job.tools.NAME`, in lower case. */
+  topics?: Partial<Record<Name, string>>;
+  /** The tools that stay outside the gate. */
+  ungated?: readonly Name[];
+  /** The constraints that each tool keeps. It finds them as `constraints` in the second argument of `execute`. */
+  enforces?: Partial<Record<Name, readonly string[]>>;
+  /**
+   * After so many seconds the model gets the job's id, and can ask again with the added tool `sluicegate_check`.
+   * Default: a call waits until a person decides or the request expires.
+   */
+  waitSec?: number;
+  /** Abort it when the conversation is over: that withdraws the jobs that these tools have left waiting. */
+  signal?: AbortSignal;
+  /** Gets the errors of the door, of which the model reads only `messageOf`. Default: `console.error`. */
+  onError?: (error: unknown) => void;
+  fields?: CallOptions["fields"];
+  door?: Door;
+}
+
+/**
+ * Tools of the Vercel AI SDK, behind the gate. A tool's result is its reviewed output, as JSON; of a tool that streams,
+ * the last one. Anything else is a tool error with a text for the model. A tool without `execute` is for a worker.
+ * Throws for a provider's tool without `execute`, unless it is `ungated`: no wrapper can hold that.
+ */
+export function gated<Tools extends Record<string, object>>(tools: Tools, options: GateOptions<keyof Tools>): Tools;

@@ -1,0 +1,103 @@
+/** `JobStatus` in the door's OpenAPI document explains each state. */
+export type State =
+  | "paused" | "waiting" | "queued" | "ready" | "permitted" | "running" | "output_held"
+  | "succeeded" | "failed" | "denied" | "expired" | "withdrawn" | "lapsed" | "unknown";
+
+/** Where a job stands. It is plain JSON. For the model, use `textOf`. */
+export interface Status {
+  /** The handle of the job, in any process. */
+  job_id: string;
+  state: State;
+  done: boolean;
+  /** For the model: what is so, and what it may do next. */
+  message: string;
+  /** For your logs, never for the model. */
+  reason: string | null;
+  run_by: "worker" | "agent" | null;
+  payload: unknown;
+  constraints: Record<string, unknown> | null;
+  /** After review, which may have replaced any part of it with a text. */
+  output: unknown;
+  review: "passed" | "redacted" | "withheld" | null;
+  reviewer_question: string | null;
+}
+
+/** One kind of action, as a tool definition. */
+export interface Tool {
+  name: string;
+  topic: string;
+  description: string;
+  input_schema: Record<string, unknown>;
+  run_by: "worker" | "agent";
+}
+
+/** Does the work. A person may have edited `payload`. `signal` aborts with the call, and at `max_runtime_sec`. */
+export type Run<Payload> = (
+  payload: Payload,
+  permission: { constraints: Record<string, unknown>; signal: AbortSignal },
+) => unknown;
+
+export interface ResumeOptions {
+  /** How long to wait for people and workers, in seconds. Default: 30. `Infinity`: until the job ends or expires. */
+  waitSec?: number;
+  /** The constraints that your function keeps. With another one it does not run, and the job fails. */
+  enforces?: readonly string[];
+  /** Aborting it withdraws a job that has not started. */
+  signal?: AbortSignal;
+}
+
+export interface CallOptions extends ResumeOptions {
+  /** The same id is the same job, which runs once, also after a crash. Default: a random one. */
+  jobId?: string;
+  /** Other fields of `POST /v1/jobs`. */
+  fields?: {
+    question?: string;
+    context?: unknown;
+    confidence?: number;
+    risk_tags?: string[];
+    correlation_id?: string;
+    on_behalf_of?: string;
+  };
+}
+
+export interface DoorOptions {
+  /** Default: SLUICEGATE_URL. Outside this host it must be `https://`. Name your own CA in NODE_EXTRA_CA_CERTS. */
+  url?: string;
+  /** Default: SLUICEGATE_TOKEN. */
+  token?: string;
+  /** Seconds of retries after a 429, a 5xx or a lost connection; six times as many for a report. Default: 10. */
+  retrySec?: number;
+}
+
+/** `code` is one of the door's, `settings`, `not_a_door`, or `unreported`: the job has run, so do not repeat it. */
+export class DoorError extends Error {
+  constructor(code: string, message: string);
+  code: string;
+}
+
+/** One agent's client. A denial is a status. Methods throw DoorError, or the reason of an aborted signal. */
+export class Door {
+  constructor(options?: DoorOptions);
+  /**
+   * Submit a job, call `run` if it is permitted, and report what that returns or throws. Leave `run` out if a worker
+   * runs the job. If the status is not `done`, give its `job_id` to `resume` later.
+   */
+  call<Payload>(topic: string, payload: Payload, run?: Run<Payload>, options?: CallOptions): Promise<Status>;
+  /** As `call`, for a job that any process of this agent has submitted. `run` must be that of its topic. */
+  resume<Payload>(jobId: string, run?: Run<Payload>, options?: ResumeOptions): Promise<Status>;
+  /** Wait, 55 s at most, until a job has ended, is `ready` or has a new question. It changes nothing. */
+  get(jobId: string, waitSec?: number): Promise<Status>;
+  /** End a job that has not started. Throws `too_late` if it has. */
+  withdraw(jobId: string): Promise<Status>;
+  /** Answer the `reviewer_question` of a job. */
+  answer(jobId: string, answer: unknown): Promise<Status>;
+  /** What this agent may ask for. */
+  tools(): Promise<{ agent_id: string; tools: Tool[]; patterns: Tool[] }>;
+}
+
+/** Whether the job has succeeded and `output` is its reviewed output. */
+export function ok(status: Status): boolean;
+/** For the model: the reviewed output, or else the message with the reviewed error. */
+export function textOf(status: Status): string;
+/** For the model: a text instead of an error, whose own text names hosts and limits. */
+export function messageOf(error: unknown): string;

@@ -1,0 +1,217 @@
+// The client of Sluicegate's door; index.d.ts documents it. It is JavaScript, so that installing needs no build.
+
+const WAIT_SEC = 30;
+const POLL_SEC_MAX = 50;
+const ANSWER_SEC_MAX = 15; // how much longer than its `wait_sec` a request may take
+const PAUSE_SEC_MAX = 2;
+const TIMER_MS_MAX = 2 ** 31 - 1; // a longer timer fires at once
+const OUTPUT_BYTES_MAX = 900_000; // the log takes no output that is much larger
+const KEPT_BY_THE_DOOR = ["max_runtime_sec", "max_output_bytes"];
+const UNFIT = ["unfit_payload", "not_json", "too_large", "payload_bytes_max", "intent_bytes_max"];
+const UNREPORTABLE = "This call has run, but its output is too large or not JSON.";
+
+export class DoorError extends Error {
+  name = "DoorError";
+
+  constructor(code, message) {
+    super(message);
+    this.code = code;
+  }
+}
+
+export class Door {
+  #url;
+  #headers;
+  #retrySec;
+
+  constructor({ url = process.env.SLUICEGATE_URL, token = process.env.SLUICEGATE_TOKEN, retrySec = 10 } = {}) {
+    if (!URL.canParse(url) || !/^[!-~]+$/.test(token?.trim() ?? "")) {
+      const where = "`sluicegate agents token NAME` prints both";
+      throw new DoorError("settings", `set the variables SLUICEGATE_URL and SLUICEGATE_TOKEN; ${where}`);
+    }
+    const { protocol, hostname } = new URL(url);
+    if (protocol !== "https:" && !/^(localhost|127(\.\d+){3}|\[::1\])$/.test(hostname)) {
+      throw new DoorError("settings", `\`${url}\` would send the token over the network in clear; use \`https://\``);
+    }
+    this.#url = url.replace(/\/$/, "");
+    this.#headers = { Authorization: `Bearer ${token.trim()}`, "Content-Type": "application/json" };
+    this.#retrySec = retrySec;
+  }
+
+  call(topic, payload, run, { jobId = crypto.randomUUID(), fields, ...options } = {}) {
+    return this.#live(jobId, { ...fields, topic, payload, job_id: jobId }, run, options);
+  }
+
+  resume(jobId, run, options = {}) {
+    return this.#live(jobId, undefined, run, options);
+  }
+
+  get(jobId, waitSec = WAIT_SEC) {
+    return this.#send("GET", pathOf(jobId), { wait_sec: waitSec });
+  }
+
+  withdraw(jobId) {
+    return this.#send("DELETE", pathOf(jobId));
+  }
+
+  answer(jobId, answer) {
+    return this.#send("POST", pathOf(jobId, "/answer"), { answer });
+  }
+
+  tools() {
+    return this.#send("GET", "/v1/tools");
+  }
+
+  async #live(jobId, submission, run, { waitSec = WAIT_SEC, enforces = [], signal }) {
+    const claim = crypto.randomUUID();
+    const deadline = nowSec() + waitSec;
+    const left = () => Math.max(0, Math.min(POLL_SEC_MAX, deadline - nowSec()));
+    const start = (path, more) => this.#send("POST", path, { ...more, claim, wait_sec: left() }, { signal });
+    let status;
+    try {
+      status = await start(submission ? "/v1/jobs" : pathOf(jobId, "/start"), submission);
+      while (!status.done && status.state !== "permitted" && left()) status = await start(pathOf(jobId, "/start"));
+      signal?.throwIfAborted();
+    } catch (error) {
+      if (signal?.aborted) await this.#giveUp(jobId, claim).catch(() => {}); // without a door the job expires
+      throw error;
+    }
+    if (status.state !== "permitted") return status;
+    status = await this.#report(jobId, await outcomeOf(run, status, enforces, signal));
+    try {
+      while (!status.done && left()) status = await this.#send("GET", pathOf(jobId), { wait_sec: left() }, { signal });
+    } catch {
+      // The last status says that it has run, which an error would hide.
+    }
+    return status;
+  }
+
+  async #giveUp(jobId, claim) {
+    try {
+      await this.#send("DELETE", pathOf(jobId), {}, { patience: 0 });
+    } catch (error) {
+      if (error.code !== "too_late") throw error;
+      // The permission may have been on its way. Without a report it would count against the agent.
+      const { state } = await this.#send("POST", pathOf(jobId, "/start"), { claim, wait_sec: 0 }, { patience: 0 });
+      if (state === "permitted") await this.#report(jobId, failure("Cancelled", "the call has not run"));
+    }
+  }
+
+  async #report(jobId, { output, succeeded }) {
+    // With patience for a door that restarts: an output that is given up is lost.
+    const send = (output) =>
+      this.#send("POST", pathOf(jobId, "/output"), { output, succeeded, wait_sec: 0 }, { patience: 6 });
+    return send(reportable(output))
+      .catch((error) => (UNFIT.includes(error.code) ? send(UNREPORTABLE) : Promise.reject(error)))
+      .catch((error) => {
+        throw new DoorError("unreported", `job \`${jobId}\` has run, but its output is not reported: ${error.message}`);
+      });
+  }
+
+  // Every request is safe to repeat. `patience` multiplies the time for that.
+  async #send(method, path, given = {}, { signal, patience = 1 } = {}) {
+    const url = this.#url + (method === "GET" ? `${path}?${new URLSearchParams(given)}` : path);
+    const body = method === "POST" ? encoded(given) : undefined;
+    const request = { method, body, headers: this.#headers, redirect: "manual" };
+    for (let pauseSec = 0.05, deadline; ; pauseSec = Math.min(2 * pauseSec, PAUSE_SEC_MAX)) {
+      const limitSec = (given.wait_sec ?? 0) + ANSWER_SEC_MAX;
+      const tried = await within(limitSec, signal, (signal) => exchange(url, { ...request, signal }));
+      if (tried.answer) return tried.answer;
+      signal?.throwIfAborted();
+      deadline ??= nowSec() + this.#retrySec * patience;
+      const sec = tried.afterSec + (pauseSec * (1 + Math.random())) / 2; // so that clients do not return together
+      if (nowSec() + sec > deadline) {
+        throw new DoorError("unavailable", `the door at \`${this.#url}\` is not available: ${tried.why}`);
+      }
+      await new Promise((resolve) => setTimeout(resolve, sec * 1000));
+    }
+  }
+}
+
+export function ok(status) {
+  return status.state === "succeeded" && status.review !== "withheld";
+}
+
+export function textOf(status) {
+  if (status.output === null) return status.message;
+  const output = typeof status.output === "string" ? status.output : JSON.stringify(status.output);
+  return ok(status) ? output : `${status.message}\n${output}`;
+}
+
+export function messageOf(error) {
+  if (UNFIT.includes(error?.code)) return "This call has not run: its arguments do not fit the tool, or are too large.";
+  switch (error?.code) {
+    case "unreported":
+      return "This call has run, but its output could not be reviewed. Do not run it again. Tell the user.";
+    case "unavailable":
+      return "The approval service does not answer, so this call has no result. Do not repeat it. Tell the user.";
+    default:
+      return "This call was not accepted by the approval service. Do not try another way. Tell the user.";
+  }
+}
+
+const nowSec = () => performance.now() / 1000;
+const pathOf = (jobId, step = "") => `/v1/jobs/${encodeURIComponent(jobId)}${step}`;
+const failure = (type, message) => ({ succeeded: false, output: { error: { type, message } } });
+
+// One try. It gives the answer, or why and when to try again, or throws the door's refusal.
+async function exchange(url, request) {
+  let response, answer;
+  try {
+    response = await fetch(url, request);
+    answer = await (response.headers.get("Content-Type")?.includes("json") ? response.json() : response.text());
+  } catch (error) {
+    const why = `${error?.cause?.message || error?.message}; check SLUICEGATE_URL, and that \`sluicegate up\` runs`;
+    return { why, afterSec: 0 };
+  }
+  if (response.ok && (answer?.state || answer?.tools)) return { answer };
+  const why = answer?.detail ?? `HTTP ${response.status} is not the answer of a door; check SLUICEGATE_URL`;
+  if (response.status < 500 && ![408, 429].includes(response.status)) {
+    throw new DoorError(answer?.code ?? "not_a_door", why);
+  }
+  return { why, afterSec: Number(response.headers.get("Retry-After")) || 0 };
+}
+
+// Not AbortSignal.timeout: inside AbortSignal.any, Node can collect that before it fires.
+async function within(sec, signal, work) {
+  const limit = new AbortController();
+  const timer = setTimeout(() => limit.abort(new Error("the time is up")), Math.min(sec * 1000, TIMER_MS_MAX));
+  try {
+    return await work(signal ? AbortSignal.any([signal, limit.signal]) : limit.signal);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+async function outcomeOf(run, { payload, constraints }, enforces, signal) {
+  const unkept = Object.keys(constraints)
+    .filter((name) => !KEPT_BY_THE_DOOR.includes(name) && !enforces.includes(name))
+    .filter((name) => !(["read_only", "dry_run"].includes(name) && constraints[name] === false));
+  if (unkept.length) {
+    return failure("ConstraintUnenforceable", `the call has not run: the tool does not enforce ${unkept.join(", ")}`);
+  }
+  if (!run) return failure("NoFunction", "the call has not run: no worker runs it, and the agent has no function");
+  try {
+    const work = (signal) => run(payload, { constraints, signal });
+    return { succeeded: true, output: await within(constraints.max_runtime_sec ?? Infinity, signal, work) };
+  } catch (error) {
+    return error instanceof Error ? failure(error.name, error.message) : failure("Error", error);
+  }
+}
+
+function encoded(value) {
+  try {
+    return JSON.stringify(value);
+  } catch (error) {
+    throw new DoorError("not_json", `not JSON (${error.message}); use objects, arrays, strings, numbers and booleans`);
+  }
+}
+
+function reportable(output) {
+  try {
+    const text = JSON.stringify(output ?? null, (_, value) => (typeof value === "bigint" ? String(value) : value));
+    return new Blob([text]).size > OUTPUT_BYTES_MAX ? UNREPORTABLE : JSON.parse(text);
+  } catch {
+    return UNREPORTABLE;
+  }
+}
