@@ -13,6 +13,7 @@ from pydantic_ai.exceptions import ApprovalRequired, ToolFailed
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 from pydantic_core import to_jsonable_python
 
+from sluicegate.adapters.status import Failed
 from sluicegate.adapters.tools import JOB, ToolGate, job_id_of
 
 
@@ -44,17 +45,18 @@ class GatedToolset(WrapperToolset[Any]):
     ) -> Any:
         if name in self.gate.ungated:
             return await self.wrapped.call_tool(name, tool_args, ctx, tool)
-        job_id, asked = _job_id(name, ctx), to_jsonable_python(tool_args)
+        job_id, asked = _job_id(name, ctx), _payload(tool_args, tool)
         resumed = isinstance(ctx.tool_call_metadata, dict) and ctx.tool_call_metadata.get(JOB) == job_id
         # Our resume is no approval for a tool that asks for its own.
         inner = replace(ctx, tool_call_approved=False, tool_call_metadata=None) if resumed else ctx
 
+        def typed(payload: Any) -> Any:
+            return tool.args_validator.validate_json(json.dumps(payload), context=ctx.validation_context)
+
         async def run(payload: Any) -> Any:
-            arguments = tool_args
-            if payload != asked:
-                edited = tool.args_validator.validate_json(json.dumps(payload), context=ctx.validation_context)
-                # What was not edited is not validated twice: a secret, for one, is only stars in the payload.
-                arguments = edited | {key: tool_args[key] for key in asked if payload.get(key, ...) == asked[key]}
+            if payload != asked and typed(asked) != tool_args:  # a secret, for one, is only stars in the payload
+                raise Failed("the call has not run: the arguments of this tool cannot be edited")
+            arguments = tool_args if payload == asked else typed(payload)
             output = await self.wrapped.call_tool(name, arguments, inner, tool)
             if isinstance(output, ToolReturn):  # its metadata is not for the model
                 return [output.return_value, output.content] if output.content else output.return_value
@@ -67,6 +69,16 @@ class GatedToolset(WrapperToolset[Any]):
         if not status.ok:
             raise ToolFailed(status.text)
         return status.output
+
+
+def _payload(tool_args: dict[str, Any], tool: ToolsetTool[Any]) -> Any:
+    """In the form of the tool's schema, which for a single argument that is a model has the fields of that model."""
+    payload, fields = to_jsonable_python(tool_args), tool.tool_def.parameters_json_schema.get("properties")
+    if len(payload) == 1 and fields:
+        ((name, value),) = payload.items()
+        if name not in fields and isinstance(value, dict) and not isinstance(tool_args[name], dict):
+            return value
+    return payload
 
 
 def _job_id(name: str, ctx: RunContext[Any]) -> str:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
 from collections.abc import Callable, Iterator
 from decimal import Decimal
 from functools import reduce
+from pathlib import Path
 from typing import Any
 
 import anyio
@@ -70,6 +72,18 @@ def test_the_token_does_not_leave_the_host_in_clear(url: str) -> None:
     """The client cannot even be made."""
     with pytest.raises(BadInput, match="https://"):
         Door(url, "token")
+
+
+def test_a_door_with_its_own_ca_is_trusted_only_if_that_is_named(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The error says how to name it."""
+    cert, key = str(tmp_path / "cert"), str(tmp_path / "key")
+    make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=door -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run([*make.split(), "-out", cert, "-keyout", key], check=True, capture_output=True)
+    with site.other_door("ca", SLUICEGATE_DOOR_TLS_CERT=cert, SLUICEGATE_DOOR_TLS_KEY=key) as (url, _):
+        with pytest.raises(Unavailable, match="SLUICEGATE_CA_FILE"):
+            Door(url, site.token).tools()
+        monkeypatch.setenv("SLUICEGATE_CA_FILE", cert)
+        assert Door(url, site.token).tools()["agent_id"] == "bot"
 
 
 def test_no_proxy_gets_the_token_of_a_local_door(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -18,7 +18,7 @@ import cloudpickle
 import pytest
 from fixtures_door import HELD, REDACTED, Site
 from house import ROOT
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, Field, SecretStr
 
 from sluicegate.adapters import constraints
 from sluicegate.adapters.status import NO_ANSWER
@@ -252,6 +252,19 @@ def test_pydantic_gives_an_edited_payload_its_types(site: Site, shop: Shop) -> N
     run.go()
     site.approve(shop.order, edits={"amount": 5})
     assert run.go() == "5"
+
+
+def test_pydantic_runs_no_edit_that_would_spoil_another_argument(site: Site, shop: Shop) -> None:
+    """The payload has only stars for a secret."""
+
+    def pay(order: str, amount: int, pin: SecretStr) -> str:
+        return pin.get_secret_value()
+
+    run = shop.run(PYDANTIC)
+    run.tool, run.arguments["pin"] = pay, "1234"
+    run.go()
+    site.approve(shop.order, edits={"amount": 5})
+    assert "cannot be edited" in run.go()
 
 
 def test_pydantic_does_not_take_a_resume_for_the_tools_own_approval(site: Site, shop: Shop) -> None:

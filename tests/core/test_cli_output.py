@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from house import ROOT
 
+from sluicegate.cli.entry import LIGHT
 from sluicegate.cli.main import command_tree, run
 from sluicegate.cli.printing.output import Output, json_text
 from sluicegate.schemas.errors import BadInput, Unavailable
@@ -48,7 +49,8 @@ def call(*words: str, cwd: Path, **environment: str) -> subprocess.CompletedProc
 def test_every_command_explains_itself(words: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
     """Every command has a help text, and no argument or option of it is without one."""
     assert run([*words, "--help"]) == 0
-    assert "Usage: sluicegate" in capsys.readouterr().out
+    usage = f"usage: sluicegate {words[0]}" if words and words[0] in LIGHT else "Usage: sluicegate"
+    assert usage in capsys.readouterr().out
     command = ROOT_COMMAND
     for word in words:
         command = command.commands[word]

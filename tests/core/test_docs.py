@@ -10,6 +10,7 @@ from typing import Any, Final
 import pytest
 from house import ROOT
 
+from sluicegate.cli.entry import LIGHT
 from sluicegate.cli.main import command_tree
 
 PAGES: Final = {
