@@ -41,7 +41,7 @@ def enforce(
         (folder / name).unlink()
     try:
         publish(str(folder), reason=reason or f"enforce {', '.join(changed)}", operator=operator, as_json=as_json)
-    except SluicegateError:  # the files must not say that they are enforced, and the command can be repeated
+    except (SluicegateError, KeyboardInterrupt):  # the files must not say that they are enforced
         write_texts(folder, {name: before[name] for name in (*changed, *removed)})
         raise
     out.note(visible("; ".join([*(f"changed {each}" for each in changed), *(f"removed {each}" for each in removed)])))
