@@ -29,9 +29,7 @@ class Gated(Protocol, Generic[P, Answer_co]):
 
 class _Decorator(Protocol):
     @overload
-    def __call__(  # type: ignore[overload-overlap]  # the first that fits counts
-        self, function: Callable[P, Coroutine[Any, Any, Any]]
-    ) -> Gated[P, Coroutine[Any, Any, Status]]: ...
+    def __call__(self, function: Callable[P, Coroutine[Any, Any, Any]]) -> Gated[P, Coroutine[Any, Any, Status]]: ...
 
     @overload
     def __call__(self, function: Callable[P, Any]) -> Gated[P, Status]: ...

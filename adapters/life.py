@@ -147,7 +147,9 @@ def _give_up(job_id: str, claim: str) -> Generator[Request, Any, None]:
         # The permission may have been on its way. Without a report it would count against the agent.
         again = about(job_id, "POST", "/start", 0, claim=claim, wait_sec=0)
         if error.code == "too_late" and (permission := (yield again)).state == "permitted":
-            yield _report(job_id, _own_failure(permission, "Cancelled", "the call was cancelled and has not run"), False, 0)
+            yield _report(
+                job_id, _own_failure(permission, "Cancelled", "the call was cancelled and has not run"), False, 0
+            )
 
 
 def _own_failure(permission: Status, kind: str, message: str) -> Any:
@@ -178,7 +180,9 @@ def _run(permission: Status, enforces: Collection[str]) -> Life:
         raise
     except BaseException:
         with suppress(SluicegateError):
-            yield _report(job_id, _own_failure(permission, "Cancelled", "the call was cancelled while it ran"), False, 0)
+            yield _report(
+                job_id, _own_failure(permission, "Cancelled", "the call was cancelled while it ran"), False, 0
+            )
         raise
     report = _report(job_id, output, error is None)
     try:
@@ -194,6 +198,6 @@ def _run(permission: Status, enforces: Collection[str]) -> Life:
         raise
     except BaseException:
         with suppress(SluicegateError):
-            yield report._replace(patience=0)
+            yield Request(report.method, report.path, report.given, patience=0)
         raise
     return dataclasses.replace(status, error=error)

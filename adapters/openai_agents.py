@@ -28,10 +28,8 @@ class Sluicegate(ToolGate[State, State]):
 
         Raises BadInput for a hosted tool, an MCP server or a `handoff(...)` that is not named in ``ungated``.
         """
-        if isinstance(what, Agent):
-            return self._agent(what, {})
-        tool: FunctionTool = self._part(what, {})
-        return tool
+        gated: Gateable = self._part(what, {})
+        return gated
 
     def _agent(self, agent: Agent[Any], copies: dict[int, Agent[Any]]) -> Agent[Any]:
         if id(agent) not in copies:  # agents may hand off in a circle

@@ -74,7 +74,9 @@ def test_the_token_does_not_leave_the_host_in_clear(url: str) -> None:
         Door(url, "token")
 
 
-def test_a_door_with_its_own_ca_is_trusted_only_if_that_is_named(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_door_with_its_own_ca_is_trusted_only_if_that_is_named(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The error says how to name it."""
     cert, key = str(tmp_path / "cert"), str(tmp_path / "key")
     make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=door -addext subjectAltName=IP:127.0.0.1"

@@ -67,7 +67,7 @@ def test_scripts_may_use_older_words(words: list[str], capsys: pytest.CaptureFix
 
 
 def test_every_verb_takes_json() -> None:
-    """Every command but `run`, which only logs, has --json."""
+    """Every command has --json, but `run`, which only logs, `mcp`, which speaks MCP, and `hooks`, which writes JSON."""
     without = []
     for words in commands():
         command = ROOT_COMMAND
@@ -75,7 +75,7 @@ def test_every_verb_takes_json() -> None:
             command = command.commands[word]
         if not hasattr(command, "commands") and "as_json" not in [each.name for each in command.params]:
             without.append(words)
-    assert without == [("run",)]
+    assert without == [("run",), ("mcp",), ("hooks",)]
 
 
 def test_help_and_offline_verbs_load_neither_kafka_nor_clickhouse(tmp_path: Path) -> None:

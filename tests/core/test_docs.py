@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import io
 import re
 import subprocess
 from collections.abc import Iterator
+from contextlib import redirect_stdout
 from typing import Any, Final
 
 import pytest
 from house import ROOT
 
 from sluicegate.cli.entry import LIGHT
-from sluicegate.cli.main import command_tree
+from sluicegate.cli.main import command_tree, run
 
 PAGES: Final = {
     path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8")
@@ -34,10 +36,23 @@ def commands(text: str) -> Iterator[str]:
     yield from (" ".join(line.split()) for line in INLINE.findall(text))
 
 
+def unknown_light_word(words: list[str]) -> str | None:
+    """The first verb or option of a command with its own parser that its help does not name."""
+    verbs = words[:2] if words[0] == "hooks" else words[:1]
+    with redirect_stdout(io.StringIO()) as shown:
+        if run([*verbs, "--help"]):
+            return verbs[-1]
+    known = re.findall(r"--?[\w-]+", shown.getvalue())
+    return next((word for word in words if word.startswith("-") and word.partition("=")[0] not in known), None)
+
+
 def unknown_word(line: str) -> str | None:
     """The first command or option of a `sluicegate` line that does not exist."""
     command = CLI
-    for word in re.sub(r"'[^']*'|\"[^\"]*\"", "TEXT", line).split()[1:]:
+    words = re.sub(r"'[^']*'|\"[^\"]*\"", "TEXT", f"{line} ".partition(" -- ")[0]).split()[1:]
+    if words and words[0] in LIGHT:
+        return unknown_light_word(words)
+    for word in words:
         name = word.partition("=")[0]
         if name.startswith("-"):
             if name not in {"-h", "--help", *(known for each in command.params for known in each.opts)}:

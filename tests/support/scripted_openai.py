@@ -48,7 +48,8 @@ class OpenAIRun(Run):
 
     def parts(self) -> tuple[Sluicegate, Agent[Any], Any]:
         gate = Sluicegate("none", topics={"pay": self.topic}, **self.options)
-        tool = self.tool if isinstance(self.tool, FunctionTool) else function_tool(self.tool)
+        given: Any = self.tool
+        tool = given if isinstance(given, FunctionTool) else function_tool(given)
         agent = gate.gated(Agent[Any]("helper", model=self.model(), tools=[tool]))
         return gate, agent, self.saved and asyncio.run(RunState.from_string(agent, self.saved))
 
