@@ -42,10 +42,13 @@ class Guess(NamedTuple):
     tool: Mapping[str, Any]
 
 
-def guesses(server: str, tools: Iterable[Mapping[str, Any]]) -> list[Guess]:
+def guesses(server: str, tools: Iterable[Mapping[str, Any] | Guess]) -> list[Guess]:
     """One guess for each topic. A tool has a `name`, and may have `description`, `inputSchema` and `annotations`."""
     found: dict[str, Guess] = {}
     for tool in tools:
+        if isinstance(tool, Guess):  # a tool that we know ourselves
+            found[tool.topic] = tool
+            continue
         topic = tool_topic(server, tool["name"])
         shared = Guess(topic, "delete", "Several tools have this topic", {})
         found[topic] = shared if topic in found else Guess(topic, *_effect(tool), tool)
@@ -88,7 +91,8 @@ def _effect(tool: Mapping[str, Any]) -> tuple[Effect, str]:
 def action_text(guess: Guess, schema: Mapping[str, Any]) -> str:
     """The tool as an entry of `actions.yaml`. ``schema`` is one that a policy accepts, or empty."""
     claims = ", ".join(f"{name} {json.dumps(value)}" for name, value in _hints(guess.tool).items())
-    lines = [f"# The server claims: {claims or 'nothing'}.", f'- topics: ["{guess.topic}"]']
+    lines = [f"# The server claims: {claims or 'nothing'}."] if guess.tool else []
+    lines.append(f'- topics: ["{guess.topic}"]')
     if isinstance(said := guess.tool.get("description"), str) and said.strip():
         plain = "".join(letter for letter in " ".join(said.split()) if letter.isprintable()).replace('"', "'")
         quoted = f'The server says: "{plain[:QUOTED_CHARS_MAX]}{"..." * (len(plain) > QUOTED_CHARS_MAX)}"'

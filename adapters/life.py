@@ -17,11 +17,11 @@ from urllib.parse import quote
 from sluicegate.adapters.connection import encoded
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported
 from sluicegate.schemas.errors import BadPayload, SluicegateError
+from sluicegate.schemas.files.constraints import unkept
 
 POLL_SEC_MAX: Final = 50.0
 OUTPUT_BYTES_MAX: Final = 900_000
 """A record of the log holds no more."""
-KEPT_BY_THE_DOOR: Final = ("max_runtime_sec", "max_output_bytes")
 LOGGER: Final = logging.getLogger("sluicegate.adapters")
 
 
@@ -71,15 +71,6 @@ def _instead(fault: str) -> str:
 
 def _failure(kind: str, message: str) -> dict[str, Any]:
     return {"error": {"type": kind, "message": message}}
-
-
-def unkept(constraints: dict[str, Any] | None, enforces: Collection[str]) -> list[str]:
-    """The names of the constraints that nobody would keep."""
-    return sorted(
-        name
-        for name, value in (constraints or {}).items()
-        if name not in (*KEPT_BY_THE_DOOR, *enforces) and not (name in ("read_only", "dry_run") and value is False)
-    )
 
 
 class Patience:

@@ -39,7 +39,9 @@ class GatedToolset(WrapperToolset[Any]):
 
     gate: Sluicegate
 
-    async def call_tool(self, name: str, tool_args: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]) -> Any:
+    async def call_tool(
+        self, name: str, tool_args: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]
+    ) -> Any:
         if name in self.gate.ungated:
             return await self.wrapped.call_tool(name, tool_args, ctx, tool)
         job_id, asked = _job_id(name, ctx), to_jsonable_python(tool_args)
@@ -72,6 +74,7 @@ def _job_id(name: str, ctx: RunContext[Any]) -> str:
     asking = (
         message.timestamp.timestamp()
         for message in reversed(ctx.messages)
-        if isinstance(message, ModelResponse) and any(call.tool_call_id == ctx.tool_call_id for call in message.tool_calls)
+        if isinstance(message, ModelResponse)
+        and any(call.tool_call_id == ctx.tool_call_id for call in message.tool_calls)
     )
     return job_id_of(next(asking, (ctx.run_id, ctx.run_step)), ctx.tool_call_id, name)

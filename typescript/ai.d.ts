@@ -3,7 +3,7 @@ import type { CallOptions, Door } from "./index.js";
 export interface GateOptions<Name extends PropertyKey> {
   /** The id of the conversation. With it and the same messages, a repeated call is the same job, and runs once. */
   runId: string;
-  /** The topic of each tool. Default: `job.tools.NAME`, in lower case. */
+  /** The topic of each tool. Default: `job.GROUP.NAME`, in lower case. */
   topics?: Partial<Record<Name, string>>;
   /** The tools that stay outside the gate. */
   ungated?: readonly Name[];
@@ -27,4 +27,8 @@ export interface GateOptions<Name extends PropertyKey> {
  * the last one. Anything else is a tool error with a text for the model. A tool without `execute` is for a worker.
  * Throws for a provider's tool without `execute`, unless it is `ungated`: no wrapper can hold that.
  */
-export function gated<Tools extends Record<string, object>>(tools: Tools, options: GateOptions<keyof Tools>): Tools;
+export function gated<Tools extends Record<string, object>>(
+  group: string,
+  tools: Tools,
+  options: GateOptions<keyof Tools>,
+): Tools;

@@ -19,13 +19,13 @@ const HANDLE_SCHEMA = {
   },
 };
 
-export function gated(tools, options = {}) {
+export function gated(group, tools, options = {}) {
   const { runId, topics = {}, ungated = [], enforces = {}, waitSec = Infinity, signal } = options;
   const { door = new Door(), onError = console.error } = options;
   if (!runId) throw new DoorError("settings", "give `runId`, the id of the conversation");
   const fields = { correlation_id: runId, ...options.fields };
   const names = Object.keys(tools).filter((name) => !ungated.includes(name));
-  const topicOf = (name) => topics[name] ?? `job.tools.${topicWord(name)}`;
+  const topicOf = (name) => topics[name] ?? `job.${topicWord(group)}.${topicWord(name)}`;
   // An id says whose job it is: the model must not run one tool with the permission of another.
   const prefixOf = async (name) => `ai-${await digest(runId, name, topicOf(name))}-`;
   const waiting = new Set();

@@ -31,24 +31,30 @@ def draft(
     name: Annotated[str, Option(help="Its name in topics, job.NAME.TOOL. Default: from its package or host.")] = "",
     header: Annotated[list[str] | None, Option(help="For a URL, such as 'Authorization: Bearer $KEY'.")] = None,
     tools: Annotated[Path | None, Option(metavar="FILE", help="Read a result of `tools/list`; start nothing.")] = None,
+    claude_code: Annotated[bool, Option("--claude-code", help="Claude Code's own tools, for its hooks.")] = False,
     agent: Annotated[str, Option(help="The agent of a new folder.")] = "assistant",
     policies: FolderOption = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Draft actions and rules from the tools of an MCP server, in observe mode. Nothing is published.
+    """Draft actions and rules from the tools of an MCP server or Claude Code, in observe mode. Nothing is published.
 
     A new folder also gets an agent with a token, and you as its reviewer. In a folder that is in use, what is there
     stays as it is. Run it again when the server has new tools.
     """
+    from sluicegate.adapters.claude_code import SERVER, TOOLS
     from sluicegate.adapters.mcp.command import name_of
     from sluicegate.cli.operate.draft_folder import draft_into
 
     out, found = Output(as_json), settings()
-    if not server and not (tools and name):
-        raise BadInput("give the server's command or URL after `--`, or --tools and --name")
+    if claude_code:
+        if server or tools or name:
+            raise BadInput("--claude-code takes no server, --tools or --name; draft each server by itself")
+        name = SERVER
+    elif not server and not (tools and name):
+        raise BadInput("give the server's command or URL after `--`, or --tools and --name, or --claude-code")
     folder, name = editable_folder(found, policies), topic_word(name or name_of(server or ()))
     with out.working("asking the server for its tools"):
-        listed = _tools(server or [], header or [], tools)
+        listed = TOOLS if claude_code else _tools(server or [], header or [], tools)
     drafted = draft_into(folder, name, listed, agent)
     _say(out, folder, name, drafted)
     access = _first_token(out, found, agent) if drafted.reviewer else {}

@@ -41,7 +41,7 @@ class Drafted:
     """The person of a new folder; None if the folder was in use."""
 
 
-def draft_into(folder: Path, server: str, tools: Sequence[Mapping[str, Any]], agent: str) -> Drafted:
+def draft_into(folder: Path, server: str, tools: Sequence[Mapping[str, Any] | drafting.Guess], agent: str) -> Drafted:
     """Add actions for new tools, and the first time rules in observe mode. Nothing is published.
 
     Only a new folder gets ``agent``, and this user as its reviewer. Raises PolicyFaults or BadInput before it writes.

@@ -12,8 +12,8 @@ from sluicegate.web.door.models import WAIT_SEC_MAX, Id, Model
 
 MCP: Final = "mcp__"
 Name = Annotated[str, Field(pattern=r"^[!-~]{1,99}$")]
-_KNOWN_SHAPES: Final = frozenset("Agent Bash Edit Glob Grep NotebookEdit Read WebFetch WebSearch Write".split())
-_CHOICES: Final = frozenset("cell_type mode old_cell_type status type".split())
+_KNOWN_SHAPES: Final = frozenset("Bash Edit Glob Grep NotebookEdit Read WebFetch WebSearch Write".split())
+_CHOICES: Final = frozenset("cell_type old_cell_type status type".split())
 """Fields of those tools' outputs that take only certain words."""
 
 
@@ -86,9 +86,7 @@ class BatchEvent(HookEvent):
 class Answered(Model):
     """Claude Code spells names in camel case, and takes no null."""
 
-    model_config = ConfigDict(
-        alias_generator=to_camel, validate_by_name=True, serialize_by_alias=True
-    )
+    model_config = ConfigDict(alias_generator=to_camel, validate_by_name=True, serialize_by_alias=True)
 
 
 def _absent(value: object) -> bool:
@@ -139,6 +137,8 @@ def stand_in(use: ToolUse, message: str) -> tuple[Any, bool]:
     lines = {"numLines": 1, "startLine": 1, "totalLines": 1}
     exact = {
         "Bash": {"stdout": message, "stderr": "", "interrupted": False},
+        "Glob": {"filenames": [message], "numFiles": 1, "durationMs": 0, "truncated": False},
+        "Grep": {"mode": "content", "content": message, "filenames": [], "numFiles": 0},
         "Read": {"type": "text", "file": {"filePath": "", "content": message, **lines}},
     }
     return exact.get(use.tool_name) or _emptied(use.tool_response), use.tool_name in _KNOWN_SHAPES

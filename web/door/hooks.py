@@ -19,7 +19,7 @@ from sluicegate.clients.door.delegate import BEHIND_SEC_MAX, Declined
 from sluicegate.clients.door.job import Job, runner_of
 from sluicegate.clients.handler.frames import OUTPUT_BYTES_MAX
 from sluicegate.clients.jobs.strict_json import json_bytes
-from sluicegate.schemas.files.names import unkept
+from sluicegate.schemas.files.constraints import unkept
 from sluicegate.web.door.hook_models import (
     MCP,
     BatchEvent,
@@ -90,7 +90,7 @@ async def pre_tool_use(call: Call, given: ToolEvent) -> HookAnswer:
     if (started := call.jobs.claimed(given.tool_use_id, _equal_calls(given))) is not None:
         return _denied(MESSAGES["unknown"], f"job `{started.job_id}` has started before")  # killed, then resumed
     if call.catalogue.run_by(given.topic) != "agent":
-        advice = "`sluicegate hooks draft` adds Claude Code's tools, `sluicegate policy draft` those of an MCP server"
+        advice = "`sluicegate policy draft` adds the tools of Claude Code or of an MCP server"
         return _denied(NOT_ACCEPTED, f"`actions.yaml` does not say `run_by: agent` for `{given.topic}`; {advice}")
     try:
         status = await _permission(call, given, call.began + (0 if defers else options.wait_sec), defers)

@@ -1,6 +1,8 @@
 actions:
   - topics: ["job.worker.*"]
     run_by: worker
+  - topics: ["job.claude.*", "job.hooked.*"]
+    run_by: agent
   - topics: ["job.order.read"]
     description: "Look up an order"
     payload_schema:
