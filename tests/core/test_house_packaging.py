@@ -141,7 +141,7 @@ def test_the_light_install_is_small_and_has_the_adapters(site: Path) -> None:
     [
         ("--help", 0, "hooks"),
         ("--version", 0, "sluicegate 0."),
-        ("mcp -- cat", 2, "SLUICEGATE_URL"),
+        ("mcp --name cat -- cat", 2, "SLUICEGATE_URL"),
         ("hooks --help", 0, "usage: sluicegate hooks"),
         ("up", 2, "pip install 'sluicegate[all]'"),
     ],
