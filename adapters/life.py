@@ -17,11 +17,11 @@ from urllib.parse import quote
 from sluicegate.adapters.connection import encoded
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported
 from sluicegate.schemas.errors import BadPayload, SluicegateError
+from sluicegate.schemas.files.constraints import unkept
 
 POLL_SEC_MAX: Final = 50.0
 OUTPUT_BYTES_MAX: Final = 900_000
 """A record of the log holds no more."""
-KEPT_BY_THE_DOOR: Final = ("max_runtime_sec", "max_output_bytes")
 LOGGER: Final = logging.getLogger("sluicegate.adapters")
 
 
@@ -71,15 +71,6 @@ def _instead(fault: str) -> str:
 
 def _failure(kind: str, message: str) -> dict[str, Any]:
     return {"error": {"type": kind, "message": message}}
-
-
-def unkept(constraints: dict[str, Any] | None, enforces: Collection[str]) -> list[str]:
-    """The names of the constraints that nobody would keep."""
-    return sorted(
-        name
-        for name, value in (constraints or {}).items()
-        if name not in (*KEPT_BY_THE_DOOR, *enforces) and not (name in ("read_only", "dry_run") and value is False)
-    )
 
 
 class Patience:
@@ -147,7 +138,9 @@ def _give_up(job_id: str, claim: str) -> Generator[Request, Any, None]:
         # The permission may have been on its way. Without a report it would count against the agent.
         again = about(job_id, "POST", "/start", 0, claim=claim, wait_sec=0)
         if error.code == "too_late" and (permission := (yield again)).state == "permitted":
-            yield _report(job_id, _own_failure(permission, "Cancelled", "the call was cancelled and has not run"), False, 0)
+            yield _report(
+                job_id, _own_failure(permission, "Cancelled", "the call was cancelled and has not run"), False, 0
+            )
 
 
 def _own_failure(permission: Status, kind: str, message: str) -> Any:
@@ -178,7 +171,9 @@ def _run(permission: Status, enforces: Collection[str]) -> Life:
         raise
     except BaseException:
         with suppress(SluicegateError):
-            yield _report(job_id, _own_failure(permission, "Cancelled", "the call was cancelled while it ran"), False, 0)
+            yield _report(
+                job_id, _own_failure(permission, "Cancelled", "the call was cancelled while it ran"), False, 0
+            )
         raise
     report = _report(job_id, output, error is None)
     try:
@@ -194,6 +189,6 @@ def _run(permission: Status, enforces: Collection[str]) -> Life:
         raise
     except BaseException:
         with suppress(SluicegateError):
-            yield report._replace(patience=0)
+            yield Request(report.method, report.path, report.given, patience=0)
         raise
     return dataclasses.replace(status, error=error)
