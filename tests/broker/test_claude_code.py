@@ -208,7 +208,7 @@ def test_only_what_the_agent_runs_is_submitted(project: Project, tool: str) -> N
 
 def test_a_constraint_must_be_declared(project: Project) -> None:
     """Otherwise the call does not run, and its job fails."""
-    use: Use = ("mcp__order__export", {})
+    use: Use = ("mcp__hooked__limited", {})
     assert project.hook("PreToolUse", use)["permissionDecision"] == "deny"
     assert "max_affected_rows" in project.job(use)["output"]["error"]["message"]
     assert project.hook("PreToolUse", use, "2", {"Sluicegate-Enforces": "max_affected_rows"}) == {"continue": True}
@@ -250,8 +250,8 @@ def test_the_block_of_the_guide_runs(project: Project) -> None:
     block = re.findall(r"```sh\n(sluicegate hooks install.*?)```", (ROOT / "docs/agents.md").read_text(), re.DOTALL)[0]
     *first, last = block.splitlines()
     assert main(["remove"]) == 0
-    with scripted(project.folder, bash("ls"), [], project.write) as (_, variables):
-        variables |= project.site.environment | {"PATH": f"{Path(sys.executable).parent}:{variables['PATH']}"}
+    with scripted(project.folder, bash("ls"), [], project.write) as (_, own):
+        variables = own | project.site.environment | {"PATH": f"{Path(sys.executable).parent}:{own['PATH']}"}
         subprocess.run(["sh", "-ec", "\n".join(first)], env=variables, input=b"", check=True, timeout=60)
         project.decide()
         subprocess.run(["sh", "-ec", last], env=variables, input=b"", check=True, timeout=60)

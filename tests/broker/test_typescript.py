@@ -135,7 +135,7 @@ def test_a_worker_runs_it_instead_of_the_tool(chat: Chat) -> None:
 
 def test_a_constraint_must_be_declared(chat: Chat) -> None:
     """Otherwise the tool does not run."""
-    options = {"topics": {"read": "job.refund.export"}, "enforces": {"export": ["max_affected_rows"]}, "waitSec": 5}
+    options = {"topics": {"read": "job.hooked.limited"}, "enforces": {"export": ["max_affected_rows"]}}
     assert "does not enforce max_affected_rows" in chat.run(("read", {}), ("export", {"n": 1}), **options)[0]
     assert chat.ran == [{"n": 1}]
 

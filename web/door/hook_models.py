@@ -54,7 +54,7 @@ class ToolUse(Sent):
     """`Bash` is the topic `job.claude.bash`, and `mcp__files__read` is `job.files.read`."""
     tool_use_id: Id
     """The claim of the job."""
-    tool_input: Any = {}
+    tool_input: Any
     """The payload."""
     tool_response: Any = None
     """After the call: its output."""

@@ -46,8 +46,6 @@ EXPOSED: Final = (
     "The model reads it if you go on from here, so use /rewind or begin a new session."
 )
 NO_RESULT: Final = "Claude Code gave no result: it refused the call, the call was interrupted, or its output was lost"
-FAILURE: Final = "ClaudeCodeError"
-"""The type of the errors that hooks report. The model gets them raw, unlike those that the MCP proxy reports."""
 _UNDECIDED: Final = ("waiting", "paused", "queued")
 
 
@@ -161,7 +159,7 @@ async def _started(call: Call, event: ToolEvent) -> Job:
     return job
 
 
-async def _report_failure(call: Call, job_id: str, message: str, kind: str = FAILURE, **more: Any) -> Job:
+async def _report_failure(call: Call, job_id: str, message: str, kind: str = "ToolError", **more: Any) -> Job:
     error = {"type": kind, "message": message, **more}
     return await call.jobs.report(job_id, json_bytes({"error": error}), succeeded=False)
 
@@ -227,9 +225,11 @@ async def _exposed(call: Call, job: Job) -> bool:
         return False
     status = await call.status(job)
     match status.output:
-        case {"error": {"type": kind}}:
-            return bool(kind == "OutputTooLarge" or (kind == FAILURE and status.review != "passed"))
-    return status.output is None
+        case {"isError": True}:  # from the MCP proxy, which gave Claude Code only the reviewed text
+            return False
+        case {"error": {"type": "OutputTooLarge"}}:  # review saw only this note
+            return True
+    return status.review != "passed"
 
 
 async def post_tool_batch(call: Call, given: BatchEvent) -> HookAnswer:

@@ -4,6 +4,10 @@ rules:
     decision: require_approval
     reason: "Files under 100 lines need a person"
     editable: [content]
+  - id: few-rows
+    match: { topics: ["job.hooked.limited"] }
+    decision: allow_with_constraints
+    constraints: { max_affected_rows: 10 }
   - id: other-tools
     match: { topics: ["job.claude.*", "job.hooked.*"] }
     decision: allow
