@@ -66,6 +66,8 @@ def draft(
         out.say(f"\nput this into the settings of your MCP client; {how}:\n{json.dumps(client)}\n")
     elif access:
         out.say(f"SLUICEGATE_URL={access['url']}\nSLUICEGATE_TOKEN={access['token']}")
+    if claude_code:
+        out.say("once this policy is active, export URL and token and run `sluicegate hooks install` in your project")
     if drafted.files:
         where = f" --policies {shlex.quote(policies)}" if policies else ""
         first = f"up{where}" if drafted.reviewer else f"policy publish {shlex.quote(str(folder))}"

@@ -153,7 +153,7 @@ async def _submit(call: Call, event: ToolEvent, job_id: str) -> Job:
 async def _started(call: Call, event: ToolEvent) -> Job:
     """The job of a call that has run. Raises Declined."""
     while (job := call.jobs.claimed(event.tool_use_id, _session(event))) is None:
-        if time.monotonic() > call.began + BEHIND_SEC_MAX:
+        if time.monotonic() > call.began + BEHIND_SEC_MAX or call.catalogue.run_by(event.topic) != "agent":
             raise Declined("not_permitted", "this call ran without a permission; run `sluicegate hooks install` again")
         await asyncio.sleep(BEHIND_SEC_MAX / 20)  # another door may have given the permission
     return job
