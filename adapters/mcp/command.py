@@ -108,6 +108,8 @@ async def _serve(given: argparse.Namespace) -> None:
     if not 0 <= given.wait <= ANSWER_SEC_MAX:
         raise BadInput(f"--wait `{given.wait:g}` is not possible; give 0 to {ANSWER_SEC_MAX:g} seconds")
     name, server = topic_word(given.name or name_of(given.server)), server_of(given.server, given.header)
+    if name == "claude":
+        raise BadInput("the name `claude` is for the tools of Claude Code itself; give `--name mcp_claude`")
     door, loop, left = AsyncDoor(), asyncio.get_running_loop(), asyncio.Event()
     notes = Notes(os.environ["SLUICEGATE_TOKEN"], name, *server.identity)
     jobs = Jobs(door, name, server.identity, notes, given.wait, given.enforces)

@@ -30,6 +30,7 @@ from mcp.server.mcpserver import Context, MCPServer
 from pydantic import BaseModel, Field
 from waiting import until
 
+from sluicegate.adapters.client import Door
 from sluicegate.adapters.mcp.command import server_of
 from sluicegate.adapters.mcp.listing import tools_of
 from sluicegate.clients.reviewer import Reviewer
@@ -213,7 +214,8 @@ def test_all_tools_of_the_files_server_work_under_the_draft(nora: Newcomer) -> N
 
 def test_impact_counts_what_enforce_then_holds(nora: Newcomer) -> None:
     """Reading still runs, and the newcomer can approve alone."""
-    nora.node(create_directory={"path": "before"})
+    with Door(nora.files["env"]["SLUICEGATE_URL"], nora.files["env"]["SLUICEGATE_TOKEN"]) as door:
+        assert door.call("job.files.create_directory", {"path": "before"}, str).ok
     assert re.search(r"job.files.create_directory\t.*minutes of people: [1-9]", nora.run(nora.impact), re.DOTALL)
     nora.run(nora.enforce)
     assert list(nora.folder.glob("policies/*meanwhile*")) == []

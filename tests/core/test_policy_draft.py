@@ -182,6 +182,7 @@ def test_a_server_is_named_after_its_package_or_host(command: str, name: str) ->
 @pytest.mark.parametrize(
     ("words", "advice"),
     [
+        ("-- claude-mcp", "mcp_claude"),
         ("-- node index.js", "--name"),
         ("--header A:$UNSET -- https://a.example", "not set"),
         ("--wait nan -- a-server", "--wait"),
