@@ -171,3 +171,16 @@ def test_a_generator_or_a_method_is_refused_when_it_is_decorated(function: Calla
     """Its output, or its object, is not JSON."""
     with pytest.raises(BadInput):
         gated(READ)(function)
+
+
+def test_an_async_function_is_cancelled_at_its_time_limit(site: Site) -> None:
+    """It ends as a failure that was reported."""
+
+    @gated(PAY, door=AsyncDoor(site.url, site.token), wait_sec=0)
+    async def forever() -> None:
+        await asyncio.Future()
+
+    job_id = asyncio.run(forever()).job_id
+    site.approve(job_id, constraints={"max_runtime_sec": 1})
+    status = asyncio.run(asyncio.wait_for(forever.resume(job_id), 10))
+    assert (status.state, type(status.error)) == ("failed", TimeoutError)
