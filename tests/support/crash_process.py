@@ -130,7 +130,7 @@ def make_at_least_once(rest: Rest) -> None:
     class Plain(quix_application._Producer):
         def __init__(self, app: Any, wait_sec: float) -> None:
             self._app, self._wait_sec, self._disturbed, self._dead = app, wait_sec, False, False
-            config = app.config
+            self.held, config = [], app.config
             Producer.__init__(self, config.broker_address, extra_config=config.producer_extra_config)
 
     begin, commit = Application.__init__, Checkpoint.commit
