@@ -36,6 +36,7 @@ SCOPES: Final = "`everything`, `agent:ID`, `topic:GLOB`, `tag:TAG` or `job:AGENT
 ScopeArgument = Annotated[str, Argument(help=f"{SCOPES}.", show_default=False)]
 ScopeOrRun = Annotated[str, Argument(help=f"{SCOPES}; or `run:ID`, a workflow run.", show_default=False)]
 NOT_UNDONE: Final = "what a job did outside before it stopped is not undone"
+NOT_SEEN: Final = "a job that an agent runs itself cannot be stopped, and may not be listed; stop the agent, too"
 _UNITS: Final = {"s": 1, "m": 60, "h": 3600}
 
 
@@ -119,9 +120,9 @@ def _stop(scope: str, reason: str, wait_sec: float, operator: str, as_json: bool
     _check(scope)
     out = Output(as_json)
     found = settings()
-    lease_sec = control_state(found).settings.attempt_lease_sec
+    state = control_state(found)
     with (
-        closing(StopWatch(found, lease_sec)) as workers,
+        closing(StopWatch(found, state.settings.attempt_lease_sec)) as workers,
         Operator(found, operator) as speaking,
         acknowledgements(found) as watching,
     ):
@@ -133,8 +134,11 @@ def _stop(scope: str, reason: str, wait_sec: float, operator: str, as_json: bool
         with out.working("waiting for the workers"):
             answers = workers.wait(command_id, scope, wait_sec, lambda each: _say_answer(out, each))
     shown = {"answers": answers.answers, "silent": answers.silent, "unclear": answers.unclear}
-    out.result({"kind": "stop", "scope": scope, **obeying.obeyed_json(obeyed), **shown, "note": NOT_UNDONE})
+    note = f"{NOT_UNDONE}; {NOT_SEEN}" if state.first_token_at_ms else NOT_UNDONE
+    out.result({"kind": "stop", "scope": scope, **obeying.obeyed_json(obeyed), **shown, "note": note})
     _say_rest(out, answers)
+    if state.first_token_at_ms:
+        out.say(NOT_SEEN)
     obeying.report_obeyed(out, obeyed)
     out.next(f"sluicegate control resume {scope}")
     if not answers.all_ended:
@@ -157,7 +161,7 @@ def _say_rest(out: Output, answers: Answers) -> None:
     if answers.answers or answers.silent:
         out.say(NOT_UNDONE)
     elif not answers.unclear:
-        out.say("no job was running")
+        out.say("no worker was running a job")
 
 
 @app.command("break-glass")

@@ -1,7 +1,7 @@
 """Agents' tokens for the door, and the door's address.
 
 A token's hash goes into `control.commands`, so every door knows of a change at once, and the log says who made it.
-While the embedded Kafka does not run, the change waits in the run folder for the next `sluicegate up`.
+While the embedded Kafka does not run, the change waits in the run folder until `sluicegate up` has started it.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import secrets
 import socket
 import ssl
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -95,7 +96,7 @@ def _change(out: Output, settings: Settings, agent: str, operator: str, digest: 
     if _kafka_is_down(settings):
         agent_signer(settings, agent)  # also checks that the name is one for a file
         write_private(settings.run_dir / "door" / "waiting" / agent, (digest or "").encode())
-        out.note("this applies from the next `sluicegate up` on")
+        out.note("this applies as soon as `sluicegate up` has started Kafka")
     elif say_refusals(out, send(out, settings, lambda by: by.set_token(agent, digest), operator=operator)):
         _published(settings, agent)
     else:
@@ -123,6 +124,8 @@ def _kafka_is_down(settings: Settings) -> bool:
 def publish_waiting(settings: Settings, operator: str) -> None:
     """Publish the changes that were made while Kafka did not run."""
     for path in sorted((settings.run_dir / "door" / "waiting").glob("[!.]*")):
-        with Operator(settings, operator) as speaking:
-            speaking.set_token(path.name, path.read_text() or None)
-        _published(settings, path.name)
+        # A later change may remove or replace the file meanwhile.
+        with Operator(settings, operator) as speaking, suppress(FileNotFoundError):
+            speaking.set_token(path.name, (digest := path.read_text()) or None)
+            if path.read_text() == digest:
+                _published(settings, path.name)

@@ -67,7 +67,7 @@ def up(
                 with out.working("waiting for the processors"):
                     supervisor.wait_ready()
                 _say_ready(out, prepared, supervisor)
-                _watch(out, prepared, supervisor)
+                _watch(out, prepared, supervisor, operator)
             except KeyboardInterrupt:
                 out.say("stopping")
             finally:
@@ -148,7 +148,7 @@ def _say_ready(out: Output, prepared: Prepared, supervisor: Supervisor) -> None:
     out.next("in another terminal: sluicegate tail; sluicegate job submit job.report.read --as researcher --wait 5")
 
 
-def _watch(out: Output, prepared: Prepared, supervisor: Supervisor) -> None:
+def _watch(out: Output, prepared: Prepared, supervisor: Supervisor, operator: str) -> None:
     """Show state and lag until interrupted, and restart the broker when it ends."""
     shown: dict[str, str] = {}
     if out.on_terminal and not out.as_json:
@@ -157,11 +157,11 @@ def _watch(out: Output, prepared: Prepared, supervisor: Supervisor) -> None:
         with Live(_table(supervisor.status()), refresh_per_second=2, transient=True) as live:
             while True:
                 time.sleep(LOOK_SEC)
-                _keep_broker(out, prepared)
+                _keep_broker(out, prepared, operator)
                 live.update(_table(supervisor.status()))
     while True:
         time.sleep(LOOK_SEC)
-        _keep_broker(out, prepared)
+        _keep_broker(out, prepared, operator)
         for each in supervisor.status():
             label, word = f"{each.name}.{each.instance}", f"{each.state}, restarted {each.restarts} times"
             if shown.setdefault(label, word) != word:
@@ -169,13 +169,14 @@ def _watch(out: Output, prepared: Prepared, supervisor: Supervisor) -> None:
                 out.note(f"{label}: {word}, last exit {each.exit_code}")
 
 
-def _keep_broker(out: Output, prepared: Prepared) -> None:
-    broker = prepared.broker
-    if broker is None or broker.running:
-        return
-    out.note("Kafka stopped; starting it again with its data")
+def _keep_broker(out: Output, prepared: Prepared, operator: str) -> None:
+    from sluicegate.cli.operate.tokens import publish_waiting
+
     try:
-        broker.start()
+        if prepared.broker is not None and not prepared.broker.running:
+            out.note("Kafka stopped; starting it again with its data")
+            prepared.broker.start()
+        publish_waiting(prepared.settings, operator)  # a token may have been revoked while Kafka was away
     except SluicegateError as error:
         out.note(f"error: {visible(str(error), 600)}; trying again in {BROKER_AGAIN_SEC:g} s")
         time.sleep(BROKER_AGAIN_SEC)

@@ -18,6 +18,7 @@ from waiting import until
 from sluicegate.cli.main import run
 from sluicegate.cli.operate.tokens import publish_waiting
 from sluicegate.clients.operator import acknowledgements
+from sluicegate.streams.keys.folder import write_private
 
 
 @pytest.fixture
@@ -240,6 +241,20 @@ def test_a_token_from_before_the_first_start_works_after_it(
     shutil.copytree(".sluicegate/door", site.settings.run_dir / "door", dirs_exist_ok=True)
     publish_waiting(site.settings, "operator")
     until(lambda: site.client(first["token"]).get("/v1/tools").is_success, wait_sec=10)
+
+
+def test_a_token_revoked_while_up_restarts_kafka_ends_when_kafka_is_back(site: Site) -> None:
+    """The command found no Kafka, and the next `up` may be months away."""
+    http = site.client(site.new_token("other"))
+    write_private(site.settings.run_dir / "door" / "waiting" / "other", b"")
+    until(lambda: http.get("/v1/tools").status_code == 401, wait_sec=10)
+
+
+@pytest.mark.usefixtures("as_operator")
+def test_a_stop_does_not_claim_to_know_what_agents_run(capsys: pytest.CaptureFixture[str]) -> None:
+    """They send no heartbeats."""
+    assert run(["control", "pause", "job:bot/none", "--stop-running", "--json"]) == 0
+    assert "runs itself" in json.loads(capsys.readouterr().out)["note"]
 
 
 def test_actions_are_listed_as_tools(site: Site) -> None:
