@@ -55,14 +55,22 @@ SELECT * FROM (
 )
 ORDER BY log_timestamp, log_topic, log_partition, log_offset"""
 
+# A door hands out no permission for a start that outputs refuses as `taken`, so nothing ran under it.
+STARTS_THAT_RAN: Final = """(
+    SELECT * FROM {db}.started WHERE (log_partition, log_offset) NOT IN (
+        SELECT cause_partition, cause_offset FROM {db}.refused
+        WHERE log_topic = 'job.results' AND cause_topic = 'job.starts' AND code = 'taken'
+    )
+)"""
+
 # What became of the job stands in the gate's journal; a denial by policy alone closes it without an event of its own.
 # Only a start under a grant of the gate says that it ran: one with a made-up grant would hide it here.
-APPROVED_NEVER_RUN: Final = """
+APPROVED_NEVER_RUN: Final = f"""
 WITH approvals AS (
     SELECT agent_id, job_id, log_timestamp AS at, arrayFilter(
         (who, said) -> said = 'approve', `verdicts.approver_id`, `verdicts.verdict`
     ) AS people
-    FROM {db}.resolutions WHERE kind = 'intent' AND outcome = 'approved'
+    FROM {{db}}.resolutions WHERE kind = 'intent' AND outcome = 'approved'
 )
 SELECT
     a.job_id AS job_id, a.agent_id AS agent_id, q.topic AS job_topic, a.approved_at AS approved_at,
@@ -73,26 +81,26 @@ FROM (
     SELECT agent_id, job_id, max(at) AS approved_at, arraySort(groupUniqArrayArray(people)) AS approved_by
     FROM approvals GROUP BY agent_id, job_id
 ) AS a
-LEFT ANY JOIN {db}.approval_requests AS q ON q.agent_id = a.agent_id AND q.job_id = a.job_id
+LEFT ANY JOIN {{db}}.approval_requests AS q ON q.agent_id = a.agent_id AND q.job_id = a.job_id
 LEFT JOIN (
-    SELECT agent_id, job_id, count() AS grants FROM {db}.granted
+    SELECT agent_id, job_id, count() AS grants FROM {{db}}.granted
     WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM approvals) GROUP BY agent_id, job_id
 ) AS g ON g.agent_id = a.agent_id AND g.job_id = a.job_id
 LEFT JOIN (
-    SELECT agent_id, job_id, count() AS denials FROM {db}.decisions WHERE decision = 'DENY' GROUP BY agent_id, job_id
+    SELECT agent_id, job_id, count() AS denials FROM {{db}}.decisions WHERE decision = 'DENY' GROUP BY agent_id, job_id
 ) AS d ON d.agent_id = a.agent_id AND d.job_id = a.job_id
 LEFT ANY JOIN (
-    SELECT agent_id, job_id, toString(outcome) AS outcome, ifNull(reason, '') AS reason FROM {db}.closed
+    SELECT agent_id, job_id, toString(outcome) AS outcome, ifNull(reason, '') AS reason FROM {{db}}.closed
     WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM approvals)
 ) AS c ON c.agent_id = a.agent_id AND c.job_id = a.job_id
 WHERE (a.agent_id, a.job_id) NOT IN (
-    SELECT agent_id, job_id FROM {db}.started
+    SELECT agent_id, job_id FROM {STARTS_THAT_RAN}
     WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM approvals) AND (agent_id, job_id, attempt, grant_id) IN (
-        SELECT agent_id, job_id, attempt, grant_id FROM {db}.granted
+        SELECT agent_id, job_id, attempt, grant_id FROM {{db}}.granted
         WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM approvals)
     )
 )
-ORDER BY approved_at, job_id"""
+ORDER BY approved_at, job_id"""  # noqa: S608  # made of constants
 
 # A job whose further attempt was denied had run before, with permission, and is no denied job. `seq` tells: the
 # gate's journal numbers an agent's grants and denials in one row, and no one else can write there.

@@ -7,7 +7,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from sluicegate.infra.permission_views import APPROVED_NEVER_RUN, DENIED_NEVER_RUN, EXECUTIONS_WITHOUT_GRANT
+from sluicegate.infra.permission_views import (
+    APPROVED_NEVER_RUN,
+    DENIED_NEVER_RUN,
+    EXECUTIONS_WITHOUT_GRANT,
+    STARTS_THAT_RAN,
+)
 from sluicegate.schemas.ids import AGENT_POOL
 
 _TIMELINE_COLUMNS: Final = """
@@ -117,7 +122,7 @@ LEFT JOIN (
 ) AS e ON l.topic = e.topic AND l.partition = e.partition
 ORDER BY topic, partition"""
 
-_ATTEMPTS: Final = """
+_ATTEMPTS: Final = f"""
 SELECT
     g.job_id AS job_id, g.agent_id AS agent_id, g.topic AS job_topic, g.attempt AS attempt, g.grant_id AS grant_id,
     g.log_timestamp AS granted_at, g.request_id AS request_id, g.constraints AS constraints,
@@ -129,14 +134,15 @@ SELECT
     ) AS became,
     toString(r.output_safety_decision) AS review, r.classes AS classes, r.choice AS choice,
     r.by AS decided_by, b.breaches AS breaches
-FROM {db}.granted AS g
-LEFT ANY JOIN {db}.started AS s
+FROM {{db}}.granted AS g
+LEFT ANY JOIN {STARTS_THAT_RAN} AS s
     ON s.agent_id = g.agent_id AND s.job_id = g.job_id AND s.attempt = g.attempt AND s.grant_id = g.grant_id
-LEFT ANY JOIN {db}.results AS r ON r.agent_id = g.agent_id AND r.job_id = g.job_id AND r.grant_id = g.grant_id
-LEFT ANY JOIN {db}.quarantined AS h ON h.agent_id = g.agent_id AND h.job_id = g.job_id AND h.grant_id = g.grant_id
-LEFT ANY JOIN {db}.attempt_ended AS e ON e.agent_id = g.agent_id AND e.job_id = g.job_id AND e.grant_id = g.grant_id
+LEFT ANY JOIN {{db}}.results AS r ON r.agent_id = g.agent_id AND r.job_id = g.job_id AND r.grant_id = g.grant_id
+LEFT ANY JOIN {{db}}.quarantined AS h ON h.agent_id = g.agent_id AND h.job_id = g.job_id AND h.grant_id = g.grant_id
+LEFT ANY JOIN {{db}}.attempt_ended AS e
+    ON e.agent_id = g.agent_id AND e.job_id = g.job_id AND e.grant_id = g.grant_id
 LEFT JOIN (
-    SELECT agent_id, job_id, grant_id, count() AS breaches FROM {db}.breached GROUP BY agent_id, job_id, grant_id
+    SELECT agent_id, job_id, grant_id, count() AS breaches FROM {{db}}.breached GROUP BY agent_id, job_id, grant_id
 ) AS b ON b.agent_id = g.agent_id AND b.job_id = g.job_id AND b.grant_id = g.grant_id
 ORDER BY granted_at, job_id, attempt"""
 

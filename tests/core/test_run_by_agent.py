@@ -69,6 +69,17 @@ def test_the_first_claim_wins_and_the_second_is_no_incident(world: World, room: 
     assert rows(room, "SELECT * FROM executions_without_grant") == []
 
 
+def test_a_claim_that_came_too_late_is_no_run(world: World, room: ReadingRoom) -> None:
+    """No permission was handed out for it."""
+    world.submit("j", "job.own.pay")
+    world.decide("j", "approve")
+    world.advance(300)
+    world.start(world.grants("j", AGENT_POOL)[0])
+    project(room, world.records())
+    assert rows(room, "SELECT job_id FROM approved_never_run") == [["j"]]
+    assert rows(room, "SELECT attempt FROM attempts WHERE started_at IS NOT NULL") == []
+
+
 def test_an_agent_needs_no_heartbeat_within_its_run_time(world: World) -> None:
     """Also beyond the time by which it had to start."""
     grant = granted(world)
