@@ -109,6 +109,7 @@ class Backend:
 
     def follow(self) -> None:
         """Read on in the log for a moment. Call it in a loop. Raises NotPermitted, Unavailable or StaleControl."""
+        self.publisher.check()
         first_ms = self._control.latest.first_token_at_ms
         if not first_ms:  # a door that nobody uses costs nothing
             time.sleep(LOOK_SEC)

@@ -41,6 +41,8 @@ BEHIND_SEC_MAX: Final = 1.0
 """How long a call waits for what another door may have read first."""
 AGAIN_SEC: Final = 1.0
 """How often a grant that is paused is looked at again."""
+HAND_OUT_MS_MAX: Final = 60_000
+"""How long after the end of its grant a permission that was taken in time may still reach its caller."""
 THREADS_MAX: Final = 4
 """How many of the door's threads one agent may use at a time."""
 
@@ -127,7 +129,7 @@ class Delegate:
         """
         more |= {"payload_bytes_max": (await self._backend.control()).settings.payload_bytes_max, "keys": self._keys}
         whose = self._signer, self._tenant, self.agent_id, version
-        intent = await self._run(build_intent, *whose, topic, payload, job_id=job_id, now_ms=_now_ms(), **more)
+        intent = await self.in_thread(build_intent, *whose, topic, payload, job_id=job_id, now_ms=_now_ms(), **more)
         if (job := self.job(job_id)).job_hash == intent.job_hash:
             return job
         traced = (("traceparent", traceparent.encode()),) if traceparent else ()
@@ -141,7 +143,7 @@ class Delegate:
         backend, key, value = self._backend, self.agent_id.encode(), self._backend.codec.encode(event)
         where = physical(self._tenant, INTENTS)
         headers = signed_headers(self._signer, where, event, record_id, _now_ms(), key, value, extra, "door")
-        place = (await self._run(backend.publisher.publish, INTENTS, key, value, headers))[:2]
+        place = (await self.in_thread(backend.publisher.publish, INTENTS, key, value, headers))[:2]
         job = await self._answered(job_id, lambda job: reached(job) or place in backend.replies, "the gate")
         if reached(job):
             return job
@@ -159,7 +161,8 @@ class Delegate:
         runner = runner_of(claim)
 
         def ours(job: Job) -> bool:
-            return job.phase == "ready" or (job.phase == "running" and job.runner == runner and job.grant is not None)
+            taken = job.phase == "running" and job.runner == runner and job.grant is not None
+            return (job.phase == "ready" or taken) and not job.closed
 
         # A decision and its grant are in two topics: an allowed job is `queued` for a moment.
         await self.until(job_id, lambda job: not job.by_agent or job.phase != "queued", time.monotonic() + AGAIN_SEC)
@@ -186,7 +189,8 @@ class Delegate:
         if (fault := signature_fault(record, self._tenant, self._backend.gates)) is not None:
             return Refuse(*fault)
         own: dict[str, Any] = {"tenant": self._tenant, "pool": AGENT_POOL, "keys": self._keys}
-        judgement = await self._run(judge_grant, grant, _now_ms(), (), None, **own)
+        at_ms = _now_ms() - (HAND_OUT_MS_MAX if job.phase == "running" else 0)
+        judgement = await self.in_thread(judge_grant, grant, at_ms, (), None, **own)
         control = await self._backend.control()  # last, because asking for the key may take time
         if (by := control.revoked(grant.control_offset, *scope_of(grant))) is not None:
             return Refuse(REVOKED, f"`{by.by}` revoked `{by.scope}` (command `{by.command_id}`)")
@@ -194,7 +198,7 @@ class Delegate:
 
     async def payload(self, job: Job) -> Any:
         """The payload that was permitted. The job must have a ``grant``."""
-        return json.loads((await self._run(self._keys.open, _granted(job)[0].payload))[0])
+        return json.loads((await self.in_thread(self._keys.open, _granted(job)[0].payload))[0])
 
     async def report(self, job_id: str, content: bytes, *, succeeded: bool) -> Job:
         """Hand in the JSON that a job returned; only the first counts. Raises Declined without a permission."""
@@ -209,23 +213,28 @@ class Delegate:
         if job.phase != "running":
             return job
         (grant, record), events = _granted(job), self._events(job.runner or "")
-        done = returned(grant, content, Terms(output_bytes_max=json.loads(grant.constraints).get(OUTPUT)))
-        done = msgspec.structs.replace(done, succeeded=done.succeeded and succeeded)
+        terms = Terms(output_bytes_max=json.loads(grant.constraints).get(OUTPUT))
+        done = await self.in_thread(returned, grant, content, terms)
+        # An output that is only too large for the log is no failure: a model would repeat the call.
+        done = msgspec.structs.replace(done, succeeded=succeeded and not done.breaches)
         breaches = [events.breached(grant, 1, breach, record.headers) for breach in done.breaches]
-        outs = await self._run(events.output, done, record.headers, [each.constraint for each in done.breaches])
+        outs = await self.in_thread(events.output, done, record.headers, [each.constraint for each in done.breaches])
         return await self._tell_outputs(job, *breaches, *outs)
 
     async def withdraw(self, job_id: str) -> Job:
         """End a job that has not started. One that has ended stays as it is. Raises Declined if it is too late."""
         job, open_phases = await self.find(job_id), ("paused", "waiting")
-        if job.phase in open_phases:
-            event, record_id = Withdrawal(job_id=job_id, agent_id=self.agent_id), ("withdrawal", self.agent_id, job_id)
-            job = await self._tell_gate(job_id, event, derived_id(*record_id), lambda job: job.phase not in open_phases)
-        while job.by_agent and job.phase in ("queued", "ready"):
-            if job.phase == "ready":
+        event = Withdrawal(job_id=job_id, agent_id=self.agent_id)
+        record_id = derived_id("withdrawal", self.agent_id, job_id)
+        while job.phase in open_phases or (job.by_agent and job.phase in ("queued", "ready")):
+            if job.phase in open_phases:  # also after a grant has lapsed
+                job = await self._tell_gate(job_id, event, record_id, lambda job: job.phase not in open_phases)
+            elif job.phase == "ready":
                 (grant, record), events = _granted(job), self._events(AGENT_POOL)
-                await self._tell_outputs(job, events.refused(grant, REVOKED, "the agent withdrew the job", record))
-            job = await self._answered(job_id, lambda job: job.phase != "queued", "the gate")
+                refusal = events.refused(grant, REVOKED, "the agent withdrew the job", record)
+                job = await self._tell_outputs(job, refusal)
+            else:
+                job = await self._answered(job_id, lambda job: job.phase != "queued", "the gate")
         if job.phase != "ended":
             raise Declined("too_late", "the job has started or is about to; wait for its result")
         return job
@@ -236,13 +245,13 @@ class Delegate:
         if question is None:
             raise Declined("no_question", "no reviewer waits for an answer about this job; see `reviewer_question`")
         whose = self._signer, self._tenant, self.agent_id
-        event = await self._run(build_answer, *whose, question, answer, keys=self._keys, now_ms=_now_ms())
+        event = await self.in_thread(build_answer, *whose, question, answer, keys=self._keys, now_ms=_now_ms())
         record_id = derived_id("answer", self.agent_id, question.question_id)
         return await self._tell_gate(job_id, event, record_id, lambda job: job.fold.question != question)
 
     async def outcome(self, job: Job) -> Outcome | None:
         """How a job ended, with its decrypted result; None if it has not."""
-        return await self._run(lambda: job.fold.outcome) if job.phase == "ended" else None
+        return await self.in_thread(lambda: job.fold.outcome) if job.phase == "ended" else None
 
     def _events(self, runner: str) -> WorkerEvents:
         events = WorkerEvents(self._backend.codec, runner, self._keys, self._tenant)
@@ -251,10 +260,13 @@ class Delegate:
 
     async def _tell_outputs(self, job: Job, *outs: Out) -> Job:
         """Write what a worker would, and wait until the job has moved on."""
-        await self._run(lambda: [self._backend.publisher.publish(*msgspec.structs.astuple(out)) for out in outs])
+        publish = self._backend.publisher.publish
+        await self.in_thread(lambda: [publish(*msgspec.structs.astuple(out)) for out in outs])
         return await self._answered(job.job_id, lambda now: (now.phase, now.grant) != (job.phase, job.grant), "outputs")
 
-    async def _run(self, function: Callable[P, T], *given: P.args, **named: P.kwargs) -> T:
-        async with self._threads:
-            call = partial(function, *given, **named)
-            return await asyncio.get_running_loop().run_in_executor(self._backend.threads, call)
+    async def in_thread(self, function: Callable[P, T], *given: P.args, **named: P.kwargs) -> T:
+        """Run what waits or computes for long in one of this agent's threads, so that other agents go on."""
+        await self._threads.acquire()
+        running = asyncio.get_running_loop().run_in_executor(self._backend.threads, partial(function, *given, **named))
+        running.add_done_callback(lambda _: self._threads.release())  # a thread goes on when its caller hangs up
+        return await asyncio.shield(running)

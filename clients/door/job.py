@@ -65,6 +65,8 @@ class Job:
         self.phase: Phase = "queued"
         self._granted: Granted | None = None
         current = _current(list(entries))
+        self.closed = any(isinstance(each.event, Closed) for each in current)
+        """Whether the gate has ended it. The phase is `ended` only when its result is read, too."""
         for _, event in current:
             self.fold.see(event)
             self._see_gate(event)
@@ -106,8 +108,7 @@ class Job:
             elif isinstance(event, Quarantined):
                 phase = "output_held"
             elif isinstance(event, Result):
-                closed = any(isinstance(each.event, Closed) for each in entries)
-                phase = "ended" if event.output is not None or closed else "output_held"
+                phase = "ended" if event.output is not None or self.closed else "output_held"
         if self.phase != "ended":
             self.phase = phase or ("queued" if self.grant is None else "ready")
 

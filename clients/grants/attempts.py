@@ -23,7 +23,7 @@ from sluicegate.clients.handler.process import KILL_AFTER_SEC, PROCESSES_MAX, Br
 from sluicegate.clients.handler.stopping import Answer, StopAnswers
 from sluicegate.clients.jobs.strict_json import json_bytes
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import BadPayload, SealingError, Unavailable
+from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError, Unavailable
 from sluicegate.schemas.events import (
     Breached,
     Ended,
@@ -37,7 +37,7 @@ from sluicegate.schemas.events import (
     Started,
     StopAnswered,
 )
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import AGENT_POOL, derived_id
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.contract.engine import Headers, Out, Record
@@ -319,9 +319,9 @@ class WorkerEvents:
     def output(self, done: Finished, headers: Headers, broken: Iterable[str] = ()) -> list[Out]:
         """The encrypted output, which ends the attempt. Raises Unavailable while there is no encryption key.
 
-        A second record says why an attempt failed or was stopped. There is no output if the handler overran, or if the
-        key was erased meanwhile. ``broken`` names the constraints that the handler violated or tried to: the review may
-        read the output before the `Breached` events.
+        A second record says why an attempt failed or was stopped. There is no output if the handler overran, or if a
+        worker's key was erased meanwhile. ``broken`` names the constraints that the handler violated or tried to: the
+        review may read the output before the `Breached` events.
         """
         if done.overran:
             return [self.ended(done.grant, done.word, done.detail, headers)]
@@ -329,7 +329,12 @@ class WorkerEvents:
         try:
             sealed = self._keys.seal(done.content, salt, grant.payload.key_id, f"output/{grant.grant_id}")
         except SealingError as error:
-            return [self.ended(grant, "failed", f"the output is lost because it cannot be encrypted: {error}", headers)]
+            if grant.pool != AGENT_POOL or not isinstance(error, KeyErased):
+                lost = f"the output is lost because it cannot be encrypted: {error}"
+                return [self.ended(grant, "failed", lost, headers)]
+            # A missing report counts against the agent. Review finds that the key of this empty one is erased.
+            sealed = msgspec.structs.replace(grant.payload, content=b"")
+            done = msgspec.structs.replace(done, content=b"")
         out = self._out(
             OUTPUTS,
             grant,

@@ -184,6 +184,10 @@ class Publisher:
             raise error_for(failed, errors.user, what)
         return Published(message.partition() or 0, message.offset() or 0, message.timestamp()[1])
 
+    def check(self) -> None:
+        """Raises LoginRefused or Unavailable after an error from which this producer never recovers."""
+        self._errors.check()
+
     def publish_signed(
         self,
         signer: Signer,

@@ -19,14 +19,15 @@ from starlette.routing import Route
 from sluicegate.clients.door.backend import Backend
 from sluicegate.clients.door.delegate import Declined
 from sluicegate.schemas.payload import parse_strict
-from sluicegate.web.door.callers import Caller, Callers
+from sluicegate.web.door.callers import BODY_BYTES_MAX, Caller, Callers
 from sluicegate.web.door.models import JobStatus
 from sluicegate.web.door.openapi import document
 from sluicegate.web.door.operations import JOB_OPERATIONS, Call, Operation
 from sluicegate.web.door.problems import explained, invalid, problem
 
 OPERATIONS: Final = JOB_OPERATIONS
-BODY_BYTES_MAX: Final = 2_000_000
+SMALL_BYTES_MAX: Final = 16_384
+"""A larger body is parsed in a thread, because that can take long."""
 BODY_SEC_MAX: Final = 10.0
 CALL_SEC_MAX: Final = 59.0
 TRACEPARENT: Final = re.compile(r"[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
@@ -93,6 +94,11 @@ async def _handle(callers: Callers, methods: Mapping[str, Operation], request: R
 async def _given(request: Request, operation: Operation, caller: Caller) -> BaseModel:
     """The checked body of a POST, or the query of another method. Raises Declined, BadPayload."""
     body = await _body(request, caller)
+    check = partial(_checked, request, operation, body)
+    return check() if len(body) <= SMALL_BYTES_MAX else await caller.jobs.in_thread(check)
+
+
+def _checked(request: Request, operation: Operation, body: bytes) -> BaseModel:
     try:
         if operation.method != "POST":
             return operation.takes.model_validate(dict(request.query_params), strict=False)

@@ -14,6 +14,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.web.door.catalogue import Catalogue, catalogue_of
 
 OPEN_CALLS_MAX: Final = 2_000
+BODY_BYTES_MAX: Final = 2_000_000
 BURST_SEC: Final = 15
 """An agent that was quiet may use so many seconds of its rates at once."""
 
@@ -49,8 +50,7 @@ class Caller:
         if reports:  # what has run must get into the log, so reports may go on for a while when nothing else does
             now += BURST_SEC
         if not (self._calls.left(now) and self._bytes.left(now)):
-            rates = f"{most} calls a minute or {self._settings.agent_bytes_per_sec_max} bytes a second"
-            raise Declined("too_many_calls", f"more than {rates}; wait, then send this request again")
+            raise self._too_fast()
         self._calls.use(1, most / 60, time.monotonic())
         self._open += 1
         try:
@@ -59,8 +59,16 @@ class Caller:
             self._open -= 1
 
     def sent(self, size_bytes: int) -> None:
-        """Count what the agent has sent."""
-        self._bytes.use(size_bytes, self._settings.agent_bytes_per_sec_max, time.monotonic())
+        """Count what the agent has sent. Raises Declined if calls that were let in together send too much."""
+        now, per_sec = time.monotonic(), self._settings.agent_bytes_per_sec_max
+        if size_bytes and not self._bytes.left(now + BURST_SEC + BODY_BYTES_MAX / per_sec):  # one report always fits
+            raise self._too_fast()
+        self._bytes.use(size_bytes, per_sec, now)
+
+    def _too_fast(self) -> Declined:
+        calls, size = self._settings.intents_per_min_max, self._settings.agent_bytes_per_sec_max
+        rates = f"{calls} calls a minute or {size} bytes a second"
+        return Declined("too_many_calls", f"more than {rates}; wait, then send this request again")
 
 
 class Callers:

@@ -59,7 +59,8 @@ async def _seen_before(jobs: Delegate, given: Submission) -> Job | None:
     job = None if given.claim is None else jobs.claimed(given.claim)
     if job is None or job.phase != "running" or job.grant is None or job.grant.topic != given.topic:
         return None
-    return job if json_bytes(await jobs.payload(job)) == json_bytes(given.payload) else None
+    permitted = await jobs.payload(job)
+    return job if await jobs.in_thread(lambda: json_bytes(permitted) == json_bytes(given.payload)) else None
 
 
 async def start_job(call: Call, given: Start) -> JobStatus:
@@ -92,7 +93,8 @@ async def report_output(call: Call, given: Report) -> JobStatus:
 
     Give the model the `output` of the answer, never your own. Only the first report counts, so it is safe to repeat.
     """
-    await call.jobs.report(call.job_id, json_bytes(given.output), succeeded=given.succeeded)
+    content = await call.jobs.in_thread(json_bytes, given.output)
+    await call.jobs.report(call.job_id, content, succeeded=given.succeeded)
     return await get_job(call, given)
 
 
