@@ -100,7 +100,7 @@ WHERE (a.agent_id, a.job_id) NOT IN (
         WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM approvals)
     )
 )
-ORDER BY approved_at, job_id"""  # noqa: S608  # made of constants
+ORDER BY approved_at, job_id"""
 
 # A job whose further attempt was denied had run before, with permission, and is no denied job. `seq` tells: the
 # gate's journal numbers an agent's grants and denials in one row, and no one else can write there.
