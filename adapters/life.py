@@ -137,16 +137,8 @@ def _give_up(job_id: str, claim: str) -> Generator[Request, Any, None]:
     except Refused as error:
         # The permission may have been on its way. Without a report it would count against the agent.
         again = about(job_id, "POST", "/start", 0, claim=claim, wait_sec=0)
-        if error.code == "too_late" and (permission := (yield again)).state == "permitted":
-            yield _report(
-                job_id, _own_failure(permission, "Cancelled", "the call was cancelled and has not run"), False, 0
-            )
-
-
-def _own_failure(permission: Status, kind: str, message: str) -> Any:
-    """Within `max_output_bytes`: our own words must not count as a breach by the agent."""
-    failure, most = _failure(kind, message), (permission.constraints or {}).get("max_output_bytes", OUTPUT_BYTES_MAX)
-    return failure if len(encoded(failure)) <= most else message[: max(0, int(most) - len('""'))]
+        if error.code == "too_late" and (yield again).state == "permitted":
+            yield _report(job_id, _failure("Cancelled", "the call was cancelled and has not run"), False, 0)
 
 
 def _report(job_id: str, output: Any, succeeded: bool, patience: float = 6) -> Request:
@@ -160,7 +152,7 @@ def _run(permission: Status, enforces: Collection[str]) -> Life:
     if names := ", ".join(unkept(permission.constraints, enforces)):
         LOGGER.warning("job `%s` has not run; if its tool keeps %s, say so with `enforces`", job_id, names)
         why = f"the call has not run: the tool does not enforce {names}"
-        status = yield _report(job_id, _own_failure(permission, "ConstraintUnenforceable", why), False)
+        status = yield _report(job_id, _failure("ConstraintUnenforceable", why), False)
         return status
     try:
         output = yield permission
@@ -171,9 +163,7 @@ def _run(permission: Status, enforces: Collection[str]) -> Life:
         raise
     except BaseException:
         with suppress(SluicegateError):
-            yield _report(
-                job_id, _own_failure(permission, "Cancelled", "the call was cancelled while it ran"), False, 0
-            )
+            yield _report(job_id, _failure("Cancelled", "the call was cancelled while it ran"), False, 0)
         raise
     report = _report(job_id, output, error is None)
     try:

@@ -23,6 +23,7 @@ from sluicegate.clients.grants.attempts import WorkerEvents, returned
 from sluicegate.clients.grants.grants import signature_fault
 from sluicegate.clients.grants.judged import scope_of
 from sluicegate.clients.handler.capabilities import OUTPUT
+from sluicegate.clients.handler.frames import ERROR_CHARS_MAX
 from sluicegate.clients.handler.judging import REVOKED, Judgement, Refuse, Start, Terms, Wait, judge_grant
 from sluicegate.clients.jobs.intents import INTENTS, build_answer, build_intent
 from sluicegate.clients.jobs.keys import POOL_ANSWER_SEC_MAX, keyring_of
@@ -222,7 +223,8 @@ class Delegate:
         if job.phase != "running":
             return job
         (grant, record), events = _granted(job), self._events(job.runner or "")
-        terms = Terms(output_bytes_max=json.loads(grant.constraints).get(OUTPUT))
+        is_error = not succeeded and len(content) <= ERROR_CHARS_MAX  # a worker does not count such a text either
+        terms = Terms(output_bytes_max=None if is_error else json.loads(grant.constraints).get(OUTPUT))
         done = await self.in_thread(returned, grant, content, terms)
         # An output that is only too large for the log is no failure: a model would repeat the call.
         done = msgspec.structs.replace(done, succeeded=succeeded and not done.breaches)

@@ -98,9 +98,9 @@ def test_a_held_output_does_not_come_back(site: Site, job: str) -> None:
 
 
 def test_a_reported_failure_and_too_large_an_output_are_no_success(site: Site, job: str) -> None:
-    """The size of the output is a constraint that the door can enforce."""
-    submit(site.http, job, "job.order.read")
-    assert post(site.http, job, "output", output="it broke", succeeded=False)["state"] == "failed"
+    """The size of the output is a constraint that the door can enforce. A short error is no breach of it."""
+    submit(site.http, job, "job.order.export")
+    assert post(site.http, job, "output", output="it broke " * 20, succeeded=False, wait_sec=5)["state"] == "failed"
     submit(site.http, f"{job}-2", "job.order.export")
     assert post(site.http, f"{job}-2", "output", output="x" * 200, wait_sec=0)["state"] == "output_held"
 

@@ -46,7 +46,7 @@ def cli(up: Tenant, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.Monk
 def test_up_runs_each_processor_as_a_process_of_its_own(up: Tenant) -> None:
     """Each processor, and the page, is a live process with a health page; one JSON document says so."""
     processes = up.ready["processes"]
-    assert set(processes) == {f"{name}.0" for name in (*PROCESSORS, WEB)}
+    assert set(processes) == {f"{name}.0" for name in (*PROCESSORS, WEB, "door")}
     assert up.ready["page"].startswith("http://127.0.0.1:")
     assert len({each["pid"] for each in processes.values()}) == len(processes)
     for each in processes.values():

@@ -179,7 +179,7 @@ async def post_tool_use(call: Call, given: ToolEvent) -> HookAnswer:
     if given.tool_name in ("Edit", "Write") and isinstance(output, dict):
         output = output | {"originalFile": None}  # the whole file, which the model does not get
     try:
-        job, content = await _started(call, given), json_bytes(output)
+        job, content = await _started(call, given), await call.jobs.in_thread(json_bytes, output)
         if given.tool_name.startswith(MCP) and job.succeeded:
             return HookAnswer()
         if len(content) > OUTPUT_BYTES_MAX:

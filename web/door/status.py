@@ -22,7 +22,7 @@ MESSAGES: Final[dict[State, str]] = {
     "running": f"This call has started and has no result yet. Do not start it a second time. {_LATER}",
     "output_held": f"This call has run. A person must look at its output first. Do not run it again. {_LATER}",
     "succeeded": "This call has run.",
-    "failed": "This call failed. It may have had a part of its effect: check before you try again.",
+    "failed": "This call failed. If it had started, it may have had some effect: check before you try again.",
     "denied": "This call was denied and has not run. Do not try another way. Tell the user.",
     "expired": "Nobody decided about this call in time, so it has not run. Tell the user, who may want to ask again.",
     "withdrawn": "This call was withdrawn and has not run. Ask the user before you try again.",

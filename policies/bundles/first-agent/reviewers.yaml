@@ -1,0 +1,3 @@
+people:
+  - { id: me, name: "Me" }
+  - { id: its-owner, name: "The owner of the agent" }
