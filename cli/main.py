@@ -15,8 +15,8 @@ import typer.main
 from sluicegate.cli.approvals import approvals, autonomy, reviewers
 from sluicegate.cli.audit import audit
 from sluicegate.cli.audit.verify import verify
-from sluicegate.cli.entry import INTERRUPTED, LIGHT, run_light, version_line
 from sluicegate.cli.jobs import job, workflow
+from sluicegate.cli.light import INTERRUPTED, LIGHT, run_light, version_line
 from sluicegate.cli.log.archive import archive
 from sluicegate.cli.log.dead_letters import dead_letters
 from sluicegate.cli.log.tail import tail

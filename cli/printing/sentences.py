@@ -94,8 +94,8 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.DeadLetter: "{application} failed on {cause.topic}/{cause.partition}/{cause.offset} [{reason}]: {message}",
 }
 _BY_AGENT: Final[Mapping[type[ev.Event], str]] = {
-    ev.Granted: f"the gate permits {JOB}{{constraints: within @}} until {{start_by_ms}}; "
-    "the agent runs it itself, so nothing enforces this",
+    ev.Decision: f"{SENTENCES[ev.Decision]}; the agent runs such jobs itself, so nothing enforces this",
+    ev.Granted: f"the gate permits {JOB}{{constraints: within @}} until {{start_by_ms}}",
     ev.Grant: "the door receives the grant of job {job_id}, attempt {attempt}, {topic}{constraints: within @}",
     ev.Started: "{agent_id} claims the permission for job {job_id}, attempt {attempt}",
     ev.GrantRefused: f"the door does not hand out the permission for {JOB} [{{code}}]: {{message}}",

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from house import ROOT
 
-from sluicegate.cli.entry import LIGHT
+from sluicegate.cli.light import LIGHT
 from sluicegate.cli.main import command_tree, run
 from sluicegate.cli.printing.output import Output, json_text
 from sluicegate.schemas.errors import BadInput, Unavailable

@@ -12,7 +12,7 @@ from typing import Any, Final
 import pytest
 from house import ROOT
 
-from sluicegate.cli.entry import LIGHT
+from sluicegate.cli.light import LIGHT
 from sluicegate.cli.main import command_tree, run
 
 PAGES: Final = {

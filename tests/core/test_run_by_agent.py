@@ -11,11 +11,21 @@ from fixtures_clickhouse import project, rows
 from world import CODEC, OPERATOR, PEOPLE, TENANT, World, agent_key, policy_files
 
 from sluicegate.cli.main import run
+from sluicegate.cli.printing.sentences import sentence
 from sluicegate.clients.door.backend import TOPICS
 from sluicegate.clients.door.index import JobIndex
 from sluicegate.clients.door.job import Entry, Job
 from sluicegate.policies.parsing.faults import PolicyFaults
-from sluicegate.schemas.events import ApprovalRequest, Closed, Grant, LevelChanged, Refused, Result, TokenChanged
+from sluicegate.schemas.events import (
+    ApprovalRequest,
+    Closed,
+    Decision,
+    Grant,
+    LevelChanged,
+    Refused,
+    Result,
+    TokenChanged,
+)
 from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED, RUN_BY_AGENT
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.log.clickhouse import ReadingRoom
@@ -157,6 +167,7 @@ def test_request_and_evidence_say_who_runs_it(world: World, tmp_path: Path, topi
     """And say nothing of the kind for a worker's job."""
     world.submit("j", topic)
     assert (RUN_BY_AGENT in world.last("approval.requests", ApprovalRequest).facts) == told
+    assert ("nothing enforces" in sentence(world.last("job.decisions", Decision))) == told
     write_copy(tmp_path / "log", TENANT, 3, {}, world.records())
     assert run(["audit", "job", "j", "--evidence", str(tmp_path / "found"), "--log", str(tmp_path / "log")]) == 0
     assert (NOT_ENFORCED in next((tmp_path / "found").glob("*.html")).read_text()) == told
