@@ -67,7 +67,6 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "jobs": lambda _, found, size: jobs.measure(
         found, size.against, rounds=size.rounds, count=size.jobs, idle_sec=size.idle_sec
     ),
-    "door": lambda _, found, size: door.measure(found, rounds=size.rounds, count=size.jobs // 4),
     "install": lambda _, found, size: jobs.measure_install(found, size.against),
     "gate": lambda stage, found, size: gate.measure(
         stage, found, rounds=size.rounds, count_max=size.intents, settings=size.gates
@@ -81,6 +80,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     ),
     "verify": lambda stage, found, size: verify.measure(stage, found, count=size.intents // 2),
     "review": lambda _, found, size: review.measure(found, rounds=size.rounds, count=size.intents // 20),
+    "door": lambda _, found, size: door.measure(found, rounds=size.rounds, count=size.jobs // 4),
     "trust": lambda _, found, size: trust.measure(found, trust.WHOLE if size.rounds > 1 else trust.TINY),
 }
 

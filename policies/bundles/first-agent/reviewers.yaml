@@ -1,3 +1,3 @@
 people:
   - { id: me, name: "Me" }
-  - { id: its-owner, name: "The owner of the agent" }
+  - { id: its-owner, name: "Its Owner" }
