@@ -28,3 +28,8 @@ def derived_id(kind: str, *parts: str | int) -> str:
     """An id of ``kind`` made from its parts: ``grant-`` or ``request-`` and 32 hex digits of a SHA-256."""
     digest = hashlib.sha256(framed(kind.encode(), *[str(part).encode() for part in parts])).hexdigest()
     return f"{kind}-{digest[:ID_HEX_DIGITS]}"
+
+
+def token_sha256(token: str) -> str:
+    """What is kept of the token of a person or an agent: its SHA-256 in hex."""
+    return hashlib.sha256(token.encode()).hexdigest()

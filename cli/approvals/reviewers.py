@@ -125,7 +125,7 @@ def login(
         out.result({"person": person, "link": link})
         out.say(link)
         return
-    from sluicegate.web.access.logins import token_sha256
+    from sluicegate.schemas.ids import token_sha256
 
     made = secrets.token_urlsafe(TOKEN_BYTES)
     digest = token_sha256(made)

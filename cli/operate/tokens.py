@@ -6,7 +6,6 @@ While the embedded Kafka does not run, the change waits in the run folder until 
 
 from __future__ import annotations
 
-import hashlib
 import ipaddress
 import secrets
 import socket
@@ -22,6 +21,7 @@ from sluicegate.cli.policy.obeyed import say_refusals, send
 from sluicegate.cli.printing.output import NEGATIVE, Output
 from sluicegate.clients.operator import Operator, folded_control
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.ids import token_sha256
 from sluicegate.streams.keys.folder import agent_signer, write_private
 from sluicegate.web.listening import last_address, listen
 
@@ -73,7 +73,7 @@ def has_one(settings: Settings, agent: str) -> bool:
 def renew(out: Output, settings: Settings, agent: str, operator: str) -> dict[str, str]:
     """Give an agent a new token instead of its last one; returns `url` and `token`."""
     url, token = door_url(settings), PREFIX + secrets.token_hex(32)
-    _change(out, settings, agent, operator, hashlib.sha256(token.encode()).hexdigest())
+    _change(out, settings, agent, operator, token_sha256(token))
     return {"url": url, "token": token}
 
 

@@ -21,7 +21,7 @@ from sluicegate.clients.door.backend import Backend
 from sluicegate.clients.door.job import Job, runner_of
 from sluicegate.clients.grants.attempts import WorkerEvents, returned
 from sluicegate.clients.grants.grants import signature_fault
-from sluicegate.clients.grants.judged import scope_of
+from sluicegate.clients.grants.judged import revocation_of, scope_of
 from sluicegate.clients.handler.capabilities import OUTPUT
 from sluicegate.clients.handler.frames import ERROR_CHARS_MAX
 from sluicegate.clients.handler.judging import REVOKED, Judgement, Refuse, Start, Terms, Wait, judge_grant
@@ -202,8 +202,8 @@ class Delegate:
         at_ms = _now_ms() - (HAND_OUT_MS_MAX if job.phase == "running" else 0)
         judgement = await self.in_thread(judge_grant, grant, at_ms, (), None, **own)
         control = await self._backend.control()  # last, because asking for the key may take time
-        if (by := control.revoked(grant.control_offset, *scope_of(grant))) is not None:
-            return Refuse(REVOKED, f"`{by.by}` revoked `{by.scope}` (command `{by.command_id}`)")
+        if (revoked := revocation_of(grant, control)) is not None:
+            return Refuse(REVOKED, revoked)
         return judgement if (paused := control.paused(*scope_of(grant))) is None else Wait(paused)
 
     async def payload(self, job: Job) -> Any:

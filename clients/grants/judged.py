@@ -18,6 +18,12 @@ def scope_of(grant: Grant) -> tuple[str, str, list[str], str]:
     return grant.agent_id, grant.topic, grant.judged_tags, grant.job_id
 
 
+def revocation_of(grant: Grant, control: WorkerControl) -> str | None:
+    """Who has revoked a grant, in words; None if nobody has."""
+    by = control.revoked(grant.control_offset, *scope_of(grant))
+    return None if by is None else f"`{by.by}` revoked `{by.scope}` (command `{by.command_id}`)"
+
+
 def judged(
     found: Waiting,
     now_ms: int,
@@ -38,15 +44,13 @@ def judged(
     grant = found.grant
     if grant is None:
         return None
-    job = scope_of(grant)
-    by = control.revoked(grant.control_offset, *job)
-    if not room and by is None and now_ms <= grant.start_by_ms:
+    revoked = revocation_of(grant, control)
+    if not room and revoked is None and now_ms <= grant.start_by_ms:
         return Wait("no room")
     fault = signature_fault(found.record, tenant, gates)
     if fault is not None:
         return Refuse(*fault)
-    revoked = None if by is None else f"`{by.by}` revoked `{by.scope}` (command `{by.command_id}`)"
-    paused = control.paused(*job)
+    paused = control.paused(*scope_of(grant))
     judgement = judge_grant(grant, now_ms, seen, paused, tenant=tenant, pool=pool, keys=keys, revoked=revoked)
     if not isinstance(judgement, Start):
         return judgement

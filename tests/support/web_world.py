@@ -34,10 +34,11 @@ from sluicegate.schemas.events import (
     SecondReviewDrawn,
     VerdictAccepted,
 )
+from sluicegate.schemas.ids import token_sha256
 from sluicegate.schemas.payload import seal
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.streams.control.scopes import covers, scope_fault
-from sluicegate.web.access.logins import Logins, token_sha256
+from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import KEY_BYTES, Sessions
 from sluicegate.web.app import make_app
 from sluicegate.web.live import Changes

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import hmac
 import os
 import secrets
@@ -18,6 +17,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.codec import from_json
+from sluicegate.schemas.ids import token_sha256
 
 LINK_SEC_MAX: Final = 15 * 60
 """How long a one-time link is valid."""
@@ -37,11 +37,6 @@ class Shown(msgspec.Struct, frozen=True):
 class _Link(msgspec.Struct, frozen=True):
     person: str
     until_ms: int
-
-
-def token_sha256(token: str) -> str:
-    """The ``login_sha256`` in `reviewers.yaml` for a token."""
-    return hashlib.sha256(token.encode()).hexdigest()
 
 
 def links_dir(run_dir: Path) -> Path:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,6 +10,7 @@ from typing import Final
 from sluicegate.clients.door.backend import Backend
 from sluicegate.clients.door.delegate import Declined, Delegate
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.ids import token_sha256
 from sluicegate.web.door.catalogue import Catalogue, catalogue_of
 
 OPEN_CALLS_MAX: Final = 2_000
@@ -82,7 +82,7 @@ class Callers:
         """The agent of an `Authorization` header, and the active policy. Raises Declined, StaleControl."""
         control = await self._backend.control()
         scheme, _, token = authorization.partition(" ")
-        agent_id = control.tokens.get(hashlib.sha256(token.strip().encode()).hexdigest())
+        agent_id = control.tokens.get(token_sha256(token.strip()))
         if agent_id is None or scheme.lower() != "bearer":
             advice = "send `Authorization: Bearer TOKEN`; `sluicegate agents token NAME` makes a new one"
             raise Declined("wrong_token", f"the token is missing, wrong or revoked; {advice}")
