@@ -239,9 +239,7 @@ class EmbeddedBroker:
             return
         shutil.rmtree(self.folder / "data", ignore_errors=True)
         arguments = self.folder / "format.arguments"
-        cluster_id = urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
-        # A leading `-` would read as an option.
-        cluster_id = cluster_id.replace("-", "A")
+        cluster_id = self._cluster_id()
         text = format_arguments(
             cluster_id=cluster_id, properties_path=str(self.folder / "server.properties"), passwords=self._users
         )
@@ -257,6 +255,10 @@ class EmbeddedBroker:
                 f"the storage of Kafka cannot be created in `{self.folder}`: {answer.stderr.strip()[-500:]}"
             )
         write_private(done, cluster_id.encode())
+
+    def _cluster_id(self) -> str:
+        # A leading `-` would read as an option.
+        return urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=").replace("-", "A")
 
     def _java(self, java: Java, jars: list[Path]) -> list[str]:
         assert self._archive is not None
