@@ -21,7 +21,7 @@ Pattern = Literal["LITERAL", "PREFIXED"]
 Operation = Literal["READ", "WRITE", "DESCRIBE", "DESCRIBE_CONFIGS"]
 AGENT: Final = "agent."
 WORKER: Final = "worker."
-GROUP_WATCHERS: Final = ("operator", "monitor", "auditor")
+GROUP_WATCHERS: Final = ("operator", "monitor", "auditor", "web")
 """Logins that may see members and offsets of the processors, to show lag and acknowledgements."""
 
 

@@ -21,6 +21,7 @@ from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.control.scopes import covers, scope_fault
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.folder import KEY_BYTES, read_private, write_private
+from sluicegate.streams.keys.logins import WEB
 from sluicegate.streams.process.health import Health
 from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import Sessions
@@ -32,7 +33,6 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 NAME: Final = "web"
-USER: Final = "reviewer"
 HANDS_MAX: Final = 1_000
 OBEYED_SEC_MAX: Final = 10.0
 """How long a page waits for the gates to confirm a command."""
@@ -46,11 +46,11 @@ def run_web(settings: Settings, instance: str) -> int:
 def _run(settings: Settings, instance: str) -> None:
     stop = stopped_by_signals()
     codec = Codec(registry_for(settings.registry_url))
-    control = StepControl(settings, USER, f"{NAME}-{instance}", codec).reader
+    control = StepControl(settings, WEB, f"{NAME}-{instance}", codec).reader
     control.start()
     try:
         control.current()  # nobody can log in before the policy is known
-        with DeskView(settings, user=USER) as view:
+        with DeskView(settings, user=WEB) as view:
             view.refresh()
             _serve(settings, instance, view, control, stop)
     finally:

@@ -25,10 +25,12 @@ READER: Final = "auditor"
 """The login that may read all topics and write none."""
 DOOR: Final = "door"
 """The login of the HTTP door, which acts for agents that have a token."""
+WEB: Final = "web"
+"""The login of the reviewers' page."""
 SUPER_USERS: Final = (ADMIN, BROKER, CONTROLLER)
 """Logins of the whole cluster; they have no tenant prefix."""
 SERVICES: Final = (
-    *("gate", "outputs", "desk", "workflows", "watch", "oversight", "notify", "keys", "projector", DOOR),
+    *("gate", "outputs", "desk", "workflows", "watch", "oversight", "notify", "keys", "projector", DOOR, WEB),
     *("reviewer", OPERATOR, "monitor", READER),
 )
 """Logins of each tenant, besides those of agents (`agent.<id>`) and worker pools (`worker.<pool>`)."""
