@@ -38,6 +38,7 @@ from sluicegate.clients.grants.handlers import Credentials, Handlers
 from sluicegate.clients.grants.intake import Waiting
 from sluicegate.clients.grants.judged import judged, scope_of
 from sluicegate.clients.grants.outbox import Outbox, Results
+from sluicegate.clients.grants.vitals import Vitals
 from sluicegate.clients.handler.call import Given, Handler
 from sluicegate.clients.handler.capabilities import manifest
 from sluicegate.clients.handler.judging import Judgement, Lapse, Refuse, Start, Wait, WorkerControl
@@ -121,6 +122,7 @@ class Worker:
         self._seen: OrderedDict[str, None] = OrderedDict()
         self._lease_sec = settings.attempt_lease_sec  # until control says another
         self._stopping, self._ready = threading.Event(), threading.Event()
+        self._vitals = Vitals(settings, self.worker_id, self.jobs_max, self._stopping)
         self._thread: threading.Thread | None = None
         self._aborted_since: float | None = None
         self.failure: BaseException | None = None
@@ -157,7 +159,7 @@ class Worker:
         return manifest(self.pool, self._handlers.capabilities, self._handlers.credential_sets)
 
     def run(self) -> None:
-        """Run jobs until `stop` is called from another thread.
+        """Run jobs until `stop`. In the main thread SIGTERM means `stop`, and it serves health on `metrics_port`.
 
         Once it was ready, it survives that Kafka is away or does not confirm a commit: it connects again and goes on.
         Raises BadInput without a usable handler, LoginRefused or NotPermitted, and Unavailable, StaleControl or
@@ -167,15 +169,17 @@ class Worker:
             raise BadInput(
                 f"the worker of pool `{self.pool}` has no handler; register one with `@worker.handles(TOPIC)`"
             )
-        while True:
-            try:
-                self._run_once()
-                return
-            except PASSING as error:
-                if not self._survives(error):
-                    raise
-                _LOGGER.warning("worker %s connects again: %s", self.worker_id, error)
-                self._stopping.wait(AGAIN_SEC)
+        with self._vitals.as_process():
+            while True:
+                try:
+                    self._run_once()
+                    return
+                except PASSING as error:
+                    if not self._survives(error):
+                        raise
+                    _LOGGER.warning("worker %s connects again: %s", self.worker_id, error)
+                    if self._stopping.wait(AGAIN_SEC):
+                        return
 
     def _run_once(self) -> None:
         """Run until stopped, or until Kafka is away for too long. What still runs then counts as lost.
@@ -204,6 +208,7 @@ class Worker:
 
     def _work(self) -> None:
         settings = self._settings
+        self._vitals.turned()
         self._gates = believed_gates(settings)
         control = self._given_control or own_control(settings, self._user, self._instance, self._codec)
         self._events.signed_by(pool_signer(settings, self.pool), self._clock_ms)
@@ -267,6 +272,7 @@ class Worker:
             busy_sec = self._settings.commit_interval_ms / 1000 if grants.waiting else BUSY_POLL_SEC
             self._finished.wait(len(self._running), busy_sec)
         grants.poll(0.0 if self._running else POLL_SEC)
+        self._vitals.turned(source, len(self._running), assigned=grants.assigned)
         if grants.assigned:
             self._ready.set()
         self._lease_sec = latest(source).lease_sec
@@ -403,7 +409,7 @@ class Worker:
         for attempt in self._running.values():
             self._tell_breaches(attempt)
             self._answer(attempt, attempt.stops.overdue(now))
-        beats = self._beats(now)
+        beats = self._events.beats(self._running.values(), now, self._lease_sec)
         if self._outbox or beats:
             self._outbox.commit(transactor, beats)
 
@@ -413,15 +419,6 @@ class Worker:
     def _tell_breaches(self, attempt: Attempt) -> None:
         for number, breach in attempt.breaches():
             self._outbox.append(self._events.breached(attempt.grant, number, breach, attempt.headers))
-
-    def _beats(self, now: float) -> list[Out]:
-        beats: list[Out] = []
-        for attempt in self._running.values():
-            attempt.beat_by(now + self._lease_sec / 3)
-            if attempt.beat_due(now):
-                number, note = attempt.beat(now + self._lease_sec / 3)
-                beats.append(self._events.progressed(attempt.grant, number, note, attempt.headers))
-        return beats
 
     def _drain(self, transactor: Transactor, source: ControlSource[WorkerControl]) -> None:
         deadline = time.monotonic() + STOP_SEC_MAX

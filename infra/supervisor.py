@@ -20,6 +20,7 @@ import msgspec
 
 from sluicegate.infra.forks import Fork
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.process.loopback import LOOPBACK, local_url
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -30,6 +31,9 @@ WEB: Final = "web"
 """The process of the reviewers' page."""
 NOTIFY: Final = "notify"
 """The process that sends notifications, if they are configured."""
+PORT_ORDER: Final = tuple("gate outputs desk workflows watch oversight keys projector web door notify".split())
+"""The first gets `metrics_port` + 1; the port itself is left to a worker. Add at the end only, so that none shifts."""
+PORTS_PER_INSTANCE: Final = 20
 READY_SEC_MAX: Final = 60.0
 STOP_SEC_MAX: Final = 10.0
 """How long a process may take to stop after SIGTERM before it is killed."""
@@ -67,9 +71,9 @@ def ready_file(run_dir: Path, name: str, instance: str) -> Path:
     return run_dir / "run" / f"{name}.{instance}.json"
 
 
-def health_url(port: int) -> str:
+def health_url(port: int, host: str = LOOPBACK) -> str:
     """The URL of the health of a process."""
-    return f"http://127.0.0.1:{port}/health"
+    return f"{local_url(host, port)}/health"
 
 
 class _Child:
@@ -142,9 +146,11 @@ class Supervisor:
         self._ending = threading.Event()
         self._thread: threading.Thread | None = None
         self._children: dict[str, _Child] = {}
+        places = {name: place for place, name in enumerate(PORT_ORDER, 1)}
         for name in names:
+            place = places.setdefault(name, len(places) + 1)
             for number in range((instances or {}).get(name, 1)):
-                port = settings.metrics_port and settings.metrics_port + len(self._children)
+                port = settings.metrics_port and settings.metrics_port + place + PORTS_PER_INSTANCE * number
                 child = _Child(name, str(number), self._run_dir, port)
                 self._children[child.label] = child
 

@@ -1,8 +1,7 @@
 """Runs one processor as a process.
 
-It writes ``run/<name>.<instance>.json`` (pid, health port, ready) into the run folder and serves health and metrics on
-loopback. The exit code is 0 after SIGTERM or SIGINT, 1 if the process should be restarted, and 2 if its configuration
-is invalid.
+It writes ``run/<name>.<instance>.json`` (pid, health port, ready) into the run folder and serves health and metrics.
+The exit code is 0 after SIGTERM or SIGINT, 1 if the process should be restarted, and 2 if its configuration is invalid.
 """
 
 from __future__ import annotations
@@ -12,8 +11,8 @@ import logging
 import os
 import signal
 import threading
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -63,6 +62,7 @@ ANNOUNCE_SEC: Final = 0.1
 
 WATCHDOG: Final = Watchdog()
 """Ends this process if it hangs."""
+_REPORTS: Final[list[Callable[[], Health]]] = []
 CONTROL_AGE_MS_MAX: Final = 5_000
 """A step without news from `control.commands` for this long is not ready: Kafka does not answer."""
 
@@ -86,9 +86,7 @@ class Announcer:
     def _run(self) -> None:
         known = False
         while not self._stop.wait(ANNOUNCE_SEC):
-            health = self._health()
-            # A failing channel of notify is shown on the health page, but must not keep `up` from starting.
-            ready = bool(health.details.get("running", health.ready))
+            ready = self._health().working
             if ready != known:
                 known = ready
                 self._write(ready=ready)
@@ -107,14 +105,14 @@ def run_processor(name: str, settings: Settings, instance: str, ddl: Sequence[st
         with ExitStack() as stack:
             _run(name, settings, instance, ddl, stack)
 
-    return exit_code_of(name, instance, work)
+    return exit_code_of(name, settings, instance, work)
 
 
 def _run(name: str, settings: Settings, instance: str, ddl: Sequence[str], stack: ExitStack) -> None:
     """Run one processor. ``stack`` then ends what it needed."""
 
     def announce(status: Callable[[], Any]) -> None:
-        stack.callback(announced(name, settings, instance, _health_of(status)))
+        stack.callback(announced(_health_of(status)))
 
     if name in STEPS:
         _run_step(name, settings, _control(name, settings, instance, stack), instance, announce)
@@ -152,14 +150,15 @@ def _run(name: str, settings: Settings, instance: str, ddl: Sequence[str], stack
         raise BadInput(f"unknown processor `{name}`; use one of {known}")
 
 
-def exit_code_of(name: str, instance: str, work: Callable[[], None]) -> int:
+def exit_code_of(name: str, settings: Settings, instance: str, work: Callable[[], None]) -> int:
     """Do a process's work, with its log; the exit code that tells a supervisor whether to start it again."""
     from sluicegate.streams.process.logs import set_up_logs
 
     set_up_logs(name, instance)
     WATCHDOG.start()
     try:
-        work()
+        with probed(name, settings, instance):
+            work()
     except (BadInput, LoginRefused) as error:
         log.error("%s", error)  # noqa: TRY400  # its text says what to do; a traceback would bury it
         return UNUSABLE
@@ -172,18 +171,27 @@ def exit_code_of(name: str, instance: str, work: Callable[[], None]) -> int:
     return 0
 
 
-def announced(name: str, settings: Settings, instance: str, health: Callable[[], Health]) -> Callable[[], None]:
-    """Serve its health, and say in the ready file that it is ready. Returns what ends both."""
-    from sluicegate.streams.process.health import HealthServer
+@contextmanager
+def probed(name: str, settings: Settings, instance: str) -> Iterator[None]:
+    """Serve health and metrics, and keep the ready file. Not ready before `announced`, nor once it is told to stop."""
+    from sluicegate.streams.process.health import Health, HealthServer
 
-    server = HealthServer(health, {"application": name, "instance": instance}, settings.metrics_port)
-    announcer = Announcer(settings.run_dir / "run" / f"{name}.{instance}.json", health, server.port)
+    def health() -> Health:
+        reports = [] if WATCHDOG.stopping else _REPORTS[-1:]
+        return reports[0]() if reports else Health(False, {"state": "stopping" if WATCHDOG.stopping else "starting"})
 
-    def close() -> None:
-        announcer.close()
-        server.stop()
+    labels = {"application": name, "instance": instance, "tenant": settings.tenant}
+    with (
+        HealthServer(health, labels, settings.metrics_port, settings.metrics_host) as server,
+        closing(Announcer(settings.run_dir / "run" / f"{name}.{instance}.json", health, server.port)),
+    ):
+        yield
 
-    return close
+
+def announced(health: Callable[[], Health]) -> Callable[[], None]:
+    """From now on ``health`` says whether this process is ready. Returns what ends that."""
+    _REPORTS.append(health)
+    return lambda: _REPORTS.remove(health)
 
 
 SEALING: Final = ("gate", "outputs", "workflows")

@@ -87,8 +87,10 @@ class Settings(BaseSettings):
     """PEM file with the door's certificate chain."""
     door_tls_key: Path | None = None
     """PEM file with the private key of that certificate."""
+    metrics_host: str = Field(default="127.0.0.1", min_length=1)
+    """Address on which a process serves health and metrics, without a login; `0.0.0.0` in a container."""
     metrics_port: int = Field(default=0, ge=0, le=65_000)
-    """Port for health and metrics of the first process, the next ones count up; 0 takes free ones."""
+    """Port for health and metrics; each process of `up` adds a fixed number. 0 takes a free one, for a worker none."""
 
     notify_file: Path | None = None
     """File that says who is notified of what and where; default `notify.yaml` in `run_dir`, if it exists."""

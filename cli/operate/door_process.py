@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 def run_door(settings: Settings, instance: str) -> int:
     """Serve the door until told to stop; the exit code."""
-    return exit_code_of(DOOR, instance, lambda: _run(settings, instance))
+    return exit_code_of(DOOR, settings, instance, lambda: _run(settings, instance))
 
 
 def _run(settings: Settings, instance: str) -> None:
@@ -45,7 +45,7 @@ def _run(settings: Settings, instance: str) -> None:
         def health() -> Health:
             return Health(backend.ready and control.age_ms <= CONTROL_AGE_MS_MAX, {"waiting_calls": backend.waiting})
 
-        stack.callback(announced(DOOR, settings, instance, health))
+        stack.callback(announced(health))
         while not stop.is_set():
             backend.follow()
             check()

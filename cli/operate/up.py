@@ -154,11 +154,12 @@ def _watch(out: Output, prepared: Prepared, supervisor: Supervisor, operator: st
     if out.on_terminal and not out.as_json:
         from rich.live import Live
 
-        with Live(_table(supervisor.status()), refresh_per_second=2, transient=True) as live:
+        host = prepared.settings.metrics_host
+        with Live(_table(supervisor.status(), host), refresh_per_second=2, transient=True) as live:
             while True:
                 time.sleep(LOOK_SEC)
                 _keep_broker(out, prepared, operator)
-                live.update(_table(supervisor.status()))
+                live.update(_table(supervisor.status(), host))
     while True:
         time.sleep(LOOK_SEC)
         _keep_broker(out, prepared, operator)
@@ -182,12 +183,12 @@ def _keep_broker(out: Output, prepared: Prepared, operator: str) -> None:
         time.sleep(BROKER_AGAIN_SEC)
 
 
-def _table(states: list[ProcessState]) -> Table:
+def _table(states: list[ProcessState], host: str) -> Table:
     from rich.table import Table
 
     table = Table("process", "state", "lag", "restarts", "up", "pid", "health", box=None, header_style="bold")
     for each in states:
-        lag = _lag(each)
+        lag = _lag(each, host)
         table.add_row(
             f"{each.name}.{each.instance}",
             each.state,
@@ -195,12 +196,12 @@ def _table(states: list[ProcessState]) -> Table:
             str(each.restarts),
             f"{each.up_sec:.0f} s",
             str(each.pid or "-"),
-            "-" if each.health_port is None else f"127.0.0.1:{each.health_port}",
+            "-" if each.health_port is None else f"{host}:{each.health_port}",
         )
     return table
 
 
-def _lag(state: ProcessState) -> int | None:
+def _lag(state: ProcessState, host: str) -> int | None:
     """Records that a process has still to read, as it reports; None when it reports nothing."""
     import urllib.request
 
@@ -210,7 +211,7 @@ def _lag(state: ProcessState) -> int | None:
         return None
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))  # loopback never goes through a proxy
     try:
-        with opener.open(health_url(state.health_port), timeout=HEALTH_SEC_MAX) as answer:
+        with opener.open(health_url(state.health_port, host), timeout=HEALTH_SEC_MAX) as answer:
             found = json.loads(answer.read())
     except (OSError, ValueError):
         return None

@@ -13,7 +13,7 @@ from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.operator import Operator, acknowledgements
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.clients.slack_actions import slack_actions
-from sluicegate.processors.run import StepControl, announced, exit_code_of, stopped_by_signals
+from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, announced, exit_code_of, stopped_by_signals
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.registry import registry_for
@@ -40,7 +40,7 @@ OBEYED_SEC_MAX: Final = 10.0
 
 def run_web(settings: Settings, instance: str) -> int:
     """Serve the page until told to stop; the exit code."""
-    return exit_code_of(NAME, instance, lambda: _run(settings, instance))
+    return exit_code_of(NAME, settings, instance, lambda: _run(settings, instance))
 
 
 def _run(settings: Settings, instance: str) -> None:
@@ -52,14 +52,12 @@ def _run(settings: Settings, instance: str) -> None:
         control.current()  # nobody can log in before the policy is known
         with DeskView(settings, user=WEB) as view:
             view.refresh()
-            _serve(settings, instance, view, control, stop)
+            _serve(settings, view, control, stop)
     finally:
         control.stop()
 
 
-def _serve(
-    settings: Settings, instance: str, view: DeskView, control: ControlReader[ControlState], stop: threading.Event
-) -> None:
+def _serve(settings: Settings, view: DeskView, control: ControlReader[ControlState], stop: threading.Event) -> None:
     def payload_fault(topic: str, payload: Any) -> str | None:
         return _policy(control.latest).compiled.action(topic).fault(payload)
 
@@ -84,7 +82,7 @@ def _serve(
             stack.callback(clicks.close)
 
         def on_start() -> None:
-            stack.callback(announced(NAME, settings, instance, lambda: Health(view.failure is None)))
+            stack.callback(announced(lambda: Health(view.failure is None and control.age_ms <= CONTROL_AGE_MS_MAX)))
 
         serve(world, settings.run_dir, stop, on_start, port=settings.web_port)
 

@@ -297,6 +297,16 @@ class WorkerEvents:
         record_id = derived_id("grant_refused", "", record.topic, record.partition, record.offset)
         return self._built(STARTS, source, event, record_id)
 
+    def beats(self, running: Iterable[Attempt], now: float, lease_sec: float) -> list[Out]:
+        """The heartbeats that are due at the monotonic time ``now``: three in each lease."""
+        beats: list[Out] = []
+        for attempt in running:
+            attempt.beat_by(now + lease_sec / 3)
+            if attempt.beat_due(now):
+                number, note = attempt.beat(now + lease_sec / 3)
+                beats.append(self.progressed(attempt.grant, number, note, attempt.headers))
+        return beats
+
     def progressed(self, grant: Grant, number: int, note: str | None, headers: Headers) -> Out:
         """A heartbeat, perhaps with an encrypted note from the handler. Without the job's key there is no note."""
         record_id, sealed = derived_id("progressed", grant.grant_id, number), None

@@ -1,6 +1,6 @@
-"""Health and metrics of a process, on this machine only: `/health` as JSON, `/metrics` for Prometheus.
+"""Health and metrics of a process: `/live` and `/ready` for probes, `/health` as JSON, `/metrics` for Prometheus.
 
-Both come from one callback of the process, so they always agree: every number in its report is also a gauge.
+All come from one callback of the process, so they always agree: every number in its report is also a gauge.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import msgspec
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_latest
 from prometheus_client.core import GaugeMetricFamily
 
-from sluicegate.streams.process.loopback import Handler, LoopbackServer
+from sluicegate.streams.process.loopback import LOOPBACK, Handler, LoopbackServer
 
 REQUEST_SEC_MAX: Final = 5
 ITEMS_MAX: Final = 1_000
@@ -26,6 +26,13 @@ class Health(msgspec.Struct, frozen=True):
 
     ready: bool
     details: Mapping[str, Any] = {}
+    live: bool = True
+    """False if only a restart helps."""
+
+    @property
+    def working(self) -> bool:
+        """What `/ready` says. A failing channel of notify shows in `/health`, but must not hold up a start."""
+        return bool(self.details.get("running", self.ready))
 
 
 Report = Callable[[], Health]
@@ -67,11 +74,11 @@ class HealthServer(LoopbackServer):
     is taken.
     """
 
-    def __init__(self, report: Report, labels: Mapping[str, str], port: int = 0) -> None:
+    def __init__(self, report: Report, labels: Mapping[str, str], port: int = 0, host: str = LOOPBACK) -> None:
         registry = CollectorRegistry(auto_describe=False)
         registry.register(_Gauges(labels, report))
-        taken = "port `{port}` for health and metrics is not free ({reason}); set another `metrics_port`, or 0"
-        super().__init__(_handler(report, labels, registry), port, taken)
+        taken = "cannot serve health on `{host}`, port `{port}` ({reason}); change `metrics_port` or `metrics_host`"
+        super().__init__(_handler(report, labels, registry), port, taken, host=host)
         self.start()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
@@ -89,12 +96,14 @@ def _handler(report: Report, labels: Mapping[str, str], registry: CollectorRegis
             try:
                 if path == "/metrics":
                     return HTTPStatus.OK, generate_latest(registry), {"Content-Type": CONTENT_TYPE_LATEST}
-                if path != "/health":
-                    said = b"no such page; ask for /health or /metrics\n"
+                if path not in ("/live", "/ready", "/health"):
+                    said = b"no such page; ask for /live, /ready, /health or /metrics\n"
                     return HTTPStatus.NOT_FOUND, said, {"Content-Type": "text/plain"}
                 health = report()
-                status = HTTPStatus.OK if health.ready else HTTPStatus.SERVICE_UNAVAILABLE
-                text = json.dumps({"ready": health.ready, **labels, **health.details}, default=str)
+                well = {"/live": health.live, "/ready": health.working, "/health": health.ready}[path]
+                status = HTTPStatus.OK if well else HTTPStatus.SERVICE_UNAVAILABLE
+                shown = {"ready": well, **labels, **health.details} if path == "/health" else {path[1:]: well}
+                text = json.dumps(shown, default=str)
             except Exception as error:  # noqa: BLE001  # if the report fails, the process is not healthy
                 status = HTTPStatus.SERVICE_UNAVAILABLE
                 text = json.dumps({"ready": False, **labels, "error": f"{type(error).__name__}: {error}"})

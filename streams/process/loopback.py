@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import socket
 import threading
 from collections.abc import Mapping
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -12,6 +13,12 @@ from typing import Any, Final
 from sluicegate.schemas.errors import Unavailable
 
 LOOPBACK: Final = "127.0.0.1"
+
+
+def local_url(host: str, port: int) -> str:
+    """The URL at which this machine reaches a server that listens on ``host``."""
+    host = {"0.0.0.0": LOOPBACK, "::": "::1"}.get(host, host)  # noqa: S104  # only to recognise it
+    return f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -42,17 +49,20 @@ class LoopbackServer(ThreadingHTTPServer):
     look_sec = 0.5
     """How often it looks whether it was stopped."""
 
-    def __init__(self, handler: type[Handler], port: int, taken: str, endpoint_file: Path | None = None) -> None:
+    def __init__(
+        self, handler: type[Handler], port: int, taken: str, endpoint_file: Path | None = None, host: str = LOOPBACK
+    ) -> None:
         """``port`` 0 picks a free one. Raises Unavailable with the text ``taken``, a template, if it is not free.
 
         ``endpoint_file`` is where the caller publishes `endpoint`. It is deleted at the end, if it is still ours.
         """
+        self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
         try:
-            super().__init__((LOOPBACK, port), handler)
+            super().__init__((host, port), handler)
         except OSError as error:
-            raise Unavailable(taken.format(port=port, reason=error.strerror)) from None
+            raise Unavailable(taken.format(host=host, port=port, reason=error.strerror)) from None
         self.port = int(self.server_address[1])
-        self.endpoint = f"http://{LOOPBACK}:{self.port}"
+        self.endpoint = local_url(host, self.port)
         self._endpoint_file = endpoint_file
         self._thread = threading.Thread(target=self.serve_forever, args=(self.look_sec,), name="http", daemon=True)
 

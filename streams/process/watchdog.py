@@ -43,6 +43,8 @@ class Watchdog:
 
     def __init__(self) -> None:
         self.turn_sec: Callable[[], float] = lambda: 0.0
+        self.stopping = False
+        """Whether this process was told to stop."""
         self._main = threading.main_thread().ident or 0
         self._thread = threading.Thread(target=self._run, name="watchdog", daemon=True)
 
@@ -60,6 +62,7 @@ class Watchdog:
             if received is not None:
                 if signal.getsignal(received.si_signo) is signal.SIG_DFL:
                     os._exit(128 + received.si_signo)
+                self.stopping = True
                 _thread.interrupt_main(signal.Signals(received.si_signo))
                 signal.pthread_kill(self._main, WAKE)  # a main thread that sleeps runs the handler only when it wakes
                 stop_by = stop_by or time.monotonic() + STOP_SEC_MAX

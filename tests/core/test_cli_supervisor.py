@@ -206,14 +206,14 @@ def test_an_interrupt_of_the_terminal_reaches_the_parent_only(make: Make) -> Non
     assert os.getpgid(found.pids()["good.0"]) != os.getpgid(0)
 
 
-def test_metrics_ports_count_up_from_the_setting(make: Make) -> None:
-    """The first process has `metrics_port`, each other one the next; one that is started again keeps its own."""
+def test_metrics_ports_do_not_shift(make: Make) -> None:
+    """A port depends on name and instance, not on how many others run; a process that is started again keeps it."""
     found = make("good", "good-too", metrics_port=9100, instances={"good": 2})
     found.wait_ready(20)
     before = found.kill("good", "1")
     until(lambda: found.pids().get("good.1", before) != before)
     found.wait_ready(20)
-    assert [state.health_port for state in found.status()] == [9100, 9101, 9102]
+    assert [state.health_port for state in found.status()] == [9112, 9132, 9113]
 
 
 def test_settings_travel_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,13 +8,14 @@ import logging
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 import structlog
 
-from sluicegate.processors.run import announced
+from sluicegate.processors.run import WATCHDOG, announced, probed
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.process.health import Health, HealthServer
 from sluicegate.streams.process.logs import set_up_logs
@@ -105,11 +106,29 @@ def test_a_processor_answers_at_the_port_of_the_settings(tmp_path: Path) -> None
     """A monitoring system that scrapes `metrics_port` finds the process there."""
     with HealthServer(lambda: Health(True), LABELS) as server:
         port = server.port  # free again when the server is closed
-    close = announced("watch", Settings(run_dir=tmp_path, metrics_port=port), "0", lambda: Health(True, DETAILS))
-    try:
-        assert b"sluicegate_open_timers" in ask(f"http://{LOOPBACK}:{port}/metrics")[2]
-    finally:
-        close()
+    with probed("watch", Settings(run_dir=tmp_path, metrics_host="127.0.0.2", metrics_port=port), "0"):
+        close = announced(lambda: Health(True, DETAILS))
+        try:
+            assert b"sluicegate_open_timers" in ask(f"http://127.0.0.2:{port}/metrics")[2]
+        finally:
+            close()
+
+
+def test_a_process_is_live_but_not_ready_while_it_starts_and_stops(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nobody should restart it then, and nobody should send it work."""
+
+    def statuses() -> list[int]:
+        port = json.loads((tmp_path / "run/gate.0.json").read_text())["health_port"]
+        return [ask(f"http://{LOOPBACK}:{port}/{page}")[0] for page in ("live", "ready", "metrics")]
+
+    with probed("gate", Settings(run_dir=tmp_path), "0"), ExitStack() as stack:
+        assert statuses() == [200, 503, 200]
+        stack.callback(announced(lambda: Health(True)))
+        assert statuses() == [200, 200, 200]
+        monkeypatch.setattr(WATCHDOG, "stopping", True)
+        assert statuses() == [200, 503, 200]
 
 
 @pytest.fixture
