@@ -11,7 +11,7 @@ UV := $(BIN)/uv pip install --quiet --no-deps --python $(BIN)/python
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install install-dev demo play browser node test test-core test-broker check bench campaign lock
+.PHONY: help install install-dev demo play browser node test test-core test-broker test-platform tools check bench campaign lock
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -67,14 +67,21 @@ $(NODE_STAMP): tests/node/package.json tests/node/package-lock.json
 # longer than 20 s is listed at the end.
 TESTS := $(BIN)/python -m pytest --numprocesses=2 --dist=loadfile --no-loadscope-reorder --durations=0 --durations-min=20
 
-test: $(DEV_STAMP) browser node ## every test but the long ones (TEST_FLAGS="-k word" chooses some)
-	$(TESTS) tests $(TEST_FLAGS)
+test: $(DEV_STAMP) browser node ## the tests of Sluicegate itself (TEST_FLAGS="-k word" chooses some)
+	$(TESTS) tests/core tests/broker $(TEST_FLAGS)
 
 test-core: $(DEV_STAMP) ## the tests that need no broker
 	$(TESTS) tests/core $(TEST_FLAGS)
 
 test-broker: $(DEV_STAMP) browser node ## the tests against an embedded Kafka and ClickHouse, and of the page in Chromium
 	$(TESTS) tests/broker $(TEST_FLAGS)
+
+TOOLS := $(VENV)/tools
+
+tools: ## find or install the programs that test-platform needs
+
+test-platform: $(DEV_STAMP) browser tools ## the tests with other hosts and with the programs that operators use
+	$(TESTS) tests/platform $(TEST_FLAGS)
 
 check: $(DEV_STAMP) ## lint, format and types
 	$(BIN)/ruff check .
@@ -84,7 +91,7 @@ check: $(DEV_STAMP) ## lint, format and types
 bench: $(STAMP) ## the figures of docs/figures.md; BENCH="jobs gate" measures only these
 	$(BIN)/python -m bench.main $(BENCH)
 
-campaign: $(DEV_STAMP) browser node ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
+campaign: $(DEV_STAMP) browser node tools ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
 	$(BIN)/python -m pytest tests --campaign $(TEST_FLAGS)
 
 LOCKED := clickhouse dev embedded engine kafka web

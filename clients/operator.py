@@ -12,8 +12,16 @@ import msgspec
 
 from sluicegate.clients.signing import SigningClient
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import Unavailable, Undecodable
-from sluicegate.schemas.events import Acknowledged, Command, CommandKind, SnapshotPublished, TokenChanged
+from sluicegate.schemas.errors import BadInput, Unavailable, Undecodable
+from sluicegate.schemas.events import (
+    Acknowledged,
+    Command,
+    CommandKind,
+    MemberEnrolled,
+    MemberRevoked,
+    SnapshotPublished,
+    TokenChanged,
+)
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import physical
@@ -23,6 +31,7 @@ from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState, 
 from sluicegate.streams.control.terms import SnapshotTerms
 from sluicegate.streams.kafka.client import Published, Tail
 from sluicegate.streams.keys.folder import operator_signer, person_signer, trusted_operators
+from sluicegate.streams.keys.identity import without_member
 from sluicegate.streams.keys.logins import OPERATOR, READER
 
 if TYPE_CHECKING:
@@ -90,16 +99,21 @@ class Operator(SigningClient):
     """
 
     def __init__(self, settings: Settings, name: str = OPERATOR, *, person: str = "") -> None:
+        name = settings.instance(name) if name == OPERATOR else name  # an enrolled operator need not say who they are
         signer = person_signer(settings, person) if person else operator_signer(settings, name)
         super().__init__(settings, OPERATOR, signer)
+        self._by = without_member(signer.key_id)
 
     def publish_snapshot(self, snapshot: Snapshot, git_commit: str | None, git_dirty: bool) -> Published:
-        """Publish a policy snapshot. It has no effect before `activate`."""
+        """Publish a policy snapshot. It has no effect before `activate`. Raises BadInput on an enrolled host."""
+        if self._settings.enrolment is not None:
+            # Snapshots and enrolments are in two topics, so processes could disagree about which came first.
+            raise BadInput(f"{self._settings.enrolment}; publish policies on the host that enrolled it")
         event = SnapshotPublished(
             name=snapshot.name,
             digest=snapshot.digest,
             documents=snapshot.documents,
-            publisher=self._signer.key_id,
+            publisher=self._by,
             git_commit=git_commit,
             git_dirty=git_dirty,
         )
@@ -126,15 +140,22 @@ class Operator(SigningClient):
     def command(self, kind: CommandKind, scope: str, reason: str | None, **more: Any) -> str:
         """Send a command; returns its id."""
         command_id = f"command-{uuid.uuid4().hex}"
-        event = Command(command_id=command_id, kind=kind, scope=scope, reason=reason, by=self._signer.key_id, **more)
+        event = Command(command_id=command_id, kind=kind, scope=scope, reason=reason, by=self._by, **more)
         self._write(COMMANDS, scope, event, command_id)
         return command_id
 
     def set_token(self, agent_id: str, token_sha256: str | None) -> str:
         """Replace an agent's token for the door, or with None revoke it; returns the id of the command."""
         command_id, scope = f"command-{uuid.uuid4().hex}", f"agent:{agent_id}"
-        event = TokenChanged(command_id=command_id, scope=scope, token_sha256=token_sha256, by=self._signer.key_id)
+        event = TokenChanged(command_id=command_id, scope=scope, token_sha256=token_sha256, by=self._by)
         self._write(COMMANDS, scope, event, command_id)
+        return command_id
+
+    def change_member(self, kind: type[MemberEnrolled | MemberRevoked], member_id: str, **fields: Any) -> str:
+        """Enrol or revoke a member; ``fields`` are those of the event. Returns the id of the command."""
+        command_id = f"command-{uuid.uuid4().hex}"
+        event = kind(command_id=command_id, member_id=member_id, by=self._by, **fields)
+        self._write(COMMANDS, f"member:{member_id}", event, command_id)
         return command_id
 
 

@@ -91,13 +91,14 @@ class Worker:
         handlers: Mapping[str, Handler] | None = None,
         *,
         control: ControlSource[WorkerControl] | None = None,
-        instance: str = "1",
+        instance: str = "",
         jobs_max: int | None = None,
         credentials: Credentials | None = None,
         environment: Mapping[str, str] | None = None,
         handler_log: Path | None = None,
         clock_ms: Callable[[], int] = now_ms,
     ) -> None:
+        instance = instance or settings.instance("1")
         self.pool, self.worker_id = pool, f"{pool}.{instance}"
         self.jobs_max = settings.handlers_max if jobs_max is None else jobs_max
         if self.jobs_max < 1:
@@ -107,7 +108,7 @@ class Worker:
         self._handlers = Handlers(
             environment=environment,
             credentials=credentials,
-            hidden=(settings.run_dir, settings.logins_path),
+            hidden=settings.secret_paths,
             log_path=handler_log,
         )
         for glob, handler in (handlers or {}).items():

@@ -19,7 +19,7 @@ from typing import Final
 from sluicegate.schemas.errors import KeyErased, SealingError, SluicegateError
 from sluicegate.schemas.key_ids import KeyId, month_of, parse_key_id, request_digits
 from sluicegate.streams.keys.folder import write_private
-from sluicegate.streams.keys.identity import AHEAD_MAX_MS, STALE_AFTER_MS, Keys
+from sluicegate.streams.keys.identity import AHEAD_MAX_MS, STALE_AFTER_MS, Keys, principal_of
 from sluicegate.streams.keys.request import (
     BODY_BYTES_MAX,
     ENDPOINT_FILE,
@@ -82,7 +82,7 @@ class KeyAnswers:
         Raises KeyRefused, saying why; KeyErased; SealingError for a unit that nobody made; Unavailable for the store.
         """
         asked, question = parse_asked(body)
-        kind, _, name = asked.by.partition("/")
+        kind, name = principal_of(asked.by)
         verifier = self._verifiers(asked.by) if kind in ASKERS and name else None
         if verifier is None:
             raise KeyRefused("unknown_key", f"`{asked.by[:80]}` is not in the active policy; add it and publish")

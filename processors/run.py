@@ -33,11 +33,10 @@ from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.control.state import COMMANDS, ControlState
 from sluicegate.streams.keys.folder import (
-    desk_signer,
-    gate_signer,
     load_audit_master,
     load_master,
     oversight_signer,
+    service_signer,
     trusted_monitors,
     trusted_operators,
     trusted_services,
@@ -200,7 +199,7 @@ DRAWS: Final = ("gate", "desk")
 """Who draws samples, and so needs the keys of the epochs."""
 KNOWS_AGENTS: Final = ("gate", "workflows", "keys")
 """Who checks what agents sign, and so derives their keys from the master secret."""
-SIGNERS: Final = {"gate": gate_signer, "desk": desk_signer}
+SIGNERS: Final = ("gate", "desk")
 """What lets a job run is signed by its writer."""
 SUBMITS: Final = "workflows"
 """Who submits jobs of its own, and so begins units of keys."""
@@ -230,7 +229,7 @@ class StepControl:
     def __init__(self, settings: Settings, name: str, instance: str, codec: Codec) -> None:
         self.codec, self._instance, self._tenant = codec, instance, settings.tenant
         self._master = load_master(settings) if name in KNOWS_AGENTS else None
-        self._signer = SIGNERS[name](settings) if name in SIGNERS else None
+        self._signer = service_signer(settings, name) if name in SIGNERS else None
         self._keys = step_keyring(settings, creates=name == SUBMITS) if name in SEALING else None
         self._epoch_keys = _epoch_keys(settings) if name in DRAWS else None
         self._operators = trusted_operators(settings)

@@ -70,6 +70,28 @@ class TokenChanged(Event, kw_only=True):
     by: Annotated[str, "who changed it; must be the signer"]
 
 
+class MemberEnrolled(Event, kw_only=True):
+    """The tenant's first operator enrolled a host for one role, with a key of its own."""
+
+    command_id: CommandId
+    member_id: Annotated[str, "the name and some digits; never used again"]
+    role: Annotated[str, "`agent`, `worker`, `reviewer`, `operator`, or the name of a process"]
+    name: Annotated[str, "what operators call it; unique among the valid members of the role"]
+    subject: Annotated[str, "the agent, pool, person or operator that it acts for; else empty"] = ""
+    public_key: Annotated[str, "its Ed25519 public key, in base64"]
+    consent: Annotated[bytes, "for a reviewer: signature of the person's own key over this key; else empty"]
+    by: Annotated[str, "who enrolled it; must be the signer"]
+
+
+class MemberRevoked(Event, kw_only=True):
+    """An operator ended an enrolment. What the member signs from now on does not count."""
+
+    command_id: CommandId
+    member_id: Annotated[str, "id of the member"]
+    reason: Reason | None = None
+    by: Annotated[str, "who revoked it; must be the signer"]
+
+
 class SnapshotPublished(Event, kw_only=True):
     """One policy snapshot: all documents of a policy folder, never changed afterwards."""
 

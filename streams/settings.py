@@ -20,6 +20,7 @@ from sluicegate.schemas.files.faults import suggest
 from sluicegate.schemas.files.reading import read_source
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import DEFAULT_POOL, DEFAULT_TENANT, TOPICS
+from sluicegate.streams.keys.enrolment import Enrolment, is_private
 
 CONFIG_FILE: Final = "sluicegate.yaml"
 CONFIG_VARIABLE: Final = "SLUICEGATE_CONFIG"
@@ -49,6 +50,8 @@ class Settings(BaseSettings):
     """Folder for passwords, keys, logs, state, and the data of the embedded Kafka and ClickHouse."""
     policies: Path = Path("policies")
     """Folder of the policy files that `sluicegate up` publishes first."""
+    enrolment: Enrolment | None = Field(default=None, exclude=True)
+    """Role, login and keys of this host, in the file that it got when it was enrolled."""
 
     bootstrap: str = ""
     """Addresses of your Kafka brokers, `host:port,host:port`; empty starts an embedded one."""
@@ -175,6 +178,15 @@ class Settings(BaseSettings):
         return self.logins_file or self.run_dir / "logins.json"
 
     @property
+    def secret_paths(self) -> tuple[Path, ...]:
+        """The folders and files that hold the secrets of this host."""
+        return (self.run_dir, self.logins_path, *([self.enrolment.path] if self.enrolment else []))
+
+    def instance(self, default: str) -> str:
+        """The name of a process that is given none. Processes of one kind with the same name push each other out."""
+        return default if self.enrolment is None else self.enrolment.name
+
+    @property
     def endpoint_path(self) -> Path:
         """File in which the embedded broker writes its address."""
         return self.run_dir / "kafka" / "endpoint"
@@ -217,13 +229,17 @@ class _FileSource(PydanticBaseSettingsSource):
             content = path.read_bytes()
         except OSError as error:
             raise BadInput(f"settings file `{path}` cannot be read ({error.strerror})") from None
-        source = read_source(str(path), content, may_be_empty=True)
+        source = read_source(str(path), content, may_be_empty=True, secret=b"enrolment" in content)
         found: Any = source.root.plain() if source.root is not None else {}
         for name in found:
             if name not in Settings.model_fields:
                 source.fault((name,), f"unknown setting `{name}`", suggest(name, Settings.model_fields), at_key=True)
         if source.faults:
             raise BadInput("\n".join([str(fault) for fault in source.faults]))
+        if isinstance(found.get("enrolment"), dict):
+            if not is_private(path.stat().st_mode):
+                raise BadInput(f"`{path}` holds secrets and can be read by other users; run `chmod 600 {path}`")
+            found["enrolment"]["path"] = path.absolute()
         return dict(found)
 
 
@@ -231,6 +247,9 @@ def _explain(error: ValidationError) -> str:
     lines = []
     for fault in error.errors(include_url=False):
         name = ".".join(str(part) for part in fault["loc"])
+        if fault["loc"][:1] == ("enrolment",):  # its values are secret
+            lines.append(f"`{name}` is missing or damaged; copy the file of `sluicegate enrol` again")
+            continue
         if fault["type"] == "extra_forbidden":
             lines.append(f"unknown setting `{name}`; {suggest(name, Settings.model_fields)}")
             continue

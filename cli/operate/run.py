@@ -16,13 +16,19 @@ Processor = Literal[
 
 def run(
     name: Annotated[Processor, Argument(help="Which processor.", show_default=False)],
-    instance: Annotated[str, Option(help="Its name among several of its kind; keep it over restarts.")] = "0",
+    instance: Annotated[
+        str,
+        Option(
+            help="Its name among several of its kind; keep it over restarts.", show_default="the enrolled name, or 0"
+        ),
+    ] = "",
 ) -> None:
     """Run one processor until Ctrl-C or SIGTERM.
 
     It logs to stderr. The port of its health page is in `run/NAME.INSTANCE.json` in the run folder.
     """
     found = settings()
+    instance = instance or found.instance("0")
     if name == "web":
         from sluicegate.cli.operate.web_process import run_web
 

@@ -64,8 +64,9 @@ def prepare(settings: Settings, folder: Path, operator: str = OPERATOR, *, keep:
     keys.make_master(settings)
     keys.make_audit_master(settings)
     keys.new_oversight(settings)
-    keys.new_gate(settings)
-    keys.new_desk(settings)
+    for service in keys.SIGNING_SERVICES:
+        keys.new_service(settings, service)
+    keys.new_operator(settings, OPERATOR)
     keys.new_operator(settings, operator)
     keys.new_monitor(settings, MONITOR)
     bundle = read_bundle(settings, folder, make_keys=True)

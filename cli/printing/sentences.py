@@ -89,6 +89,8 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.TimerFired: "timer {timer_id} of {owner} fires, set for {fire_at_ms}",
     ev.Command: "{by}: {kind} {scope}{policy_snapshot:, policy @}{previous: instead of @}{level:, level @}"
     "{domain: in domain @}{epoch:, epoch @}{until_ms: until @}{reason:: @}{difference: (@)}",
+    ev.MemberEnrolled: "{by} enrols the {role} {name} as {member_id}",
+    ev.MemberRevoked: "{by} revokes the enrolment {member_id}",
     ev.TokenChanged: "{by}: any earlier token of {scope} ends{token_sha256:, and it gets a new one}",
     ev.SnapshotPublished: "{publisher} publishes policy {name}{git_commit:, commit @}{git_dirty: with local changes}",
     ev.DeadLetter: "{application} failed on {cause.topic}/{cause.partition}/{cause.offset} [{reason}]: {message}",

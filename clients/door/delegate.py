@@ -196,7 +196,8 @@ class Delegate:
     async def _judge(self, job: Job) -> Judgement:
         """What a worker would do with the job's grant."""
         grant, record = _granted(job)
-        if (fault := signature_fault(record, self._tenant, self._backend.gates)) is not None:
+        members = (await self._backend.control()).members
+        if (fault := signature_fault(record, self._tenant, self._backend.gates, members)) is not None:
             return Refuse(*fault)
         own: dict[str, Any] = {"tenant": self._tenant, "pool": AGENT_POOL, "keys": self._keys}
         at_ms = _now_ms() - (HAND_OUT_MS_MAX if job.phase == "running" else 0)

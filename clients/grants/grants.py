@@ -20,6 +20,7 @@ from sluicegate.streams.kafka.client import METADATA_TIMEOUT_SEC, BrokerErrors, 
 from sluicegate.streams.kafka.messages import arrived, record_of
 from sluicegate.streams.kafka.transact import Replaced
 from sluicegate.streams.keys.identity import Verifier, check_signature
+from sluicegate.streams.keys.members import Member, with_members
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -31,10 +32,13 @@ _LOGGER: Final = logging.getLogger("sluicegate.worker")
 _PASSING: Final = {KafkaError._PARTITION_EOF, KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN}
 
 
-def signature_fault(record: Record, tenant: str, gates: Mapping[str, Verifier]) -> tuple[str, str] | None:
+def signature_fault(
+    record: Record, tenant: str, gates: Mapping[str, Verifier], members: Mapping[str, Member]
+) -> tuple[str, str] | None:
     """(code, message) if a grant is not signed by a gate that this worker trusts, else None."""
     topic = physical(tenant, record.topic)
-    checked = check_signature(record.headers, topic, record.key, record.value, gates.get)
+    keys = with_members(gates, members, record.timestamp_ms, "gate")
+    checked = check_signature(record.headers, topic, record.key, record.value, keys)
     if checked.code is None and checked.principal is not None and checked.principal.kind == "gate":
         return None
     return "grant_unsigned", f"it is not signed by a gate that this worker trusts ({checked.code or 'wrong_signer'})"

@@ -47,7 +47,7 @@ def judged(
     revoked = revocation_of(grant, control)
     if not room and revoked is None and now_ms <= grant.start_by_ms:
         return Wait("no room")
-    fault = signature_fault(found.record, tenant, gates)
+    fault = signature_fault(found.record, tenant, gates, control.members)
     if fault is not None:
         return Refuse(*fault)
     paused = control.paused(*scope_of(grant))

@@ -13,6 +13,7 @@ from sluicegate.schemas.events import Grant
 from sluicegate.schemas.payload import job_hash, parse_strict
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.control.scopes import Revocation, Stop
+from sluicegate.streams.keys.members import Member
 
 REVOKED: Final = "revoked"
 """The error code for a revoked grant: nothing ran."""
@@ -26,6 +27,9 @@ class WorkerControl(Protocol):
 
     @property
     def lease_sec(self) -> int: ...
+
+    @property
+    def members(self) -> Mapping[str, Member]: ...
 
     def paused(self, agent_id: str, topic: str, tags: Collection[str], job_id: str) -> str | None: ...
 

@@ -30,6 +30,7 @@ from sluicegate.streams.control.epochs import REVEAL_AFTER_MS, Epoch, commitment
 from sluicegate.streams.control.scopes import EVERYTHING
 from sluicegate.streams.control.state import COMMANDS, ControlState
 from sluicegate.streams.kafka.client import Publisher, Tail
+from sluicegate.streams.keys.identity import without_member
 
 if TYPE_CHECKING:
     from sluicegate.processors.turn.control import Control
@@ -171,10 +172,10 @@ def serve(
         settings.audit_epoch_sec,
         write,
         lambda epoch: mix_of(_drawn_since(settings, codec, epoch.began_at_ms), epoch.number),
-        signer.key_id,
+        without_member(signer.key_id),
     )
     with closing(publisher), closing(DeskJournal(settings, codec, USER, _now_ms())) as journal:
-        desk = DeskOversight(say, write, signer.key_id, journal.inputs_end - 1)
+        desk = DeskOversight(say, write, without_member(signer.key_id), journal.inputs_end - 1)
         on_start(oversight)
         while not stop.is_set():
             now_ms = _now_ms()

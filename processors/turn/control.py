@@ -19,14 +19,17 @@ from sluicegate.streams.control.epochs import Epoch, commitment_of
 from sluicegate.streams.control.state import ControlState, Snapshot
 from sluicegate.streams.control.terms import Person, SnapshotTerms
 from sluicegate.streams.keys.identity import (
+    MEMBER_MARK,
     Ed25519Verifier,
     HmacKey,
     Signer,
     Verifier,
     agent_secret,
     keyed_hash,
+    principal_of,
     public_key,
 )
+from sluicegate.streams.keys.members import Member, has_consent, signing_member
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -180,8 +183,14 @@ class Control:
             return self.agent_key(key)
         return self.signer if topic == RESOLUTIONS or topic.startswith(GRANTS) else None
 
-    def key(self, key_id: str) -> Verifier | None:
-        """The verifier of a key id, or None if nobody is enrolled under it."""
+    def key(self, key_id: str, at_ms: int | None = None) -> Verifier | None:
+        """The verifier of a key id, or None if nobody may sign under it.
+
+        ``at_ms`` is the append time of the signed record: what a member wrote before its revocation still counts.
+        """
+        if MEMBER_MARK in key_id:
+            member = signing_member(self.state.members, key_id, at_ms)
+            return public_key(member.public_key) if member and self._allows(member, *principal_of(key_id)) else None
         known = self._keys.get(key_id)
         if known is None:
             known = self._find(key_id)
@@ -191,9 +200,19 @@ class Control:
                 self._keys[key_id] = known
         return known
 
+    def _allows(self, member: Member, kind: str, name: str) -> bool:
+        """Whether the policy lets a member sign for a principal that its role allows."""
+        if kind == "person":
+            own = self.key(f"person/{name}")
+            return isinstance(own, Ed25519Verifier) and has_consent(member, self.tenant, own)
+        if kind == "agent":
+            known = self.ready and self.policy.agent(name) is not None
+            return known and (member.role != "door" or name in self.state.tokens.values())
+        return True
+
     def _find(self, key_id: str) -> Verifier | None:
         kind, _, name = key_id.partition("/")
-        if kind in ("operator", "monitor", "oversight", "desk", "pool"):
+        if kind not in ("agent", "person"):
             return self._trusted.get(key_id)
         if not self.ready:
             return None

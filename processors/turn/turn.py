@@ -25,7 +25,7 @@ from sluicegate.schemas.payload import SALT_BYTES, seal
 from sluicegate.streams.contract.engine import Headers, Out, Record, Store, check_state
 from sluicegate.streams.contract.partitioner import partition_for
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, physical
-from sluicegate.streams.keys.identity import RECORD_ID, STALE_AFTER_MS, Checked, check, check_signature, sign
+from sluicegate.streams.keys.identity import RECORD_ID, STALE_AFTER_MS, Checked, Verifier, check, check_signature, sign
 
 JUDGE: Final = 14
 """The version of the steps' behaviour. Raise it with every change after which `verify` would recompute an event
@@ -220,7 +220,11 @@ class Turn:
         """Who signed the input, or why that cannot be said."""
         record = self.record
         topic = physical(self.control.tenant, record.topic)
-        return check(record.headers, topic, record.key, record.value, record.timestamp_ms, self.control.key)
+        return check(record.headers, topic, record.key, record.value, record.timestamp_ms, self._key_then)
+
+    def _key_then(self, key_id: str) -> Verifier | None:
+        """The key that counted when the input was appended. No input is signed by a gate."""
+        return None if key_id.startswith("gate/") else self.control.key(key_id, self.record.timestamp_ms)
 
     def service_fault(self) -> tuple[str, str] | None:
         """(code, message) if only a service may write the input's topic and that service has not signed it.
@@ -231,7 +235,7 @@ class Turn:
         if kind is None:
             return None
         topic = physical(self.control.tenant, record.topic)
-        found = check_signature(record.headers, topic, record.key, record.value, self.control.key)
+        found = check_signature(record.headers, topic, record.key, record.value, self._key_then)
         if found.principal is None or found.code is not None:
             return found.code or "unsigned", found.message
         if found.principal.kind != kind:

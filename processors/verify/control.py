@@ -17,6 +17,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState, Folded
 from sluicegate.streams.keys.identity import Ed25519Verifier
+from sluicegate.streams.keys.members import Member
 
 CONTROL_AGE_MS_MAX: Final = 20_000
 """How old a gate's control may be when another gate takes over its keys: the freshness limit plus a transaction."""
@@ -49,6 +50,7 @@ class ControlHistory:
         self._states: dict[int, ControlState] = {}
         self._snapshots: dict[int, Folded | None] = {}
         self.erasures = Erasures()
+        self.members: dict[str, Member] = {}
 
     def fold(self, snapshots: list[Record], commands: list[Record], report: Report) -> None:
         """Fold both topics, completely and in order."""
@@ -62,7 +64,7 @@ class ControlHistory:
         self._command_offsets = list(self._commands)
         for record in commands:
             before, state = state, fold(state, record)
-            self._states[record.offset] = state
+            self._states[record.offset], self.members = state, state.members
             event = self._codec.decode_or_none(record.value)
             if not isinstance(event, Command):
                 continue

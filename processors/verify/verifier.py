@@ -46,6 +46,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import APPLICATIONS, COPIES, FOR_EVER, TIMER_OWNERS, TOPICS, physical, spec_of
 from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS
 from sluicegate.streams.keys.identity import Ed25519Verifier, check_signature
+from sluicegate.streams.keys.members import with_members
 from sluicegate.streams.log.scratch import Folder, StoredRecords, Table, stored
 
 PROCESSORS: Final[tuple[Processor, ...]] = (gate.PROCESSOR, outputs.PROCESSOR, desk.PROCESSOR, workflows.PROCESSOR)
@@ -292,7 +293,8 @@ class Verifier:
         report, kafka = Report(), physical(self._tenant, topic)
         ours = cache(partial(self._expected, topic))
         for record in self._records.of(topic, partition=partition):
-            checked = check_signature(record.headers, kafka, record.key, record.value, self._gates.get)
+            keys = with_members(self._gates, self._history.members, record.timestamp_ms, "gate")
+            checked = check_signature(record.headers, kafka, record.key, record.value, keys)
             if checked.code is not None and _digest(record.key, record.value) in ours():
                 report.fault("signature", record, f"no worker would accept this grant: {checked.message}")
         return _Checked(report)

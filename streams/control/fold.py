@@ -19,12 +19,13 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.schemas.codec import Codec, from_json
-from sluicegate.schemas.events import Command, SnapshotPublished, TokenChanged
+from sluicegate.schemas.events import Command, MemberEnrolled, MemberRevoked, SnapshotPublished, TokenChanged
 from sluicegate.schemas.files.names import NAME
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.control import epochs as control_epochs
+from sluicegate.streams.control.members import members_after
 from sluicegate.streams.control.scopes import (
     EVERYTHING,
     GLASSES_MAX,
@@ -48,6 +49,7 @@ from sluicegate.streams.control.terms import (
     still_open,
 )
 from sluicegate.streams.keys.identity import STALE_AFTER_MS, Ed25519Verifier, Keys, Verifier, check
+from sluicegate.streams.keys.members import with_members
 
 OVERSIGHT: Final = "oversight/"
 """Prefix of the key id of oversight; see `_may_oversight` for what it may do."""
@@ -99,6 +101,9 @@ class ControlFold:
             return found.code
         return None if found.principal is not None and found.principal.key_id == by else "wrong_signer"
 
+    def _commanding(self, state: ControlState, record: Record) -> Keys:
+        return with_members(self._operators, state.members, record.timestamp_ms, "operator", "oversight")
+
     def _snapshot(self, state: ControlState, record: Record) -> ControlState:
         event = self._codec.decode_or_none(record.value)
         if not isinstance(event, SnapshotPublished):
@@ -123,8 +128,13 @@ class ControlFold:
         event = self._codec.decode_or_none(record.value)
         if isinstance(event, TokenChanged):
             return self._token(state, record, event)
+        if isinstance(event, MemberEnrolled | MemberRevoked):
+            return self._member(state, record, event)
         if not isinstance(event, Command):
             return _refused(state, "", "malformed")
+        return self._obeyed(state, record, event)
+
+    def _obeyed(self, state: ControlState, record: Record, event: Command) -> ControlState:
         terms = self._active_terms(state)
         code = self._fault(state, record, event, terms)
         if code is not None:
@@ -148,6 +158,13 @@ class ControlFold:
             return _took(state, event.command_id, epochs=found)
         return _scoped(state, record, event)
 
+    def _member(self, state: ControlState, record: Record, event: MemberEnrolled | MemberRevoked) -> ControlState:
+        code = self._checked(record, event.by, self._commanding(state, record))
+        members = code or members_after(state, event, record.timestamp_ms)
+        if isinstance(members, str):
+            return _refused(state, event.command_id, members)
+        return _took(state, event.command_id, members=members)
+
     def _token(self, state: ControlState, record: Record, event: TokenChanged) -> ControlState:
         kind, _, agent_id = event.scope.partition(":")
         tokens = {digest: agent for digest, agent in state.tokens.items() if agent != agent_id}
@@ -158,7 +175,8 @@ class ControlFold:
             "bad_scope": kind != "agent" or not re.fullmatch(NAME, agent_id),
             "token_used": event.token_sha256 in tokens,
         }
-        code = self._checked(record, event.by, self._operators.get) or next(filter(faults.get, faults), None)
+        code = self._checked(record, event.by, self._commanding(state, record))
+        code = code or next(filter(faults.get, faults), None)
         if code is not None:
             return _refused(state, event.command_id, code)
         return _took(
@@ -171,10 +189,8 @@ class ControlFold:
 
     def _fault(self, state: ControlState, record: Record, event: Command, terms: SnapshotTerms | None) -> str | None:
         def keys(key_id: str) -> Verifier | None:
-            if key_id in self._operators:
-                return self._operators[key_id]
             person = None if terms is None else terms.persons.get(key_id)
-            return None if person is None else person.verifier
+            return self._commanding(state, record)(key_id) if person is None else person.verifier
 
         code = self._checked(record, event.by, keys)
         if code is not None:

@@ -14,6 +14,7 @@ from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.control.epochs import Epoch
 from sluicegate.streams.control.scopes import BreakGlass, Revocation, Stop, covers
 from sluicegate.streams.control.terms import SignOff
+from sluicegate.streams.keys.members import Member
 
 COMMANDS: Final = "control.commands"
 SNAPSHOTS: Final = "policy.snapshots"
@@ -86,6 +87,8 @@ class ControlState(msgspec.Struct, frozen=True):
     """SHA-256 in hex of each valid token for the door, and its agent."""
     first_token_at_ms: int = 0
     """When the first token was given; 0 before. The door reads nothing until then."""
+    members: dict[str, Member] = {}
+    """Every host that was ever enrolled, by member id."""
     proposed: Proposal | None = None
     activated: tuple[str, ...] = ()
     shortest_lease_sec: int | None = None
@@ -107,6 +110,11 @@ class ControlState(msgspec.Struct, frozen=True):
         too late loses the attempt.
         """
         return self.settings.attempt_lease_sec if self.shortest_lease_sec is None else self.shortest_lease_sec
+
+    def member_id(self, role: str, name: str) -> str | None:
+        """The id of the valid member of this role and name, or None."""
+        named = (key for key, each in self.members.items() if (each.role, each.name) == (role, name))
+        return next((key for key in named if self.members[key].revoked_at_ms is None), None)
 
     def level_set(self, agent_id: str, domain: str) -> LevelSet | None:
         """The last level that operators set for an agent, in this domain or in all."""

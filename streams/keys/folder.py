@@ -5,6 +5,8 @@ own secret, in ``agent.<id>.key`` (base64), or an Ed25519 key (``ed25519:`` and 
 and monitors have ``<kind>.<id>.key`` (base64 of a 32-byte Ed25519 seed). ``operators.json`` maps key ids to public keys
 in base64. It decides whose commands count, so every process reads it from the disk and never from the log. In the same
 way ``gates.json`` tells workers whose grants count, and with ``pools.json`` which services the steps believe.
+
+An enrolled host has these files in its one settings file instead, and signs with a key of its own (`members.py`).
 """
 
 from __future__ import annotations
@@ -17,7 +19,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, HmacKey, agent_secret, public_key
+from sluicegate.streams.keys.enrolment import OWN_KEY, SALTS, is_private
+from sluicegate.streams.keys.identity import (
+    MEMBER_MARK,
+    Ed25519Signer,
+    Ed25519Verifier,
+    HmacKey,
+    agent_secret,
+    public_key,
+)
+from sluicegate.streams.keys.members import signs_for
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -36,6 +47,8 @@ GATE: Final = "gate"
 """The name with which all gates of a tenant sign grants."""
 DESK: Final = "desk"
 """The name with which the desk signs resolutions."""
+SIGNING_SERVICES: Final = (GATE, DESK, "outputs", "workflows", "web")
+"""The services that have a key, with the id ``name/name``."""
 
 
 def keys_dir(settings: Settings) -> Path:
@@ -85,11 +98,37 @@ def read_private(path: Path, remedy: str) -> bytes:
         raise BadInput(f"there is no key file `{path}`; {remedy}") from None
     except OSError as error:
         raise BadInput(f"key file `{path}` cannot be read ({error.strerror}); {remedy}") from None
-    if mode & 0o077:
+    if not is_private(mode):
         raise BadInput(
             f"key file `{path}` can be read by other users; run `chmod 600 {path}` and consider making a new key"
         )
     return content
+
+
+def has_secret(settings: Settings, name: str) -> bool:
+    """Whether `secret` finds a file of this name."""
+    return (settings.enrolment is not None and name in settings.enrolment.files) or (keys_dir(settings) / name).exists()
+
+
+def secret(settings: Settings, name: str, remedy: str) -> bytes:
+    """A key file, from this host's enrolment or else from the run folder. Raises BadInput as `read_private` does."""
+    if (own := settings.enrolment) is not None:
+        if name in own.files:
+            return own.files[name]
+        if not has_secret(settings, name):
+            raise BadInput(f"{own} and has no `{name}`; use a file that `sluicegate enrol` made for this work")
+    return read_private(keys_dir(settings) / name, remedy)
+
+
+def _member_signer(settings: Settings, kind: str, name: str) -> Ed25519Signer | None:
+    """This host's own key, if it is enrolled to sign for this principal."""
+    own = settings.enrolment
+    if own is None or OWN_KEY not in own.files or not signs_for(own.role, own.subject, kind, name):
+        return None
+    salts = own.files.get(SALTS, b"")
+    seed = _decoded(own.path, own.files[OWN_KEY].decode("ascii", "replace"))
+    key_id = f"{kind}/{name}{MEMBER_MARK}{own.member_id}"
+    return Ed25519Signer(key_id, seed, agent_secret(salts, name) if own.role == "door" else salts)
 
 
 def _decoded(path: Path, text: str) -> bytes:
@@ -110,7 +149,7 @@ def make_master(settings: Settings) -> bytes:
 
 def load_master(settings: Settings) -> bytes:
     """The master key for agents. Raises BadInput if there is none. Only the gate and `agents add` need it."""
-    return _load_master(keys_dir(settings) / MASTER)
+    return _load_master(settings, MASTER)
 
 
 def make_audit_master(settings: Settings) -> bytes:
@@ -124,16 +163,17 @@ def load_audit_master(settings: Settings) -> bytes:
 
     Only the gate and oversight need it. Others can verify draws after the key of the epoch is published.
     """
-    return _load_master(keys_dir(settings) / AUDIT_MASTER)
+    return _load_master(settings, AUDIT_MASTER)
 
 
 def has_audit_master(settings: Settings) -> bool:
     """Whether this run folder has the master key for audits."""
-    return (keys_dir(settings) / AUDIT_MASTER).exists()
+    return has_secret(settings, AUDIT_MASTER)
 
 
-def _load_master(path: Path) -> bytes:
-    master = read_private(path, "run `sluicegate up` once, or copy it from the machine of the gate")
+def _load_master(settings: Settings, name: str) -> bytes:
+    path = keys_dir(settings) / name
+    master = secret(settings, name, "run `sluicegate up` once, or on another host use a file of `sluicegate enrol`")
     if len(master) != KEY_BYTES:
         raise BadInput(f"key file `{path}` does not hold {KEY_BYTES} bytes; restore it from a backup")
     return master
@@ -142,8 +182,7 @@ def _load_master(path: Path) -> bytes:
 def new_agent(settings: Settings, agent_id: str) -> None:
     """Derive the HMAC key of an agent from the master key and write it to a file, always the same."""
     path = keys_dir(settings) / f"agent.{_checked_id(agent_id)}.key"
-    secret = agent_secret(load_master(settings), agent_id)
-    write_private(path, base64.b64encode(secret), replace=False)
+    write_private(path, base64.b64encode(agent_secret(load_master(settings), agent_id)), replace=False)
 
 
 def new_agent_ed25519(settings: Settings, agent_id: str) -> str:
@@ -162,8 +201,10 @@ def _ed25519_of(path: Path, key_id: str, text: str) -> Ed25519Signer:
 def agent_signer(settings: Settings, agent_id: str) -> HmacKey | Ed25519Signer:
     """The signer of an agent from its own key file; raises BadInput when it has none."""
     path = keys_dir(settings) / f"agent.{_checked_id(agent_id)}.key"
+    if (own := _member_signer(settings, "agent", agent_id)) is not None:
+        return own
     remedy = f"run `sluicegate agents add {agent_id}` and put the key file there"
-    text = read_private(path, remedy).decode("ascii", "replace").strip()
+    text = secret(settings, path.name, remedy).decode("ascii", "replace").strip()
     if text.startswith(ED25519_PREFIX):
         return _ed25519_of(path, f"agent/{agent_id}", text)
     return HmacKey(f"agent/{agent_id}", _decoded(path, text))
@@ -171,8 +212,10 @@ def agent_signer(settings: Settings, agent_id: str) -> HmacKey | Ed25519Signer:
 
 def _load(settings: Settings, kind: str, name: str) -> Ed25519Signer:
     path = keys_dir(settings) / f"{kind}.{_checked_id(name)}.key"
+    if (own := _member_signer(settings, kind, name)) is not None:
+        return own
     remedy = f"make one for {kind} `{name}` first, or use the name of somebody who has a key in `{path.parent}`"
-    text = read_private(path, remedy).decode("ascii", "replace").strip()
+    text = secret(settings, path.name, remedy).decode("ascii", "replace").strip()
     return _ed25519_of(path, f"{kind}/{name}", text)
 
 
@@ -204,7 +247,7 @@ def new_person(settings: Settings, person_id: str) -> str:
 
 def new_operator(settings: Settings, operator_id: str) -> str:
     """Make an operator's key on first use and trust it in `operators.json`; the public key in base64."""
-    return _enrolled(settings, "operator", operator_id, OPERATORS)
+    return _make_trusted(settings, "operator", operator_id, OPERATORS)
 
 
 def oversight_signer(settings: Settings) -> Ed25519Signer:
@@ -214,27 +257,17 @@ def oversight_signer(settings: Settings) -> Ed25519Signer:
 
 def new_oversight(settings: Settings) -> str:
     """Make oversight's key on first use and trust it in `operators.json`; the public key in base64."""
-    return _enrolled(settings, OVERSIGHT, OVERSIGHT, OPERATORS)
+    return _make_trusted(settings, OVERSIGHT, OVERSIGHT, OPERATORS)
 
 
-def gate_signer(settings: Settings) -> Ed25519Signer:
-    """The signer of grants; raises BadInput when there is no key file. Only the gate needs it."""
-    return _load(settings, "gate", GATE)
+def service_signer(settings: Settings, name: str) -> Ed25519Signer:
+    """The signer of one of `SIGNING_SERVICES`; raises BadInput when there is no key file."""
+    return _load(settings, name, name)
 
 
-def new_gate(settings: Settings) -> str:
-    """Make the gate's key on first use and trust it in `gates.json`; the public key in base64."""
-    return _enrolled(settings, "gate", GATE, GATES)
-
-
-def desk_signer(settings: Settings) -> Ed25519Signer:
-    """The signer of resolutions; raises BadInput when there is no key file. Only the desk needs it."""
-    return _load(settings, "desk", DESK)
-
-
-def new_desk(settings: Settings) -> str:
-    """Make the desk's key on first use and trust it in `gates.json`; the public key in base64."""
-    return _enrolled(settings, "desk", DESK, GATES)
+def new_service(settings: Settings, name: str) -> str:
+    """Make a service's key on first use and trust it in `gates.json`; the public key in base64."""
+    return _make_trusted(settings, name, name, GATES)
 
 
 def pool_signer(settings: Settings, pool: str) -> Ed25519Signer:
@@ -244,15 +277,15 @@ def pool_signer(settings: Settings, pool: str) -> Ed25519Signer:
 
 def new_pool(settings: Settings, pool: str) -> str:
     """Make a pool's key on first use and trust it for its reports and for asking keys; the public key in base64."""
-    return _enrolled(settings, "pool", pool, POOLS)
+    return _make_trusted(settings, "pool", pool, POOLS)
 
 
 def new_monitor(settings: Settings, monitor_id: str) -> str:
     """Make a monitor's key on first use and trust it for incidents; the public key in base64."""
-    return _enrolled(settings, "monitor", monitor_id, MONITORS)
+    return _make_trusted(settings, "monitor", monitor_id, MONITORS)
 
 
-def _enrolled(settings: Settings, kind: str, name: str, file: str) -> str:
+def _make_trusted(settings: Settings, kind: str, name: str, file: str) -> str:
     """Make a key on first use and trust it in ``file``; the public key in base64."""
     key_id, public, known = f"{kind}/{name}", _make(settings, kind, name), _trusted(settings, file)
     if known.get(key_id) != public:
@@ -263,9 +296,9 @@ def _enrolled(settings: Settings, kind: str, name: str, file: str) -> str:
 
 def _trusted(settings: Settings, file: str) -> dict[str, str]:
     path = keys_dir(settings) / file
-    if not path.exists():
+    if not has_secret(settings, file):
         return {}
-    content = read_private(path, "run `sluicegate up` once")
+    content = secret(settings, file, "run `sluicegate up` once")
     try:
         found = json.loads(content)
     except ValueError:
@@ -307,8 +340,8 @@ def trusted_gates(settings: Settings) -> dict[str, Ed25519Verifier]:
 
 
 def trusted_services(settings: Settings) -> dict[str, Ed25519Verifier]:
-    """Key id to verifier of the gates, the desk and the worker pools."""
-    return _verifiers(settings, GATES, "gate", "desk") | trusted_pools(settings)
+    """Key id to verifier of the services and the worker pools."""
+    return _verifiers(settings, GATES, *SIGNING_SERVICES) | trusted_pools(settings)
 
 
 def trusted_monitors(settings: Settings) -> dict[str, Ed25519Verifier]:

@@ -30,7 +30,21 @@ STALE_AFTER_MS: Final = 24 * 60 * 60 * 1000
 AHEAD_MAX_MS: Final = 5 * 60 * 1000
 """How far the signer's clock may be ahead of Kafka's clock."""
 
-PrincipalKind = Literal["agent", "person", "operator", "oversight", "monitor", "gate", "desk", "pool"]
+MEMBER_MARK: Final = "#"
+"""In a key id it stands between the principal and the enrolled member that signs for it."""
+
+PrincipalKind = Literal["agent", "person", "operator", "oversight", "monitor", "gate", "desk", "pool", "web"]
+
+
+def without_member(key_id: str) -> str:
+    """The key id of the principal itself, ``kind/name``."""
+    return key_id.partition(MEMBER_MARK)[0]
+
+
+def principal_of(key_id: str) -> tuple[str, str]:
+    """Kind and name of the principal of a key id."""
+    kind, _, name = without_member(key_id).partition("/")
+    return kind, name
 
 
 class Principal(msgspec.Struct, frozen=True):
@@ -77,12 +91,12 @@ class HmacKey:
 
 
 class Ed25519Signer:
-    """A private Ed25519 key (RFC 8032)."""
+    """A private Ed25519 key (RFC 8032). Signers with the same secret ``salts`` give a job the same salt."""
 
-    def __init__(self, key_id: str, private: bytes) -> None:
+    def __init__(self, key_id: str, private: bytes, salts: bytes = b"") -> None:
         self.key_id = key_id
         self._private = Ed25519PrivateKey.from_private_bytes(private)
-        self._salt_secret = hashlib.sha256(framed(b"salt", private)).digest()
+        self._salt_secret = hashlib.sha256(framed(b"salt", salts or private)).digest()
 
     def sign(self, message: bytes) -> bytes:
         return self._private.sign(message)
@@ -204,7 +218,7 @@ def check_signature(headers: Headers, topic: str, key: bytes, value: bytes, keys
         issued_at_ms = int(found[ISSUED_AT])
     except ValueError:
         return Checked(None, "unsigned", "the headers of the signature cannot be read; sign the record again")
-    kind, _, name = key_id.partition("/")
+    kind, name = principal_of(key_id)
     verifier = keys(key_id) if kind in _KINDS and name else None
     if verifier is None:
         return Checked(None, "unknown_key", f"key `{key_id}` is unknown; add its owner first")

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.keys.enrolment import KAFKA_CA, is_private, member_login, users_of
 from sluicegate.streams.keys.folder import write_private
 
 if TYPE_CHECKING:
@@ -43,7 +44,15 @@ def new_password() -> str:
 
 
 def login_of(settings: Settings, user: str) -> str:
-    """The name of a login in Kafka: with the prefix of the tenant, except for logins of the whole cluster."""
+    """The name of a login in Kafka: with the prefix of the tenant, except for logins of the whole cluster.
+
+    An enrolled host has one login, for the work of its role; for any other this raises BadInput.
+    """
+    if (own := settings.enrolment) is not None:
+        login = member_login(own.role, own.subject, own.member_id)
+        if user not in users_of(login):
+            raise BadInput(f"{own}, which may not act as `{user}`; use that role's file, or the host that enrolled it")
+        user = login
     return user if user in SUPER_USERS else physical(settings.tenant, user)
 
 
@@ -59,7 +68,7 @@ def load_logins(path: Path) -> dict[str, str]:
         return {}
     except OSError as error:
         raise BadInput(f"logins file `{path}` cannot be read ({error.strerror})") from None
-    if mode & 0o077:
+    if not is_private(mode):
         raise BadInput(
             f"logins file `{path}` can be read by other users; run `chmod 600 {path}` and make new passwords"
         )
@@ -80,6 +89,8 @@ def save_logins(path: Path, logins: Mapping[str, str]) -> None:
 def password_of(settings: Settings, user: str) -> str:
     """The password of a login. Raises BadInput if the logins file has none."""
     login = login_of(settings, user)
+    if settings.enrolment is not None:
+        return settings.enrolment.password
     found = load_logins(settings.logins_path).get(login)
     if found is None:
         raise BadInput(
@@ -114,8 +125,16 @@ def kafka_config(settings: Settings, user: str, **extra: str | int) -> dict[str,
     }
     if settings.ssl_ca_location:
         config["ssl.ca.location"] = settings.ssl_ca_location
+    elif authority := _enrolled_ca(settings):
+        config["ssl.ca.pem"] = authority
     config.update({name.replace("_", "."): str(value) for name, value in extra.items()})
     return config
+
+
+def _enrolled_ca(settings: Settings) -> str | None:
+    """Kafka's certificate authority from the enrolment, unless the settings name another."""
+    own = None if settings.ssl_ca_location else settings.enrolment
+    return own.files[KAFKA_CA].decode("ascii", "ignore") if own is not None and KAFKA_CA in own.files else None
 
 
 def faust_credentials(settings: Settings, user: str) -> Any:
@@ -126,7 +145,7 @@ def faust_credentials(settings: Settings, user: str) -> Any:
 
     context = None
     if settings.security_protocol == "SASL_SSL":
-        context = ssl.create_default_context(cafile=settings.ssl_ca_location or None)
+        context = ssl.create_default_context(cafile=settings.ssl_ca_location or None, cadata=_enrolled_ca(settings))
     return faust.SASLCredentials(
         username=login_of(settings, user),
         password=password_of(settings, user),

@@ -221,7 +221,7 @@ def test_topic_without_a_handler_is_refused(settings: Settings, gate: Hand, outp
 def test_worker_that_nobody_could_pause_does_not_start(tmp_path: Path, calls: Calls) -> None:
     """Without a trusted operator a worker would ignore every pause: it refuses to run."""
     settings = Settings(run_dir=tmp_path / "run", sealing="none")
-    keys.new_gate(settings)
+    keys.new_service(settings, "gate")
     with pytest.raises(BadInput, match="lists no operator"):
         Worker(settings, "default", {"job.*": calls}).run()
 

@@ -16,7 +16,7 @@ from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Published, Publisher, Tail, event_headers, signed_headers
-from sluicegate.streams.keys.folder import gate_signer
+from sluicegate.streams.keys.folder import service_signer
 from sluicegate.streams.settings import Settings
 
 WAIT_SEC = 30.0
@@ -58,7 +58,7 @@ class Hand:
         key, value, topic = made.job_id.encode(), self._codec.encode(made), "job.grants.default"
         where = physical(self._settings.tenant, topic)
         record_id = derived_id("test", time.time_ns())
-        headers = signed_headers(gate_signer(self._settings), where, made, record_id, now_ms(), key, value)
+        headers = signed_headers(service_signer(self._settings, "gate"), where, made, record_id, now_ms(), key, value)
         self._publisher.publish(topic, key, value, headers)
         return made
 

@@ -155,8 +155,8 @@ def passing_tenant(
     try:
         with _only(services, found, agents):
             ensure_tenant(found, agents)
-        keys.new_gate(found)
-        keys.new_desk(found)
+        for service in keys.SIGNING_SERVICES:
+            keys.new_service(found, service)
         for pool in found.pools:
             keys.new_pool(found, pool)
         yield found

@@ -388,7 +388,7 @@ def on_requests_and_resolutions(world: World) -> None:
     world.attack("admin", topic, "replayed", "the same bytes", copied(record), known, VERIFY)
     world.attack("admin", topic, "garbage", "no event", (DESK, GARBAGE, ()), *buried("desk"), VERIFY)
 
-    topic, by_desk = "approval.resolutions", keys.desk_signer(world.settings)
+    topic, by_desk = "approval.resolutions", keys.service_signer(world.settings, "desk")
     record, resolution = world.records("Resolution", job_id="deploy")[0]
     not_open = noted("gate", "not the open request")
     made_up = changed(resolution, request_id="request-made-up", job_id="held")

@@ -1,0 +1,46 @@
+"""What enrolments and revocations do to the control state. Pure; `fold.py` has checked the signature."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+import msgspec
+
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.events import MemberEnrolled, MemberRevoked
+from sluicegate.schemas.files.names import PERSON
+from sluicegate.streams.control.state import ControlState
+from sluicegate.streams.keys.identity import public_key
+from sluicegate.streams.keys.members import SIGNS_FOR, Member
+
+ROOT: Final = "operator/operator"
+"""Only the first operator enrols. Any other one could otherwise make a gate of their own, and read every payload."""
+
+
+def members_after(state: ControlState, event: MemberEnrolled | MemberRevoked, at_ms: int) -> dict[str, Member] | str:
+    """The members after the event, or the code of its refusal. A copy of an event is always refused."""
+    known = state.members.get(event.member_id)
+    if isinstance(event, MemberRevoked):
+        if not event.by.startswith("operator/"):
+            return "wrong_signer"
+        if known is None or known.revoked_at_ms is not None:
+            return "unknown_member"
+        return {**state.members, event.member_id: msgspec.structs.replace(known, revoked_at_ms=at_ms)}
+    if event.by != ROOT:
+        return "wrong_signer"
+    if known is not None or state.member_id(event.role, event.name) is not None:
+        return "name_used"
+    if not _is_usable(event):
+        return "bad_member"
+    fields = {name: getattr(event, name) for name in ("role", "name", "subject", "public_key", "consent")}
+    return {**state.members, event.member_id: Member(**fields, enrolled_at_ms=at_ms)}
+
+
+def _is_usable(event: MemberEnrolled) -> bool:
+    try:
+        public_key(event.public_key)
+    except BadInput:
+        return False
+    named = all(re.fullmatch(PERSON, each) for each in (event.member_id, event.name, event.subject or event.name))
+    return named and event.role in SIGNS_FOR and f"{event.role}/{event.subject}" != ROOT

@@ -1,0 +1,52 @@
+"""The part `enrolment` of a settings file that `sluicegate enrol` wrote: who this host is, and its secrets."""
+
+from __future__ import annotations
+
+import stat
+from pathlib import Path
+from typing import Final
+
+from pydantic import Base64Bytes, BaseModel, ConfigDict, Field
+
+MOUNTED: Final = 0o440
+"""The mode of a secret that Kubernetes mounts for a process that is not root."""
+OWN_KEY: Final = "member.key"
+KAFKA_CA: Final = "kafka-ca.pem"
+SALTS: Final = "salts.key"
+
+
+def is_private(mode: int) -> bool:
+    """Whether a file of this mode may hold a secret: only its owner has access, or it is read-only with its group."""
+    return not mode & 0o077 or stat.S_IMODE(mode) == MOUNTED
+
+
+def member_login(role: str, subject: str, member_id: str) -> str:
+    """A member's Kafka login, without the tenant: the login whose work it does, `@`, and its id."""
+    return f"{role}.{subject}@{member_id}" if role in ("agent", "worker") else f"{role}@{member_id}"
+
+
+def users_of(login: str) -> tuple[str, ...]:
+    """The logins whose rights a member's login has. An operator reads the log to see that a command was obeyed."""
+    user = login.partition("@")[0]
+    return (user, "auditor") if user == "operator" else (user,)
+
+
+class Enrolment(BaseModel):
+    """``files`` stand in for those of the same names in the run folder's `keys`. ``path`` is where it was read."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    role: str
+    name: str
+    member_id: str
+    subject: str = ""
+    password: str = Field(repr=False)
+    files: dict[str, Base64Bytes] = Field(repr=False)
+    path: Path
+
+    def __hash__(self) -> int:
+        return hash(self.member_id)
+
+    def __str__(self) -> str:
+        subject = f" for `{self.subject}`" if self.subject not in ("", self.name) else ""
+        return f"`{self.path}` enrols the {self.role} `{self.name}`{subject}"
