@@ -20,7 +20,7 @@ from sluicegate.cli.light import INTERRUPTED, LIGHT, run_light, version_line
 from sluicegate.cli.log.archive import archive
 from sluicegate.cli.log.dead_letters import dead_letters
 from sluicegate.cli.log.tail import tail
-from sluicegate.cli.operate import agents, control, draft
+from sluicegate.cli.operate import agents, control, draft, kafka
 from sluicegate.cli.operate.erase import erase
 from sluicegate.cli.operate.run import run as run_processor
 from sluicegate.cli.operate.up import up
@@ -70,6 +70,7 @@ app.command("run", rich_help_panel=RUN)(run_processor)
 app.command(rich_help_panel=RUN)(tail)
 for name, (_, summary) in LIGHT.items():  # only for the list of commands: they read their own arguments
     app.command(name, help=summary, rich_help_panel=RUN)(lambda: None)
+app.add_typer(kafka.app, name="kafka", rich_help_panel=RUN)
 app.add_typer(job.app, name="job", rich_help_panel=WORK)
 app.add_typer(workflow.app, name="workflow", rich_help_panel=WORK)
 app.add_typer(approvals.app, name="approvals", rich_help_panel=WORK)

@@ -12,9 +12,9 @@ from typing import Final, Literal, NamedTuple
 
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.streams.contract.changelog import WATCH_CHANGELOG, changelog_prefix
-from sluicegate.streams.contract.topics import APPLICATIONS, TIMER_OWNERS, TOPICS, TopicSpec, physical
-from sluicegate.streams.keys.logins import DOOR, SERVICES
+from sluicegate.streams.contract.changelog import WATCH_CHANGELOG, changelog_prefix, changelogs
+from sluicegate.streams.contract.topics import APPLICATIONS, TIMER_OWNERS, TOPICS, TopicSpec, names, physical
+from sluicegate.streams.keys.logins import DOOR, READER, SERVICES
 
 Resource = Literal["TOPIC", "GROUP", "TRANSACTIONAL_ID"]
 Pattern = Literal["LITERAL", "PREFIXED"]
@@ -89,6 +89,11 @@ def rights_of(tenant: str, login: str, pools: Iterable[str]) -> Iterator[Right]:
     elif role == "watch":  # notify has no state except its own topic
         for operation in _CHANGELOG_OPERATIONS[:2]:
             yield Right(own, "TOPIC", "LITERAL", physical(tenant, WATCH_CHANGELOG), operation)
+    if role == READER:  # it checks the settings of all topics where Sluicegate has no admin
+        for topic in (*(physical(tenant, name) for name in names(pools)), *changelogs(tenant)):
+            yield Right(own, "TOPIC", "LITERAL", topic, "DESCRIBE_CONFIGS")
+        for topic in changelogs(tenant):
+            yield Right(own, "TOPIC", "LITERAL", topic, "DESCRIBE")
     if role in GROUP_WATCHERS:
         for name in APPLICATIONS:
             yield Right(own, "GROUP", "LITERAL", physical(tenant, name), "DESCRIBE")

@@ -7,7 +7,7 @@ Topics are never changed; a difference is reported instead.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -28,11 +28,11 @@ from confluent_kafka.admin import (
 )
 
 from sluicegate.infra import acls
-from sluicegate.infra.quotas import ensure_agent_quotas
+from sluicegate.infra.plan.wanted import IN_SYNC, SCRAM_ITERATIONS, in_sync_min, wanted_topics
+from sluicegate.infra.quotas import ensure_quotas
 from sluicegate.infra.retention import is_archived
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.streams.contract.changelog import changelog_config, changelogs
-from sluicegate.streams.contract.topics import names, physical, spec_of
+from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.keys.logins import (
     ADMIN,
@@ -51,8 +51,8 @@ ANSWER_SEC_MAX: Final = 30.0
 HOLD_SEC_MAX: Final = 15.0
 """How long to wait until accepted rights take effect; about 26 ms were measured."""
 RETENTION: Final = "retention.ms"
+UNCLEAN: Final = "unclean.leader.election.enable"
 _LOOK_SEC: Final = 0.02
-_SCRAM_ITERATIONS: Final = 4_096
 _MECHANISMS: Final = {"SCRAM-SHA-256": ScramMechanism.SCRAM_SHA_256, "SCRAM-SHA-512": ScramMechanism.SCRAM_SHA_512}
 _EXISTS: Final = KafkaError.TOPIC_ALREADY_EXISTS
 
@@ -110,7 +110,7 @@ def ensure_users(settings: Settings, users: Iterable[str], client: AdminClient |
     missing = [login for login in wanted if login in fresh or login not in there]
     if not missing:
         return
-    info = ScramCredentialInfo(mechanism, _SCRAM_ITERATIONS)
+    info = ScramCredentialInfo(mechanism, SCRAM_ITERATIONS)
     passwords = {**known, **fresh}
     _await_all(
         client.alter_user_scram_credentials(
@@ -120,22 +120,13 @@ def ensure_users(settings: Settings, users: Iterable[str], client: AdminClient |
     )
 
 
-def _wanted_topics(settings: Settings) -> dict[str, tuple[int, dict[str, str]]]:
-    """Partitions and settings of each topic (Kafka name): those of the table, and the changelogs of the engines."""
-    wanted = {
-        physical(settings.tenant, name): (1 if spec_of(name).single else settings.partitions, spec_of(name).config())
-        for name in names(settings.pools)
-    }
-    return wanted | {name: (settings.partitions, changelog_config()) for name in changelogs(settings.tenant)}
-
-
 def ensure_topics(settings: Settings, client: AdminClient | None = None) -> None:
     """Create all missing topics of the table, with those of each pool, and the changelogs of the engines."""
-    client, wanted = _used(client, settings), _wanted_topics(settings)
+    client, wanted = _used(client, settings), wanted_topics(settings)
     there = client.list_topics(timeout=ANSWER_SEC_MAX).topics
     missing = [
-        NewTopic(name, partitions, settings.replication, config=config)
-        for name, (partitions, config) in wanted.items()
+        NewTopic(name, partitions, replicas, config=dict(config))
+        for name, (partitions, replicas, config) in wanted.items()
         if name not in there
     ]
     if missing:
@@ -160,7 +151,7 @@ def add_agent_login(settings: Settings, agent_id: str) -> None:
     client = admin_client(settings)
     acls.logins({agent_id, *known_agents(settings)}, settings.pools)
     login = acls.AGENT + agent_id
-    ensure_agent_quotas(settings, [agent_id])
+    ensure_quotas(settings, [login])
     ensure_users(settings, [login], client)
     _ensure_rights(set(acls.rights_of(settings.tenant, login, settings.pools)), client)
 
@@ -244,25 +235,42 @@ def drift(settings: Settings, client: AdminClient | None = None) -> list[Differe
     A shorter retention is not a difference if the archive has all records that Kafka may delete.
     """
     client = _used(client, settings)
-    wanted = _wanted_topics(settings)
+    wanted = wanted_topics(settings)
     there = client.list_topics(timeout=ANSWER_SEC_MAX).topics
     found = [Difference(name, "topic", "to exist", "none") for name in wanted if name not in there]
     present = [name for name in wanted if name in there]
-    answers = client.describe_configs(
-        [ConfigResource(ConfigResource.Type.TOPIC, name) for name in present], request_timeout=ANSWER_SEC_MAX
-    )
-    configs = {resource.name: _result(future, "read topic settings") for resource, future in answers.items()}
-    for name in present:
-        partitions, config = wanted[name]
+    resources = [ConfigResource(ConfigResource.Type.TOPIC, name) for name in present]
+    answers = client.describe_configs(resources, request_timeout=ANSWER_SEC_MAX) if resources else {}
+    for resource, future in answers.items():
+        name = resource.name
+        partitions, replicas, config = wanted[name]
         if (count := len(there[name].partitions)) != partitions:
             found.append(Difference(name, "partitions", str(partitions), str(count)))
+        entries = _result(future, "read topic settings", passing={KafkaError.TOPIC_AUTHORIZATION_FAILED})
+        if entries is None:
+            found.append(Difference(name, "settings", "to be readable", "no right DESCRIBE_CONFIGS"))
+            continue
+        values = {setting: str(entry.value) for setting, entry in entries.items()}
+        fewest = min((len(each.replicas) for each in there[name].partitions.values()), default=0)
+        found += durability_drift(name, replicas, fewest, values)
         for setting, expected in config.items():
-            entry = configs[name].get(setting)
-            if entry is None or entry.value != expected:
-                if setting == RETENTION and entry is not None and is_archived(settings, client, name, entry.value):
+            value = values.get(setting)
+            if value != expected and setting != IN_SYNC:
+                if setting == RETENTION and value is not None and is_archived(settings, client, name, value):
                     continue
-                found.append(Difference(name, setting, expected, "none" if entry is None else str(entry.value)))
+                found.append(Difference(name, setting, expected, value or "none"))
     return sorted(found)
+
+
+def durability_drift(topic: str, wanted: int, replicas: int, values: Mapping[str, str]) -> Iterator[Difference]:
+    """What lets a topic with these ``replicas`` and settings lose a confirmed record. More than ``wanted`` is fine."""
+    if replicas < wanted:
+        yield Difference(topic, "replicas", f"at least {wanted}", str(replicas))
+    needed, in_sync = in_sync_min(max(wanted, replicas)), values.get(IN_SYNC, "1")
+    if int(in_sync) < needed:
+        yield Difference(topic, IN_SYNC, f"at least {needed}", in_sync)
+    if values.get(UNCLEAN) == "true":
+        yield Difference(topic, UNCLEAN, "false", "true")
 
 
 def check_drift(settings: Settings, client: AdminClient | None = None) -> None:

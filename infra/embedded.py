@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from sluicegate.infra import acls
 from sluicegate.infra.admin import admin_client, check_drift, ensure_acls, ensure_topics, ensure_users, known_pools
 from sluicegate.infra.broker import EmbeddedBroker
-from sluicegate.infra.quotas import ensure_agent_quotas
+from sluicegate.infra.quotas import ensure_quotas
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.keys.logins import ADMIN, BROKER, load_logins, new_password, save_logins
 
@@ -52,6 +52,6 @@ def ensure_tenant(settings: Settings, agents: Iterable[str] = ()) -> None:
     ensure_topics(ready, client)
     check_drift(ready, client)
     logins = acls.logins(agents, ready.pools)
-    ensure_agent_quotas(ready, agents)  # before the logins, so that no agent is ever without a quota
+    ensure_quotas(ready, logins)  # before the logins, so that none is ever without a quota
     ensure_users(ready, logins, client)
     ensure_acls(ready, agents, client)

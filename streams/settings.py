@@ -66,7 +66,7 @@ class Settings(BaseSettings):
     partitions: int = Field(default=3, ge=1, le=1_000)
     """Number of partitions of each topic; it cannot change once the topics exist."""
     replication: int = Field(default=-1, ge=-1, le=10)
-    """Number of replicas of each new topic; -1 for the default of your Kafka."""
+    """Replicas that each topic must have; from 3 on, two must be in sync. -1 takes the default of your Kafka."""
     pools: Annotated[tuple[str, ...], NoDecode] = (DEFAULT_POOL,)
     """Names of the worker pools, separated by commas; each has its own topic of grants and its own login."""
     sealing: Literal["none", "AES-256-GCM"] = "AES-256-GCM"
@@ -131,6 +131,12 @@ class Settings(BaseSettings):
     """Number of different job topics that one agent may use in a day (UTC)."""
     agent_bytes_per_sec_max: int = Field(default=500_000, ge=1_000)
     """Data that Kafka accepts from one agent, in bytes a second."""
+    service_bytes_per_sec_max: int = Field(default=25_000_000, ge=1_000)
+    """Data that each broker accepts from each other login of the tenant, in bytes a second."""
+    read_bytes_per_sec_max: int = Field(default=100_000_000, ge=1_000)
+    """Data that each broker sends to each login of the tenant, in bytes a second."""
+    broker_time_percent_max: int = Field(default=200, ge=1)
+    """Time that each broker spends on the requests of each login of the tenant, in percent of one thread."""
 
     def __init__(self, **values: Any) -> None:
         try:

@@ -48,9 +48,11 @@ def verify(
     found = settings()
     rows: RoomReport | None = None
     read: Log[StoredRecords] | None = None
+    kafka: list[str] = []
     if log is None:
         from sluicegate.cli.audit.verify_log import verify_since, verify_whole
 
+        kafka = _kafka_gaps(found)
         if checkpoint is None:
             report, read = verify_whole(found, out)
         else:
@@ -67,7 +69,7 @@ def verify(
                 out.note(f"ClickHouse was not compared: {visible(str(error))}")
     else:
         report = verify_copy(found, log)
-    out.result(_answer(report, rows))
+    out.result({**_answer(report, rows), "kafka": kafka})
     _say(out, report, rows)
     if not report.clean:
         raise typer.Exit(output.NEGATIVE)
@@ -82,6 +84,19 @@ def _check_options(log: Path | None, copy: Path | None, checkpoint: Path | None,
         raise BadInput("--checkpoint needs the live log; remove --log and --copy")
     if log is not None and room:
         raise BadInput("ClickHouse is compared with the live log; remove --log")
+
+
+def _kafka_gaps(found: Settings) -> list[str]:
+    """Where others administer Kafka, they may have changed how long and how safely it keeps the log."""
+    from sluicegate.cli.policy.kafka_gaps import warn_of_gaps
+    from sluicegate.cli.policy.prepare import GRANTS
+    from sluicegate.infra.plan.check import administered
+    from sluicegate.streams.log.reading import log_topics
+
+    if administered(found):
+        return []
+    pools = {*found.pools, *(name.removeprefix(GRANTS) for name in log_topics(found) if name.startswith(GRANTS))}
+    return warn_of_gaps(found.model_copy(update={"pools": tuple(pools)}))
 
 
 def _answer(report: Report, rows: RoomReport | None) -> dict[str, Any]:

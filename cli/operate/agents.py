@@ -44,6 +44,7 @@ def add(
     """
     from sluicegate.cli.operate import tokens
     from sluicegate.cli.operate.agents_file import with_agent
+    from sluicegate.infra.plan.check import administered
 
     out = Output(as_json)
     found = settings()
@@ -52,7 +53,8 @@ def add(
     entry: dict[str, Any] = {"id": agent, "owner": owner, "version": version, "key": key, "class": agent_class}
     added, shared = with_agent(folder, FILE, entry)
     key_file = _key(found, agent) if shared else None
-    login = _login(found, agent)
+    ours = administered(found)
+    login = _login(found, agent) if ours else None
     access = tokens.renew(out, found, agent, operator) if shared and not tokens.has_one(found, agent) else {}
     out.result(
         {
@@ -67,9 +69,15 @@ def add(
     out.say(f"{visible(agent)} {'added to' if added else 'is already in'} {folder / FILE}")
     if key_file is not None:
         out.say(f"key file {key_file}; only an agent that uses Kafka directly needs it")
-    out.say(f"login agent.{agent}" if login is not None else "its login will be created by the next `sluicegate up`")
+    if not ours:
+        plan = f"sluicegate kafka plan --policies {folder} --only agent.{agent}"
+        out.say(f"to use Kafka directly it needs a login; `{plan}` prints the commands for Kafka's admin")
+    else:
+        out.say(
+            f"login agent.{agent}" if login is not None else "its login will be created by the next `sluicegate up`"
+        )
     tokens.say(out, access)
-    out.next(f"sluicegate policy publish {folder}" if login else f"sluicegate up --policies {folder}")
+    out.next(f"sluicegate policy publish {folder}" if login or not ours else f"sluicegate up --policies {folder}")
 
 
 @app.command()

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from sluicegate.clients.operator import Operator
     from sluicegate.policies.snapshot.load import Bundle
     from sluicegate.streams.control.state import ControlState, Snapshot
+    from sluicegate.streams.settings import Settings
 
 
 def publish(
@@ -36,6 +37,7 @@ def publish(
     """
     from sluicegate.cli.policy.control_log import compared, control_state, snapshot_of
     from sluicegate.cli.policy.prepare import git_state, read_bundle, topicless_pools
+    from sluicegate.infra.plan.check import administered
 
     out, found = Output(as_json), settings()
     if back:
@@ -49,7 +51,8 @@ def publish(
         (commit, dirty), new, state = git_state(place), snapshot_of(bundle), control_state(found)
         shown = {"git_commit": commit, "git_dirty": dirty, "pools_without_topic": topicless_pools(found, bundle)}
         said = f"published {new.name} from {visible(str(place))}"
-        _warn(out, bundle, place, shown["pools_without_topic"])
+        _warn(out, bundle, place, shown["pools_without_topic"] if administered(found) else [])
+        shown["kafka"] = [] if administered(found) else _kafka_gaps(found, state, bundle)
     check_signers(found, state, new, operator)
     told = compared(state, bundle, step_settings)
 
@@ -74,6 +77,16 @@ def _warn(out: Output, bundle: Bundle, place: Path, poolless: list[str]) -> None
     for pool in poolless:
         why = "has no topic, so no job can run there; start `sluicegate up` with this folder once to create it"
         out.note(f"warning: pool `{visible(pool)}` {why}")
+
+
+def _kafka_gaps(found: Settings, state: ControlState, bundle: Bundle) -> list[str]:
+    """Check the topics, and the logins that are new. It only warns: a stricter policy must not wait for an admin."""
+    from sluicegate.cli.policy.kafka_gaps import warn_of_gaps
+    from sluicegate.cli.policy.prepare import planned
+
+    ready, plan = planned(found, bundle)
+    known = {} if state.active is None else planned(found, bundle_of(state.active))[1].logins
+    return warn_of_gaps(ready, plan.only(login for login in plan.logins if login not in known))
 
 
 def earlier(state: ControlState, named: str) -> Snapshot:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from sluicegate.infra.plan.wanted import Plan, tenant_plan
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
@@ -60,6 +61,7 @@ def prepare(settings: Settings, folder: Path, operator: str = OPERATOR, *, keep:
     """
     from sluicegate.cli.policy.control_log import control_state
     from sluicegate.cli.policy.proposal import bundle_of
+    from sluicegate.infra.plan.check import administered
 
     keys.make_master(settings)
     keys.make_audit_master(settings)
@@ -74,13 +76,17 @@ def prepare(settings: Settings, folder: Path, operator: str = OPERATOR, *, keep:
     ready = _with_keys(settings, policy)
     with closing(KeyStore(key_store_path(settings), make=True)) as store:
         store.check()
-    broker = start_broker(ready, _agents(policy))
+    # Without an admin, the folder's pools and agents need not exist if another policy stays active.
+    unknown = keep and not administered(settings)
+    broker = start_broker(settings, ()) if unknown else start_broker(ready, _agents(policy))
     try:
         state = control_state(ready)
         if keep and state.active is not None and state.active.digest != bundle.snapshot_digest:
             bundle = bundle_of(state.active)
             policy = compile_bundle(bundle)
-            ready = _with_keys(ready, policy)
+            ready = _with_keys(settings if unknown else ready, policy)
+            make_tenant(ready, _agents(policy))
+        elif unknown:
             make_tenant(ready, _agents(policy))
         activated = activate_if_new(ready, state, bundle, folder, operator)
     except BaseException:
@@ -95,10 +101,21 @@ def _with_keys(settings: Settings, policy: CompiledPolicy) -> Settings:
     for agent in _agents(policy):
         if policy.agents[agent].key.kind == "hmac":
             keys.new_agent(settings, agent)
-    pools = tuple(sorted({*settings.pools, *policy.pools, AGENT_POOL}))
-    for pool in pools:
+    ready = _with_pools(settings, policy)
+    for pool in ready.pools:
         keys.new_pool(settings, pool)
-    return settings.model_copy(update={"pools": pools})
+    return ready
+
+
+def _with_pools(settings: Settings, policy: CompiledPolicy) -> Settings:
+    return settings.model_copy(update={"pools": tuple(sorted({*settings.pools, *policy.pools, AGENT_POOL}))})
+
+
+def planned(settings: Settings, bundle: Bundle) -> tuple[Settings, Plan]:
+    """The settings with every pool of these policies, and what the policies need in Kafka. Raises BadInput."""
+    policy = compile_bundle(bundle)
+    ready = _with_pools(settings, policy)
+    return ready, tenant_plan(ready, _agents(policy))
 
 
 def _agents(policy: CompiledPolicy) -> tuple[str, ...]:
@@ -149,13 +166,16 @@ def start_broker(settings: Settings, agents: tuple[str, ...]) -> EmbeddedBroker 
 def make_tenant(settings: Settings, agents: tuple[str, ...]) -> None:
     """Create topics, logins and access control lists on a running broker.
 
-    Does nothing when the logins file has no `admin`: then the owners of that Kafka create them.
+    When the logins file has no `admin`, the owners of that Kafka create them, and this only checks them. Raises Drift.
     """
+    from sluicegate.cli.policy.kafka_gaps import require_plan
     from sluicegate.infra.embedded import ensure_tenant
-    from sluicegate.streams.keys.logins import ADMIN, load_logins
+    from sluicegate.infra.plan.check import administered
 
-    if ADMIN in load_logins(settings.logins_path):
+    if administered(settings):
         ensure_tenant(settings, agents)
+    else:
+        require_plan(settings, tenant_plan(settings, agents))
 
 
 def activate_if_new(settings: Settings, state: ControlState, bundle: Bundle, folder: Path, operator: str) -> Activated:

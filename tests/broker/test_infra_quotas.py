@@ -10,17 +10,23 @@ from fixtures_kafka import TenantFactory
 
 from sluicegate.infra.admin import add_agent_login
 from sluicegate.infra.embedded import ensure_tenant
-from sluicegate.infra.quotas import agent_quotas, ensure_agent_quotas
+from sluicegate.infra.quotas import ensure_quotas, quotas
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.kafka.client import Publisher
-from sluicegate.streams.keys.logins import load_logins, save_logins
+from sluicegate.streams.keys.logins import load_logins, login_of, save_logins
 from sluicegate.streams.settings import Settings
 
 RATE: Final = 50_000
 
 
+def agent_quotas(settings: Settings) -> dict[str, float]:
+    prefix = login_of(settings, "agent.")
+    found = quotas(settings).items()
+    return {login.removeprefix(prefix): each["producer_byte_rate"] for login, each in found if login.startswith(prefix)}
+
+
 def test_every_agent_of_a_tenant_has_the_quota_of_the_settings(tenant: TenantFactory) -> None:
-    """Read back from the broker: those of the tenant, those enrolled later, and no service."""
+    """Read back from the broker: those of the tenant, and those enrolled later."""
     settings = tenant(["deployer", "cleaner"], agent_bytes_per_sec_max=RATE)
     add_agent_login(settings, "latecomer")
     assert agent_quotas(settings) == {"deployer": RATE, "cleaner": RATE, "latecomer": RATE}
@@ -56,7 +62,7 @@ def _sec_to_write(settings: Settings, user: str, count: int) -> float:
 def test_the_broker_holds_a_writer_to_its_quota(tenant: TenantFactory) -> None:
     """Eight times what a second may hold takes seconds; an agent with more room is not waited for."""
     settings = tenant(["flooder", "other"], agent_bytes_per_sec_max=RATE)
-    ensure_agent_quotas(settings.model_copy(update={"agent_bytes_per_sec_max": 100 * RATE}), ["other"])
+    ensure_quotas(settings.model_copy(update={"agent_bytes_per_sec_max": 100 * RATE}), ["agent.other"])
     count = 8 * RATE // 10_000
     slow, quick = _sec_to_write(settings, "agent.flooder", count), _sec_to_write(settings, "agent.other", count)
     assert slow > 3
@@ -68,10 +74,10 @@ def test_a_broker_that_is_not_there_or_refuses_is_said(tenant: TenantFactory, tm
     settings = tenant(["deployer"])
     logins = tmp_path / "logins.json"
     save_logins(logins, {**load_logins(settings.logins_path), "admin": "wrong"})
-    with pytest.raises(Unavailable, match="quotas of agents"):
-        ensure_agent_quotas(settings.model_copy(update={"logins_file": logins}), ["deployer"])
-    with pytest.raises(Unavailable, match="quotas of agents"):
-        ensure_agent_quotas(settings.model_copy(update={"bootstrap": "127.0.0.1:1"}), ["deployer"])
+    with pytest.raises(Unavailable, match="did not accept the quotas"):
+        ensure_quotas(settings.model_copy(update={"logins_file": logins}), ["agent.deployer"])
+    with pytest.raises(Unavailable, match="did not accept the quotas"):
+        ensure_quotas(settings.model_copy(update={"bootstrap": "127.0.0.1:1"}), ["agent.deployer"])
 
 
 def test_a_quota_below_one_kilobyte_a_second_is_refused() -> None:

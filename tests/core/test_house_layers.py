@@ -71,6 +71,7 @@ WITHIN: Final[dict[str, str]] = {
     "cli/audit": "log policy printing",
     "cli/operate": "jobs log policy printing",
     "cli/approvals": "audit log operate policy printing",
+    "infra/plan": "",
     "web/access": "",
     "web/door": "",
     "web/pages": "access",
@@ -81,6 +82,8 @@ them; of those modules, packages may import those of `SHARED` only."""
 SHARED: Final = (
     "sluicegate.streams.settings",
     "sluicegate.examples.local",
+    "sluicegate.infra.acls",
+    "sluicegate.infra.admin",
     "sluicegate.adapters.client",
     "sluicegate.adapters.life",
 )

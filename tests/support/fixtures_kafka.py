@@ -16,6 +16,7 @@ from sluicegate.infra import acls, admin
 from sluicegate.infra.admin import ANSWER_SEC_MAX, admin_client, ensure_users, rules_of
 from sluicegate.infra.broker import EmbeddedBroker
 from sluicegate.infra.embedded import ensure_tenant
+from sluicegate.infra.plan.wanted import wanted_topics
 from sluicegate.infra.properties import FIXED
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.keys import folder as keys
@@ -167,15 +168,14 @@ def passing_tenant(
 @contextmanager
 def _only(services: tuple[str, ...], settings: Settings, agents: Iterable[str]) -> Iterator[None]:
     """Whoever sets up a tenant in this block sets up only this part of it."""
-    wanted = admin._wanted_topics
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(acls, "SERVICES", services)
         rights = acls.rights(settings.tenant, agents, settings.pools)
         used = tuple(right.name for right in rights if right.resource == "TOPIC" and not right.login.endswith(READER))
         patched.setattr(
             admin,
-            "_wanted_topics",
-            lambda given: {name: how for name, how in wanted(given).items() if name.startswith(used)},
+            "wanted_topics",
+            lambda given: {name: how for name, how in wanted_topics(given).items() if name.startswith(used)},
         )
         yield
 

@@ -1,0 +1,155 @@
+"""A plan as a shell script of Kafka's own tools, and as Terraform. Pure.
+
+Neither text holds a password, so both can be reviewed and committed. They read the passwords from a logins file when
+they are applied.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from shlex import quote
+from typing import Final
+
+from sluicegate.infra.acls import Right
+from sluicegate.infra.plan.wanted import SCRAM_ITERATIONS, Plan
+from sluicegate.schemas.errors import BadInput
+
+_SCRIPT: Final = """\
+#!/bin/sh
+# Made by `sluicegate kafka plan`. It can run again. It changes no topic that exists, and removes nothing.
+set -eu
+: "${BOOTSTRAP:?set it to host:port of a broker}"
+: "${COMMAND_CONFIG:?set it to the client properties of an administrator}"
+kafka() { tool=$1; shift; "$tool" --bootstrap-server "$BOOTSTRAP" --command-config "$COMMAND_CONFIG" "$@"; }"""
+_LOGIN: Final = """\
+: "${LOGINS_FILE:?set it to the JSON file of logins and passwords, one on each line}"
+# A password goes through a pipe, because every user of this machine can see the arguments of a command.
+login() {
+  password=$(awk -F '"' -v login="$1" '$2 == login { print $4 }' "$LOGINS_FILE")
+  : "${password:?there is none for $1 in $LOGINS_FILE}"
+  printf '%s,password=%s\\n' "$2" "$password" |
+    kafka kafka-configs.sh --alter --user "$1" --add-config-file /dev/stdin
+}"""
+_MODULE: Final = """\
+# Made by `sluicegate kafka plan --terraform`. Configure the provider `kafka` in a file of your own.
+terraform {
+  required_providers {
+    kafka = { source = "Mongey/kafka", version = "~> 0.13" }
+  }
+}
+
+resource "kafka_topic" "sluicegate" {
+  for_each           = local.topics
+  name               = each.key
+  partitions         = each.value.partitions
+  replication_factor = each.value.replicas
+  config             = each.value.config
+  lifecycle {
+    prevent_destroy = true # the log is the evidence
+  }
+}
+
+resource "kafka_quota" "sluicegate" {
+  for_each    = local.logins
+  entity_type = "user"
+  entity_name = each.key
+  config      = each.value
+}
+
+resource "kafka_acl" "sluicegate" {
+  for_each                     = { for right in local.rights : join(" ", right) => right }
+  depends_on                   = [kafka_quota.sluicegate]
+  acl_principal                = "User:${each.value[0]}"
+  acl_operation                = each.value[1]
+  resource_type                = each.value[2]
+  resource_pattern_type_filter = each.value[3]
+  resource_name                = each.value[4]
+  acl_host                     = "*"
+  acl_permission_type          = "Allow"
+}
+"""
+_CREDENTIALS: Final = """\
+variable "logins_file" {{
+  type        = string
+  description = "The JSON file of logins and passwords. Terraform keeps the passwords in its state."
+}}
+
+resource "kafka_user_scram_credential" "sluicegate" {{
+  for_each         = local.logins
+  username         = each.key
+  scram_mechanism  = "{mechanism}"
+  scram_iterations = {iterations}
+  password         = sensitive(jsondecode(file(var.logins_file))[each.key])
+}}
+"""
+_FOREIGN_LOGINS: Final = "# Kafka stores only SCRAM logins. Create each login below where your brokers look it up."
+_NEXT: Final = " \\\n  "
+
+
+def as_commands(plan: Plan) -> str:
+    """A POSIX shell script. A login gets its quotas first, so that it is never without them."""
+    lines = [_SCRIPT, _LOGIN if plan.scram else _FOREIGN_LOGINS]
+    for name, topic in plan.topics.items():
+        size = f"--partitions {topic.partitions}" + f" --replication-factor {topic.replicas}" * (topic.replicas > 0)
+        config = [f"--config {quote(f'{key}={value}')}" for key, value in topic.config.items()]
+        create = f"kafka kafka-topics.sh --create --if-not-exists --topic {quote(name)} {size}"
+        lines += ["", _NEXT.join([create, *config])]
+    for login, quotas in plan.logins.items():
+        limits = ",".join(f"{key}={value}" for key, value in quotas.items())
+        lines += ["", f"kafka kafka-configs.sh --alter --user {quote(login)}{_NEXT}--add-config {quote(limits)}"]
+        if plan.scram:
+            lines.append(f"login {quote(login)} {plan.mechanism}=iterations={SCRAM_ITERATIONS}")
+        lines += _acl_commands(login, [right for right in plan.rights if right.login == login])
+    return "\n".join(lines)
+
+
+def _acl_commands(login: str, rights: Iterable[Right]) -> Iterator[str]:
+    """Each command starts Java, so one names all resources of an operation."""
+    groups = defaultdict[tuple[str, str], list[str]](list)
+    for right in rights:
+        option = right.resource.lower().replace("_", "-")
+        groups[right.pattern, right.operation].append(f"--{option} {quote(right.name)}")
+    for (pattern, operation), resources in groups.items():
+        how = f"--operation {_camel(operation)} --resource-pattern-type {pattern.lower()}"
+        yield _NEXT.join([f"kafka kafka-acls.sh --add --allow-principal {quote(f'User:{login}')} {how}", *resources])
+
+
+def as_terraform(plan: Plan) -> str:
+    """A module for the provider `Mongey/kafka`. Raises BadInput if the number of replicas is left to the cluster."""
+    if any(topic.replicas < 1 for topic in plan.topics.values()):
+        raise BadInput("Terraform needs the number of replicas; give the setting `replication`, usually 3")
+    credentials = _CREDENTIALS.format(mechanism=plan.mechanism, iterations=SCRAM_ITERATIONS)
+    rights = [
+        [right.login, _camel(right.operation), _camel(right.resource), _camel(right.pattern), right.name]
+        for right in plan.rights
+    ]
+    return "\n".join(
+        [
+            _MODULE,
+            credentials if plan.scram else _FOREIGN_LOGINS,
+            "locals {",
+            *_table("topics", {name: topic._asdict() for name, topic in plan.topics.items()}),
+            *_table("logins", plan.logins),
+            "  rights = [",
+            *[f"    {_hcl(right)}," for right in rights],
+            "  ]",
+            "}",
+        ]
+    )
+
+
+def _table(name: str, rows: Mapping[str, object]) -> list[str]:
+    return [f"  {name} = {{", *[f"    {_hcl(key)} : {_hcl(row)}" for key, row in rows.items()], "  }"]
+
+
+def _hcl(value: object) -> str:
+    """A value as `terraform fmt` writes it. JSON is valid there, but `${` and `%{` would begin a template."""
+    if isinstance(value, Mapping):
+        return "{ " + ", ".join(f"{_hcl(key)} : {_hcl(each)}" for key, each in value.items()) + " }"
+    return json.dumps(value).replace("${", "$${").replace("%{", "%%{")
+
+
+def _camel(word: str) -> str:
+    return "".join(part if part == "ID" else part.title() for part in word.split("_"))
