@@ -1,11 +1,11 @@
-"""The client of the audit service. It needs neither Kafka nor ClickHouse, only the token in the run folder."""
+"""The client of the audit service. It needs neither Kafka nor ClickHouse, only a token."""
 
 from __future__ import annotations
 
+import http.client
 import json
-import urllib.error
 import urllib.parse
-import urllib.request
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -13,6 +13,7 @@ import msgspec
 
 from sluicegate.schemas.codec import converted
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.streams.keys.tls import audit_token, client_context, connection_to
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -45,6 +46,8 @@ class Auditor:
 
     def __init__(self, settings: Settings) -> None:
         self._run_dir = Path(settings.run_dir)
+        self._remote = (settings.audit_url, audit_token(settings)) if settings.audit_url else None
+        self._tls = client_context(settings, "audit") if settings.audit_url else None
 
     def timeline(self, job_id: str) -> Table:
         """Every event about one job, oldest first."""
@@ -79,25 +82,22 @@ class Auditor:
             raise Unavailable(f"the audit service does not run here ({missing}); {_START}") from None
 
     def _ask(self, path: str, body: bytes | None, wait_sec: float) -> Any:
-        endpoint, token = self._found("audit-endpoint"), self._found("audit-token")
-        if not endpoint.startswith("http://127.0.0.1:"):
-            raise Unavailable(f"`audit-endpoint` in `{self._run_dir}` is not an address on this machine; {_START}")
-        request = urllib.request.Request(  # noqa: S310  # the scheme and the host were checked above
-            endpoint + path, data=body, headers={"Authorization": f"Bearer {token}", "Content-Type": "text/plain"}
-        )
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))  # no proxy for loopback
+        endpoint, token = self._remote or (self._found("audit-endpoint"), self._found("audit-token"))
+        headers = {"Authorization": f"Bearer {token}", "Content-Type": "text/plain"}
         try:
-            with opener.open(request, timeout=ANSWER_SEC_MAX + wait_sec) as answer:
+            with closing(connection_to(endpoint, self._tls, ANSWER_SEC_MAX + wait_sec)) as connection:
+                connection.request("GET" if body is None else "POST", path, body, headers)
+                answer = connection.getresponse()
+                if answer.status != http.HTTPStatus.OK:
+                    raise _error(answer)
                 return json.loads(answer.read())
-        except urllib.error.HTTPError as error:
-            raise _error(error) from None
-        except (OSError, ValueError) as error:
+        except (OSError, ValueError, http.client.HTTPException) as error:
             raise Unavailable(f"the audit service does not answer at `{endpoint}` ({error}); {_START}") from None
 
 
-def _error(error: urllib.error.HTTPError) -> SluicegateError:
+def _error(answer: http.client.HTTPResponse) -> SluicegateError:
     try:
-        text = str(json.loads(error.read())["error"])
+        text = str(json.loads(answer.read())["error"])
     except (OSError, ValueError, KeyError, TypeError):
-        text = f"the audit service failed with HTTP status {error.code}; see its log"
-    return BadInput(text) if error.code == 400 else Unavailable(text)
+        text = f"the audit service failed with HTTP status {answer.status}; see its log"
+    return BadInput(text) if answer.status == 400 else Unavailable(text)

@@ -18,9 +18,10 @@ from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import ApprovalRequest, RequestAnswered, ViewAccepted
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.kafka.client import Tail
-from sluicegate.streams.keys.folder import trusted_pools
-from sluicegate.streams.keys.identity import Keys, Verifier
+from sluicegate.streams.keys.identity import Keys
 from sluicegate.streams.keys.store import KeyStore, key_store_path
+from sluicegate.streams.keys.tls import server_context
+from sluicegate.streams.process.network import Network
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -115,20 +116,16 @@ def serve(
     stop: threading.Event,
     on_start: Callable[[Requests], None],
 ) -> None:
-    """Answer until told to stop; ``published`` finds the keys of agents and people.
+    """Answer until told to stop; ``published`` finds the keys of those who ask.
 
     Raises what ended it: BadInput without a key store, NotPermitted, Unavailable.
     """
-    pools = trusted_pools(settings)
-
-    def verifier(key_id: str) -> Verifier | None:
-        return pools.get(key_id) or published(key_id)
-
+    network = Network(settings.keys_host, server_context(settings, "keys")) if settings.keys_host else None
     with closing(KeyStore(key_store_path(settings))) as store:
         store.check()
         with closing(Requests(settings, codec)) as requests:
-            answers = KeyAnswers(store, settings.tenant, verifier, requests.viewed, requests.carried)
-            with KeyService(answers, settings.run_dir) as service:
+            answers = KeyAnswers(store, settings.tenant, published, requests.viewed, requests.carried)
+            with KeyService(answers, settings.run_dir, settings.keys_port, network) as service:
                 service.start()
                 on_start(requests)
                 requests.run(stop)

@@ -1,4 +1,4 @@
-"""The key service: gives encryption keys over loopback, in answer to signed requests.
+"""The key service: gives encryption keys in answer to signed requests.
 
 Agents get the keys of their own jobs, and can create the key of the current month. Worker pools get the keys of jobs.
 Reviewers get the keys for the texts of an approval request, and the key of a held output only after the desk has
@@ -7,7 +7,6 @@ recorded that they viewed it. A request is valid once and for 60 s. An erasure a
 
 from __future__ import annotations
 
-import json
 import threading
 import time
 from collections import deque
@@ -15,6 +14,8 @@ from collections.abc import Callable, Collection
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
+
+import msgspec
 
 from sluicegate.schemas.errors import KeyErased, SealingError, SluicegateError
 from sluicegate.schemas.key_ids import KeyId, month_of, parse_key_id, request_digits
@@ -25,14 +26,14 @@ from sluicegate.streams.keys.request import (
     ENDPOINT_FILE,
     PATH,
     WINDOW_MS,
+    Key,
     KeyQuestion,
     KeyRefused,
-    encoded_key,
     parse_asked,
     question_message,
 )
 from sluicegate.streams.keys.store import KeyStore
-from sluicegate.streams.process.loopback import Handler, LoopbackServer
+from sluicegate.streams.process.network import Network, Service, ServiceHandler
 
 CONNECTION_SEC_MAX: Final = 10
 QUESTIONS_MAX: Final = 100_000
@@ -76,8 +77,8 @@ class KeyAnswers:
         self._began_ms = clock()
         self._nonces = Nonces()
 
-    def key(self, body: bytes) -> bytes:
-        """The key that a signed question asks for.
+    def key(self, body: bytes, proved: Callable[[str], None]) -> bytes:
+        """The key that a signed question asks for. ``proved`` is told who asks, once that is sure.
 
         Raises KeyRefused, saying why; KeyErased; SealingError for a unit that nobody made; Unavailable for the store.
         """
@@ -89,6 +90,7 @@ class KeyAnswers:
         if not verifier.verify(question_message(asked.by, asked.question), asked.signature):
             raise KeyRefused("bad_signature", f"this request is not signed by `{asked.by}`")
         self._check_fresh(asked.by, question)
+        proved(asked.by)
         try:
             key_id = parse_key_id(question.key_id)
         except SealingError as error:
@@ -164,29 +166,26 @@ class Nonces:
             order.append((now, nonce))
 
 
-class KeyService(LoopbackServer):
+class KeyService(Service):
     """The HTTP server around `KeyAnswers`."""
 
-    look_sec = 0.1
-
-    def __init__(self, answers: KeyAnswers, run_dir: Path, port: int = 0) -> None:
+    def __init__(self, answers: KeyAnswers, run_dir: Path, port: int = 0, network: Network | None = None) -> None:
         """``port`` 0 picks a free one. Raises Unavailable when the port is taken."""
-        taken = "cannot use port {port} ({reason}); choose another one, or 0"
-        super().__init__(_handler(answers), port, taken, run_dir / ENDPOINT_FILE)
+        super().__init__(_handler(answers), "keys", run_dir / ENDPOINT_FILE, port, network)
         write_private(run_dir / ENDPOINT_FILE, self.endpoint.encode() + b"\n", replace=True)
 
 
-def _handler(answers: KeyAnswers) -> type[Handler]:
-    class KeyHandler(Handler):
+def _handler(answers: KeyAnswers) -> type[ServiceHandler]:
+    class KeyHandler(ServiceHandler):
         protocol_version = "HTTP/1.1"  # who asks for a key asks for more: the connection stays open
         timeout = CONNECTION_SEC_MAX
 
         def do_POST(self) -> None:  # noqa: N802  # the base class names it so
-            status, found = _reply(answers, self.path, self._body)
+            status, found = _reply(self.path, lambda: answers.key(self._body(), self.proved))
             headers = {"Content-Type": "application/json", "Cache-Control": "no-store"}
             if status != HTTPStatus.OK:  # the question may not have been read
                 headers["Connection"] = "close"
-            self.answer(status, json.dumps(found).encode(), headers)
+            self.answer(status, msgspec.json.encode(found), headers)
 
         def _body(self) -> bytes:
             text = self.headers.get("Content-Length", "")
@@ -198,11 +197,11 @@ def _handler(answers: KeyAnswers) -> type[Handler]:
     return KeyHandler
 
 
-def _reply(answers: KeyAnswers, path: str, body: Callable[[], bytes]) -> tuple[HTTPStatus, dict[str, str]]:
+def _reply(path: str, answer: Callable[[], bytes]) -> tuple[HTTPStatus, object]:
     if path != PATH:
         return HTTPStatus.NOT_FOUND, {"code": "nothing_here", "error": f"unknown address; use `POST {PATH}`"}
     try:
-        return HTTPStatus.OK, {"key": encoded_key(answers.key(body()))}
+        return HTTPStatus.OK, Key(answer())
     except KeyRefused as error:
         return _STATUS.get(error.code, HTTPStatus.UNAUTHORIZED), {"code": error.code, "error": str(error)}
     except KeyErased as error:

@@ -31,6 +31,7 @@ PARKED_FOR_EACH_JOB: Final = 4
 """Messages of workers that `outputs` may read before their grant after a crash. What does not fit is refused and lost,
 so this covers a start, signs of life and an output for every open job of an agent."""
 _WORD: Final = re.compile(r"[a-z0-9][a-z0-9_-]*")
+_SERVICE_URL: Final = r"^(https://[^\s/]+:[0-9]{1,5})?$"
 RESERVED: Final = frozenset(
     {spec.name.split(".")[0] for spec in TOPICS}
     | {role for spec in TOPICS for role in spec.writers | spec.readers}
@@ -78,8 +79,18 @@ class Settings(BaseSettings):
     """URL of a ClickHouse server; empty for the embedded ClickHouse."""
     archive_dir: Path | None = None
     """Folder where `sluicegate archive` keeps the log for longer than Kafka does."""
+    keys_host: str = ""
+    """Address on which the key service listens for other hosts, with TLS; empty for this machine only."""
+    keys_port: int = Field(default=0, ge=0, le=65_535)
+    """Port of the key service; 0 takes a free one."""
+    keys_url: str = Field(default="", pattern=_SERVICE_URL)
+    """Where the key service is, `https://host:port`; empty for the one that runs in `run_dir`."""
+    audit_host: str = ""
+    """Address on which the projector answers audit queries of other hosts, with TLS; empty for this machine only."""
+    audit_url: str = Field(default="", pattern=_SERVICE_URL)
+    """Where audit queries are answered, `https://host:port`; empty for the projector that runs in `run_dir`."""
     audit_port: int = Field(default=0, ge=0, le=65_535)
-    """Port for audit queries over HTTP, on this machine only; 0 takes a free one."""
+    """Port for audit queries over HTTP; 0 takes a free one."""
     web_port: int = Field(default=0, ge=0, le=65_535)
     """Port of the reviewers' page, on this machine only; 0 takes a free one and keeps it."""
     door_host: str = "127.0.0.1"

@@ -59,7 +59,7 @@ def verify(
             report, read = verify_since(found, checkpoint, whole or bool(room), out)
         if copy is not None and read is not None:
             _copied(out, copy, read)
-        wanted = (found.run_dir / ENDPOINT_FILE).exists() if room is None else room
+        wanted = (found.audit_url or (found.run_dir / ENDPOINT_FILE).exists()) if room is None else room
         if read is not None and wanted:
             try:
                 rows = _compared(out, found, read, report)

@@ -19,6 +19,7 @@ from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.streams.keys.store import KeyStore, key_store_path
+from sluicegate.streams.keys.tls import make_service_secrets
 
 if TYPE_CHECKING:
     from sluicegate.infra.broker import EmbeddedBroker
@@ -65,6 +66,7 @@ def prepare(settings: Settings, folder: Path, operator: str = OPERATOR, *, keep:
 
     keys.make_master(settings)
     keys.make_audit_master(settings)
+    make_service_secrets(settings)
     keys.new_oversight(settings)
     for service in keys.SIGNING_SERVICES:
         keys.new_service(settings, service)

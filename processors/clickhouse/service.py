@@ -1,8 +1,8 @@
-"""The audit service: it answers the `audit` commands over loopback.
+"""The audit service: it answers the `audit` commands and the reviewers' page.
 
 It runs in the projector's process, because only one process can open the embedded ClickHouse. Every request needs the
-token from the run folder (mode 0600, new at each start). Auditors' SQL is checked by `query` and uses a read-only
-connection. ClickHouse's own clients are answered at `/`, by `http`.
+token from the run folder (mode 0600, new at each start), or the lasting one that other hosts get. Auditors' SQL is
+checked by `query` and uses a read-only connection. ClickHouse's own clients are answered at `/`, by `http`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,6 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 from email.message import Message
 from http import HTTPStatus
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import parse_qs
 
@@ -41,8 +40,9 @@ from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.logins import kafka_config
+from sluicegate.streams.keys.tls import audit_token, server_context
 from sluicegate.streams.log.clickhouse import QUERY_ROWS_MAX, Answer, QueryFailed, ReadingRoom, database_name, store_dsn
-from sluicegate.streams.process.loopback import Handler, LoopbackServer
+from sluicegate.streams.process.network import Network, Service, ServiceHandler
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -162,15 +162,16 @@ def _engine_says() -> Iterator[None]:
         raise BadInput(f"the query failed: {error}") from None
 
 
-class AuditService(LoopbackServer):
+class AuditService(Service):
     """The HTTP server around an `Audit`."""
 
-    def __init__(self, audit: Audit, run_dir: Path, port: int = 0) -> None:
-        """``port`` 0 picks a free one. Raises Unavailable when the port is taken."""
+    def __init__(self, audit: Audit, settings: Settings) -> None:
+        """Raises Unavailable when the port is taken, and BadInput if a file for `audit_host` is missing."""
         self.audit = audit
-        token = secrets.token_urlsafe(32)
-        taken = "cannot use port {port} ({reason}); set `audit_port` to another one, or to 0 for any free port"
-        super().__init__(_handler(audit, token), port, taken, run_dir / ENDPOINT_FILE)
+        run_dir, token = settings.run_dir, secrets.token_urlsafe(32)
+        network = Network(settings.audit_host, server_context(settings, "audit")) if settings.audit_host else None
+        tokens = [token] if network is None else [token, audit_token(settings)]
+        super().__init__(_handler(audit, tokens), "audit", run_dir / ENDPOINT_FILE, settings.audit_port, network)
         write_private(run_dir / TOKEN_FILE, token.encode() + b"\n", replace=True)
         write_private(run_dir / ENDPOINT_FILE, self.endpoint.encode() + b"\n", replace=True)
 
@@ -190,7 +191,7 @@ def serve(
         room.prepare(ddl)
         codec = Codec(registry_for(settings.registry_url))
         projector = Projector(kafka_config(settings, "projector"), settings.tenant, room, codec)
-        with AuditService(Audit(room, projector), settings.run_dir, settings.audit_port) as service:
+        with AuditService(Audit(room, projector), settings) as service:
             service.start()
             on_start(projector)
             projector.run(stop)
@@ -211,8 +212,8 @@ def _given_token(headers: Message) -> bytes:
     return rest.encode("utf-8", "replace")
 
 
-def _handler(audit: Audit, token: str) -> type[Handler]:
-    class AuditHandler(Handler):
+def _handler(audit: Audit, tokens: Sequence[str]) -> type[ServiceHandler]:
+    class AuditHandler(ServiceHandler):
         timeout = CONNECTION_SEC_MAX
 
         def do_GET(self) -> None:  # noqa: N802  # the base class names it so
@@ -223,8 +224,11 @@ def _handler(audit: Audit, token: str) -> type[Handler]:
 
         def _answer(self, method: str) -> None:
             for_clickhouse = self.path.partition("?")[0] in PATHS
-            if not hmac.compare_digest(_given_token(self.headers), token.encode()):
-                text = f"wrong token; read `{TOKEN_FILE}` in the run folder again, it changes at each start"
+            known = any(hmac.compare_digest(_given_token(self.headers), token.encode()) for token in tokens)
+            if known:
+                self.proved(self.client_address[0])
+            if not known:
+                text = f"wrong token; read `{TOKEN_FILE}` again, it changes at each start; enrol another host anew"
                 reply = _json_reply(HTTPStatus.UNAUTHORIZED, {"error": text})
                 if for_clickhouse:
                     reply = refusal(HTTPStatus.UNAUTHORIZED, text, X_ClickHouse_Exception_Code=AUTHENTICATION_FAILED)

@@ -1,4 +1,4 @@
-"""How to ask the key service for a key: a signed HTTP request on this machine, with a time and a nonce.
+"""How to ask the key service for a key: a signed HTTP request, with a time and a nonce.
 
 The body is JSON, ``{"question": base64, "by": key id, "signature": base64}``. The signature covers the exact bytes of
 the question and a fixed prefix, so that the signature of a record is never valid here. Agents and people sign with
@@ -7,15 +7,14 @@ their usual key, a pool of workers with ``keys/pool.<pool>.key``.
 
 from __future__ import annotations
 
-import base64
-import binascii
 import secrets
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import SealingError
+from sluicegate.schemas.key_tree import SEED_BYTES
 from sluicegate.schemas.payload import framed
 from sluicegate.streams.keys.identity import Signer
 
@@ -45,6 +44,12 @@ class KeyQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     request_id: str | None = None
     issued_at_ms: int
     nonce: str
+
+
+class Key(msgspec.Struct):
+    """The answer with one key."""
+
+    key: Annotated[bytes, msgspec.Meta(min_length=SEED_BYTES, max_length=SEED_BYTES)]
 
 
 class Asked(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -84,16 +89,3 @@ def parse_asked(body: bytes) -> tuple[Asked, KeyQuestion]:
     if not NONCE_CHARS_MIN <= len(question.nonce) <= NONCE_CHARS_MAX:
         raise KeyRefused("malformed", f"the nonce must have {NONCE_CHARS_MIN} to {NONCE_CHARS_MAX} characters")
     return asked, question
-
-
-def encoded_key(leaf: bytes) -> str:
-    """Write a key for an answer."""
-    return base64.b64encode(leaf).decode()
-
-
-def decoded_key(text: str) -> bytes:
-    """Read a key from an answer. Raises SealingError."""
-    try:
-        return base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError):
-        raise SealingError("the key service did not return a key; see its log") from None

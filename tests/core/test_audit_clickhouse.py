@@ -19,6 +19,7 @@ from sluicegate.infra.clickhouse import ddl
 from sluicegate.processors.clickhouse.projector import Projector, Status
 from sluicegate.processors.clickhouse.service import BODY_BYTES_MAX, Audit, AuditService
 from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.settings import Settings
 
 DATABASE: Final = "sluicegate_escapes"
 CANARY: Final = "/tmp/sluicegate-canary"  # noqa: S108  # never made: that is what is tested
@@ -86,7 +87,7 @@ def door(chdb_dsn: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Do
         ],
     )
     run_dir = tmp_path_factory.mktemp("door")
-    service = AuditService(Audit(room, cast(Projector, Standing())), run_dir)
+    service = AuditService(Audit(room, cast(Projector, Standing())), Settings(run_dir=run_dir))
     service.start()
     yield Door(service, run_dir, room)
     service.stop()

@@ -13,6 +13,8 @@ from fixtures_clickhouse import project, record, sample
 from sluicegate.clients.auditor import Auditor
 from sluicegate.processors.clickhouse.service import BODY_BYTES_MAX, Audit, AuditService
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.keys.folder import keys_dir, write_private
+from sluicegate.streams.keys.tls import make_service_secrets
 from sluicegate.streams.log.clickhouse import ReadingRoom
 from sluicegate.streams.settings import Settings
 
@@ -46,7 +48,7 @@ def service(room: ReadingRoom, settings: Settings) -> Iterator[AuditService]:
             record("job.decisions", 1, sample("Decision", job_id="j & co?", decision="DENY", reason="no \u2603")),
         ],
     )
-    found = AuditService(Audit(room), settings.run_dir)
+    found = AuditService(Audit(room), settings)
     found.start()
     yield found
     found.stop()
@@ -100,7 +102,7 @@ def test_the_token_is_for_its_owner_only(service: AuditService, settings: Settin
     assert stat.S_IMODE(settings.run_dir.stat().st_mode) == 0o700
     first = token.read_text()
     assert len(first.strip()) >= 40
-    other = AuditService(service.audit, settings.run_dir)
+    other = AuditService(service.audit, settings)
     other.stop()
     assert token.read_text() != first
 
@@ -131,3 +133,18 @@ def test_an_endpoint_elsewhere_is_not_asked(service: AuditService, settings: Set
     assert service.endpoint
     with pytest.raises(Unavailable, match="not an address on this machine"):
         Auditor(settings).query("SELECT 1")
+
+
+def test_another_host_asks_with_certificate_and_lasting_token(room: ReadingRoom, tmp_path: Path) -> None:
+    """It needs those two files and nothing else, and another token gets nothing."""
+    here = Settings(run_dir=tmp_path / "here", audit_host="127.0.0.2")
+    make_service_secrets(here)
+    with AuditService(Audit(room), here) as service:
+        service.start()
+        there = Settings(run_dir=tmp_path / "there", audit_url=f"https://127.0.0.2:{service.network_port}")
+        for name in ("audit.crt", "audit.token"):
+            write_private(keys_dir(there) / name, (keys_dir(here) / name).read_bytes())
+        assert Auditor(there).query("SELECT 1").rows == [[1]]
+        write_private(keys_dir(there) / "audit.token", b"x" * 43)
+        with pytest.raises(Unavailable, match="wrong token"):
+            Auditor(there).query("SELECT 1")

@@ -18,12 +18,13 @@ import msgspec
 import pytest
 
 from sluicegate.clients.jobs import keys as key_client
-from sluicegate.clients.jobs.keys import ServiceKeyring, endpoint_of
+from sluicegate.clients.jobs.keys import ServiceKeyring
 from sluicegate.processors import key_service
 from sluicegate.processors.key_service import KeyAnswers, KeyService, Nonces
 from sluicegate.schemas.errors import BadInput, KeyErased, SealingError, Unavailable
 from sluicegate.schemas.key_ids import job_key, quarantine_key
 from sluicegate.schemas.payload import SALT_BYTES
+from sluicegate.streams.keys.client import KeyClient, endpoint_of
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, HmacKey, Signer, Verifier
 from sluicegate.streams.keys.request import (
     BODY_BYTES_MAX,
@@ -31,7 +32,6 @@ from sluicegate.streams.keys.request import (
     KeyQuestion,
     KeyRefused,
     asked_by,
-    decoded_key,
     new_nonce,
     question_message,
 )
@@ -79,7 +79,7 @@ class World:
         self.service.start()
 
     def keyring(self, signer: Signer, **more: Any) -> ServiceKeyring:
-        return ServiceKeyring(lambda: self.service.endpoint, signer, TENANT, **more)
+        return ServiceKeyring(KeyClient(lambda: self.service.endpoint, signer, TENANT), **more)
 
     def post(self, body: bytes, path: str = "/key", method: str = "POST", **headers: str) -> tuple[int, dict[str, Any]]:
         """What the service answers to any bytes at all."""
@@ -310,7 +310,7 @@ def test_the_endpoint_is_for_its_owner_and_on_this_host(world: World, tmp_path: 
     assert stat.S_IMODE((run_dir / "keys-endpoint").stat().st_mode) == 0o600
     assert endpoint_of(run_dir) == world.service.endpoint
     with pytest.raises(Unavailable, match="not an address on this machine"):
-        ServiceKeyring(lambda: "http://203.0.113.1:80", SUPPORT, TENANT).leaf(key_of("j"))
+        ServiceKeyring(KeyClient(lambda: "http://203.0.113.1:80", SUPPORT, TENANT)).leaf(key_of("j"))
     with pytest.raises(Unavailable, match="cannot use port"):
         KeyService(world.answers, run_dir, int(world.service.endpoint.rpartition(":")[2]))
     world.service.stop()
@@ -320,10 +320,11 @@ def test_the_endpoint_is_for_its_owner_and_on_this_host(world: World, tmp_path: 
         world.keyring(SUPPORT).leaf(key_of("j"))
 
 
-def test_an_answer_that_holds_no_key_is_an_error() -> None:
+def test_an_answer_that_holds_no_key_is_an_error(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever listens there: no key of another form is ever used."""
-    with pytest.raises(SealingError, match="did not return a key"):
-        decoded_key("no base64")
+    monkeypatch.setattr(key_service, "_reply", lambda *_: (200, {"key": "c2hvcnQ="}))
+    with pytest.raises(Unavailable, match="length >= 32"):
+        world.keyring(SUPPORT).leaf(key_of("j"))
 
 
 def test_many_askers_at_once_get_the_right_keys(world: World) -> None:
@@ -366,12 +367,14 @@ def test_an_erasure_beside_a_running_service_holds_for_the_next_question(tmp_pat
         assert service.stdin is not None
         assert service.stdout is not None
         endpoint = service.stdout.readline().strip()
-        sealed = ServiceKeyring(lambda: endpoint, SUPPORT, TENANT, creates=True).seal(b"{}", SALT, key_of("j"))
-        assert ServiceKeyring(lambda: endpoint, SUPPORT, TENANT).open(sealed) == (b"{}", SALT)
+        sealed = ServiceKeyring(KeyClient(lambda: endpoint, SUPPORT, TENANT), creates=True).seal(
+            b"{}", SALT, key_of("j")
+        )
+        assert ServiceKeyring(KeyClient(lambda: endpoint, SUPPORT, TENANT)).open(sealed) == (b"{}", SALT)
         store = KeyStore(run_dir / "keystore.db")
         store.erase_job(TENANT, "support", "j", "asked to", "operator/omar")
         with pytest.raises(KeyErased):
-            ServiceKeyring(lambda: endpoint, SUPPORT, TENANT).open(sealed)
+            ServiceKeyring(KeyClient(lambda: endpoint, SUPPORT, TENANT)).open(sealed)
         service.stdin.close()
     assert service.returncode == 0
     with pytest.raises(BadInput, match="no key store"):

@@ -17,13 +17,14 @@ from world import World, agent_key, policy_files
 
 from sluicegate.clients.grants.attempts import Attempt, Finished
 from sluicegate.clients.handler.judging import Judgement, Lapse, Refuse, Wait, judge_grant
-from sluicegate.clients.jobs.keys import ServiceKeyring, endpoint_of, keyring_of
+from sluicegate.clients.jobs.keys import ServiceKeyring, keyring_of
 from sluicegate.clients.worker import Worker
 from sluicegate.schemas.errors import KeyErased, SluicegateError, Unavailable
 from sluicegate.schemas.events import Ended, Output, Progressed, Sealed
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.sealing import AES_256_GCM, NoKeyring
 from sluicegate.streams.keys import file as key_file
+from sluicegate.streams.keys.client import KeyClient, endpoint_of
 from sluicegate.streams.keys.identity import HmacKey
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
 from sluicegate.streams.settings import Settings
@@ -134,9 +135,9 @@ def test_an_agent_waits_for_a_key_service_that_comes_back(tmp_path: Path) -> Non
         raise KeyErased("a service that answers")
 
     with pytest.raises(KeyErased, match="that answers"):
-        ServiceKeyring(endpoint, SIGNER, "default", patience_sec=5).leaf(KEY_ID)
+        ServiceKeyring(KeyClient(endpoint, SIGNER, "default"), patience_sec=5).leaf(KEY_ID)
     with pytest.raises(Unavailable, match="start `sluicegate up`, or `sluicegate run keys`"):
-        ServiceKeyring(lambda: endpoint_of(tmp_path), SIGNER, "default", patience_sec=0.1).leaf(KEY_ID)
+        ServiceKeyring(KeyClient(lambda: endpoint_of(tmp_path), SIGNER, "default"), patience_sec=0.1).leaf(KEY_ID)
 
 
 def test_who_asks_for_many_keys_is_not_kept_by_a_service_that_is_silent(tmp_path: Path) -> None:
@@ -147,7 +148,7 @@ def test_who_asks_for_many_keys_is_not_kept_by_a_service_that_is_silent(tmp_path
         asked.append(1)
         return endpoint_of(tmp_path)
 
-    keys = ServiceKeyring(endpoint, SIGNER, "default")
+    keys = ServiceKeyring(KeyClient(endpoint, SIGNER, "default"))
     for _ in range(5):
         with pytest.raises(Unavailable, match="does not run here"):
             keys.leaf(KEY_ID)

@@ -54,7 +54,7 @@ class Compared:
     def __init__(self, room: ReadingRoom, records: list[Record], run_dir: Path) -> None:
         self.room = room
         self.records = records
-        self.service = AuditService(Audit(room), run_dir)
+        self.service = AuditService(Audit(room), Settings(run_dir=run_dir))
         self.service.start()
         self.auditor = Auditor(Settings(run_dir=run_dir))
         project(room, records)

@@ -1,0 +1,121 @@
+"""Asks the key service, on this machine or on another host."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import os
+import ssl
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import msgspec
+
+from sluicegate.schemas.codec import from_json
+from sluicegate.schemas.errors import KeyErased, SealingError, SluicegateError, Unavailable
+from sluicegate.streams.keys.identity import Signer
+from sluicegate.streams.keys.request import ENDPOINT_FILE, PATH, KeyQuestion, KeyRefused, asked_by, new_nonce
+from sluicegate.streams.keys.tls import client_context, connection_to
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+T = TypeVar("T", bound=msgspec.Struct)
+ANSWER_SEC_MAX: Final = 15.0
+ANSWER_BYTES_MAX: Final = 1_000_000
+PASSING: Final = ("unavailable", "too_many", "stale")
+"""Temporary errors of the key service: asking again may help."""
+_START: Final = "start `sluicegate up`, or `sluicegate run keys`"
+
+
+def endpoint_of(run_dir: Path) -> str:
+    """The address of the key service, from the run folder. Raises Unavailable if it does not run on this machine."""
+    try:
+        return (run_dir / ENDPOINT_FILE).read_text("utf-8").strip()
+    except OSError:
+        raise Unavailable(
+            f"the key service does not run here (no `{ENDPOINT_FILE}` in `{run_dir}`); {_START}, or set `keys_url`"
+        ) from None
+
+
+def key_client(settings: Settings, signer: Signer, answer_sec_max: float = ANSWER_SEC_MAX) -> KeyClient:
+    """A client of the key service that the settings name. Raises BadInput for `keys_url` without the certificate."""
+    url, run_dir = settings.keys_url, Path(settings.run_dir)
+    tls = client_context(settings, "keys") if url else None
+    return KeyClient(lambda: url or endpoint_of(run_dir), signer, settings.tenant, tls, answer_sec_max)
+
+
+class KeyClient:
+    """Sends the signed questions of one principal, over connections that stay open. Thread-safe; survives a fork."""
+
+    def __init__(
+        self,
+        endpoint: Callable[[], str],
+        signer: Signer,
+        tenant: str,
+        tls: ssl.SSLContext | None = None,
+        answer_sec_max: float = ANSWER_SEC_MAX,
+    ) -> None:
+        """``endpoint`` returns the address; it is called each time, because a restarted service has another port."""
+        self._endpoint, self._signer, self._tenant = endpoint, signer, tenant
+        self._tls, self._answer_sec_max = tls, answer_sec_max
+        self._lock = threading.Lock()
+        self._idle: list[tuple[int, str, http.client.HTTPConnection]] = []
+        """Open connections that nobody uses at the moment, with the process that opened each and its address."""
+
+    def ask(self, answer: type[T], bytes_max: int = ANSWER_BYTES_MAX, **fields: Any) -> T:
+        """The answer to a `KeyQuestion` with these fields.
+
+        Raises KeyRefused, KeyErased, SealingError for a key that never existed, and Unavailable without an answer.
+        """
+        endpoint = self._endpoint()  # first, because a service does not answer questions from before its start
+        now_ms = time.time_ns() // 1_000_000
+        question = KeyQuestion(tenant=self._tenant, issued_at_ms=now_ms, nonce=new_nonce(), **fields)
+        kept = self._kept(endpoint)
+        connection = kept or connection_to(endpoint, self._tls, self._answer_sec_max)
+        try:
+            connection.request("POST", PATH, asked_by(self._signer, question), {"Content-Type": "application/json"})
+            response = connection.getresponse()
+            content = response.read(bytes_max)
+            if response.status != http.HTTPStatus.OK:
+                connection.close()
+                raise _error(response.status, content)
+            found: T = from_json(content, answer)
+        except ssl.SSLCertVerificationError as error:
+            raise Unavailable(
+                f"`{endpoint}` does not have the certificate of this tenant's key service ({error.verify_message}); "
+                "check `keys_url`, or enrol this host anew"
+            ) from None
+        except (OSError, ValueError, msgspec.MsgspecError, http.client.HTTPException) as error:
+            connection.close()
+            if kept is not None and not isinstance(error, TimeoutError):
+                return self.ask(answer, bytes_max, **fields)  # the service closes what was idle
+            raise Unavailable(f"the key service does not answer at `{endpoint}` ({error}); {_START}") from None
+        with self._lock:
+            self._idle.append((os.getpid(), endpoint, connection))
+        return found
+
+    def _kept(self, endpoint: str) -> http.client.HTTPConnection | None:
+        with self._lock:
+            while self._idle:
+                pid, address, connection = self._idle.pop()
+                if (pid, address) == (os.getpid(), endpoint):
+                    return connection
+                connection.close()
+        return None
+
+
+def _error(status: int, content: bytes) -> SluicegateError:
+    try:
+        found = json.loads(content)
+        code, text = str(found["code"]), str(found["error"])
+    except (ValueError, KeyError, TypeError):
+        return Unavailable(f"the key service failed with HTTP status {status}; see its log")
+    if code == "erased":
+        return KeyErased(text)
+    if code == "unknown_unit":
+        return SealingError(text)
+    return Unavailable(text) if code in PASSING else KeyRefused(code, text)

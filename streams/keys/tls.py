@@ -1,0 +1,127 @@
+"""How the key service and the audit service are reached: in clear on this machine, with pinned TLS from others.
+
+Each service has a self-signed certificate of its own, so neither can pose as the other. ``<service>.tls`` holds it with
+its private key, for the service alone. ``<service>.crt`` holds the certificates that clients accept. They accept no
+other, so host names and certificate authorities play no part.
+"""
+
+from __future__ import annotations
+
+import datetime
+import http.client
+import os
+import secrets
+import ssl
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final, Literal
+
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.keys.folder import keys_dir, secret, write_private
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+Service = Literal["keys", "audit"]
+SERVICES: Final[tuple[Service, ...]] = ("keys", "audit")
+AUDIT_TOKEN: Final = "audit.token"
+"""The file of the token with which other hosts ask the audit service."""
+VALID_DAYS: Final = 3_650
+_REMEDY: Final = "run `sluicegate up` once, or on another host use a file of `sluicegate enrol`"
+_CERTIFICATE: Final = b"-----BEGIN CERTIFICATE-----"
+_LOCAL: Final = "http://127.0.0.1:"
+
+
+def make_service_secrets(settings: Settings) -> None:
+    """Make the certificates of both services and the audit token, where they are missing."""
+    write_private(keys_dir(settings) / AUDIT_TOKEN, secrets.token_urlsafe(32).encode(), replace=False)
+    for service in SERVICES:
+        write_private(keys_dir(settings) / f"{service}.tls", _new_certificate(service), replace=False)
+        _accept(settings, service)
+
+
+def add_certificate(settings: Settings, service: Service) -> None:
+    """Make the next certificate of a service. Clients accept it beside the one in use. Raises BadInput without one."""
+    secret(settings, f"{service}.tls", _REMEDY)
+    write_private(keys_dir(settings) / f"{service}.next.tls", _new_certificate(service), replace=False)
+    _accept(settings, service)
+
+
+def switch_certificate(settings: Settings, service: Service) -> None:
+    """Put the next certificate in use, and accept only that. Raises BadInput if there is none."""
+    try:
+        (keys_dir(settings) / f"{service}.next.tls").replace(keys_dir(settings) / f"{service}.tls")
+    except FileNotFoundError:
+        raise BadInput(f"`{service}` has no next certificate; run this without --switch first") from None
+    _accept(settings, service)
+
+
+def _accept(settings: Settings, service: Service) -> None:
+    held = [path.read_bytes() for path in sorted(keys_dir(settings).glob(f"{service}.*tls"))]
+    public = [_CERTIFICATE + each.partition(_CERTIFICATE)[2] for each in held]
+    write_private(keys_dir(settings) / f"{service}.crt", b"".join(public))
+
+
+def _new_certificate(service: Service) -> bytes:
+    """A private key and then its certificate, as PEM."""
+    from cryptography import x509
+    from cryptography.hazmat.primitives import hashes
+    from cryptography.hazmat.primitives.asymmetric import ec
+    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+    key, now = ec.generate_private_key(ec.SECP256R1()), datetime.datetime.now(datetime.UTC)
+    # OpenSSL finds a trusted certificate by its name, so two that are accepted together need different ones.
+    name = x509.Name.from_rfc4514_string(f"CN=sluicegate {service} {secrets.token_hex(8)}")
+    valid = now - datetime.timedelta(days=1), now + datetime.timedelta(days=VALID_DAYS)
+    certificate = (
+        x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number(), *valid)
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .sign(key, hashes.SHA256())
+    )
+    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()) + certificate.public_bytes(Encoding.PEM)
+
+
+def audit_token(settings: Settings) -> str:
+    """The token for the audit service on another host. Raises BadInput if it is missing or short."""
+    token = secret(settings, AUDIT_TOKEN, _REMEDY).decode("ascii", "ignore").strip()
+    if len(token) < 32:
+        raise BadInput(f"`{AUDIT_TOKEN}` has fewer than 32 characters; delete it, and {_REMEDY}")
+    return token
+
+
+def server_context(settings: Settings, service: Service) -> ssl.SSLContext:
+    """TLS for a service. Raises BadInput if its file is missing or damaged."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    with os.fdopen(os.memfd_create("tls"), "wb", buffering=0) as file:  # `ssl` reads a private key only from a file
+        file.write(secret(settings, f"{service}.tls", _REMEDY))
+        try:
+            context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+        except ssl.SSLError:
+            raise BadInput(f"`{service}.tls` is not a private key with its certificate; restore it") from None
+    return context
+
+
+def client_context(settings: Settings, service: Service) -> ssl.SSLContext:
+    """TLS that accepts only this service of this tenant. Raises BadInput if its file is missing or damaged."""
+    try:
+        return _pinned(secret(settings, f"{service}.crt", _REMEDY))
+    except (ssl.SSLError, ValueError):
+        raise BadInput(f"`{service}.crt` holds no certificate; {_REMEDY}") from None
+
+
+@lru_cache(maxsize=8)
+def _pinned(certificates: bytes) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.check_hostname = False
+    context.load_verify_locations(cadata=certificates.decode("ascii"))
+    return context
+
+
+def connection_to(url: str, tls: ssl.SSLContext | None, timeout_sec: float) -> http.client.HTTPConnection:
+    """A connection that is not open yet and uses no proxy. Raises Unavailable for another host without TLS."""
+    if tls is not None:
+        return http.client.HTTPSConnection(url.removeprefix("https://"), timeout=timeout_sec, context=tls)
+    if not (url.startswith(_LOCAL) and url.removeprefix(_LOCAL).isdigit()):
+        raise Unavailable(f"`{url[:80]}` is not an address on this machine; start the service again")
+    return http.client.HTTPConnection(url.removeprefix("http://"), timeout=timeout_sec)
