@@ -20,7 +20,7 @@ from sluicegate.cli.light import INTERRUPTED, LIGHT, run_light, version_line
 from sluicegate.cli.log.archive import archive
 from sluicegate.cli.log.dead_letters import dead_letters
 from sluicegate.cli.log.tail import tail
-from sluicegate.cli.operate import agents, control, draft, kafka
+from sluicegate.cli.operate import agents, control, draft, enrol, kafka
 from sluicegate.cli.operate.erase import erase
 from sluicegate.cli.operate.run import run as run_processor
 from sluicegate.cli.operate.up import up
@@ -28,7 +28,13 @@ from sluicegate.cli.policy import activation, enforce, impact, new, offline
 from sluicegate.cli.printing import output
 from sluicegate.schemas.errors import SluicegateError
 
-RUN, WORK, RULES, CHECK = PANELS = ("Run", "Jobs and approvals", "Policies and agents", "Audit and maintenance")
+RUN, HOSTS, WORK, RULES, CHECK = PANELS = (
+    "Run",
+    "Several hosts",
+    "Jobs and approvals",
+    "Policies and agents",
+    "Audit and maintenance",
+)
 
 
 class Panels(typer.core.TyperGroup):
@@ -70,7 +76,9 @@ app.command("run", rich_help_panel=RUN)(run_processor)
 app.command(rich_help_panel=RUN)(tail)
 for name, (_, summary) in LIGHT.items():  # only for the list of commands: they read their own arguments
     app.command(name, help=summary, rich_help_panel=RUN)(lambda: None)
-app.add_typer(kafka.app, name="kafka", rich_help_panel=RUN)
+app.add_typer(kafka.app, name="kafka", rich_help_panel=HOSTS)
+for about_hosts in (enrol.init, enrol.enrol, enrol.revoke, enrol.members):
+    app.command(rich_help_panel=HOSTS)(about_hosts)
 app.add_typer(job.app, name="job", rich_help_panel=WORK)
 app.add_typer(workflow.app, name="workflow", rich_help_panel=WORK)
 app.add_typer(approvals.app, name="approvals", rich_help_panel=WORK)

@@ -12,7 +12,7 @@ import msgspec
 
 from sluicegate.clients.signing import SigningClient
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import BadInput, Unavailable, Undecodable
+from sluicegate.schemas.errors import Unavailable, Undecodable
 from sluicegate.schemas.events import (
     Acknowledged,
     Command,
@@ -106,9 +106,8 @@ class Operator(SigningClient):
 
     def publish_snapshot(self, snapshot: Snapshot, git_commit: str | None, git_dirty: bool) -> Published:
         """Publish a policy snapshot. It has no effect before `activate`. Raises BadInput on an enrolled host."""
-        if self._settings.enrolment is not None:
-            # Snapshots and enrolments are in two topics, so processes could disagree about which came first.
-            raise BadInput(f"{self._settings.enrolment}; publish policies on the host that enrolled it")
+        # Snapshots and enrolments are in two topics, so processes could disagree about which came first.
+        self._settings.refuse_if_enrolled("publish policies")
         event = SnapshotPublished(
             name=snapshot.name,
             digest=snapshot.digest,

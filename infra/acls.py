@@ -14,6 +14,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.changelog import WATCH_CHANGELOG, changelog_prefix, changelogs
 from sluicegate.streams.contract.topics import APPLICATIONS, TIMER_OWNERS, TOPICS, TopicSpec, names, physical
+from sluicegate.streams.keys.enrolment import users_of
 from sluicegate.streams.keys.logins import DOOR, READER, SERVICES
 
 Resource = Literal["TOPIC", "GROUP", "TRANSACTIONAL_ID"]
@@ -97,6 +98,12 @@ def rights_of(tenant: str, login: str, pools: Iterable[str]) -> Iterator[Right]:
     if role in GROUP_WATCHERS:
         for name in APPLICATIONS:
             yield Right(own, "GROUP", "LITERAL", physical(tenant, name), "DESCRIBE")
+
+
+def member_rights(tenant: str, login: str, pools: tuple[str, ...]) -> set[Right]:
+    """The rights of an enrolled host's login (named without the tenant): those of its role."""
+    own = physical(tenant, login)
+    return {Right(own, *right[1:]) for user in users_of(login) for right in rights_of(tenant, user, pools)}
 
 
 def _members(spec: TopicSpec, pools: tuple[str, ...]) -> list[str]:

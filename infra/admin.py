@@ -7,7 +7,7 @@ Topics are never changed; a difference is reported instead.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -24,11 +24,12 @@ from confluent_kafka.admin import (
     ResourceType,
     ScramCredentialInfo,
     ScramMechanism,
+    UserScramCredentialDeletion,
     UserScramCredentialUpsertion,
 )
 
 from sluicegate.infra import acls
-from sluicegate.infra.plan.wanted import IN_SYNC, SCRAM_ITERATIONS, in_sync_min, wanted_topics
+from sluicegate.infra.plan.wanted import IN_SYNC, SCRAM_ITERATIONS, in_sync_min, members_plan, wanted_topics
 from sluicegate.infra.quotas import ensure_quotas
 from sluicegate.infra.retention import is_archived
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
@@ -156,10 +157,30 @@ def add_agent_login(settings: Settings, agent_id: str) -> None:
     _ensure_rights(set(acls.rights_of(settings.tenant, login, settings.pools)), client)
 
 
+def ensure_members(settings: Settings, members: Sequence[str], client: AdminClient | None = None) -> None:
+    """Set up quotas, logins and rights of enrolled hosts (logins without the tenant)."""
+    if members:
+        client = _used(client, settings)
+        ensure_quotas(settings, members)
+        ensure_users(settings, members, client)
+        _ensure_rights(set(members_plan(settings, members).rights), client)
+
+
+def remove_logins(settings: Settings, logins: Sequence[str]) -> None:
+    """Delete these logins (Kafka names), if they exist. Rights go first: only that affects open connections."""
+    client = admin_client(settings)
+    _await_all(client.delete_acls(list(map(rules_of, logins)), request_timeout=ANSWER_SEC_MAX), "remove access rules")
+    if (mechanism := _MECHANISMS.get(settings.sasl_mechanism)) is not None:
+        gone = client.alter_user_scram_credentials([UserScramCredentialDeletion(login, mechanism) for login in logins])
+        _await_all(gone, "delete logins", passing={KafkaError.RESOURCE_NOT_FOUND})
+    _until(lambda: not _bindings(client, logins), "removed rights")
+
+
 def known_agents(settings: Settings) -> list[str]:
     """The agents of this tenant that have a password in the logins file."""
     prefix = physical(settings.tenant, acls.AGENT)
-    return sorted(login.removeprefix(prefix) for login in load_logins(settings.logins_path) if login.startswith(prefix))
+    known = load_logins(settings.logins_path)
+    return sorted(login.removeprefix(prefix) for login in known if login.startswith(prefix) and "@" not in login)
 
 
 def known_pools(settings: Settings, client: AdminClient) -> list[str]:

@@ -30,9 +30,11 @@ from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.topics import APPLICATIONS
 from sluicegate.streams.control.epochs import epoch_key
 from sluicegate.streams.control.fold import ControlFold
+from sluicegate.streams.control.members import until_revoked
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.control.state import COMMANDS, ControlState
 from sluicegate.streams.keys.folder import (
+    check_trust,
     load_audit_master,
     load_master,
     oversight_signer,
@@ -228,6 +230,7 @@ class StepControl:
 
     def __init__(self, settings: Settings, name: str, instance: str, codec: Codec) -> None:
         self.codec, self._instance, self._tenant = codec, instance, settings.tenant
+        check_trust(settings)
         self._master = load_master(settings) if name in KNOWS_AGENTS else None
         self._signer = service_signer(settings, name) if name in SIGNERS else None
         self._keys = step_keyring(settings, creates=name == SUBMITS) if name in SEALING else None
@@ -244,7 +247,7 @@ class StepControl:
         fold = ControlFold(codec, settings.tenant, self._operators, snapshot_terms)
         self.reader: ControlReader[ControlState] = ControlReader(
             config,
-            fold,
+            until_revoked(fold, settings.enrolment),
             ControlState(),
             complete=lambda state: state.active is not None,
             acknowledge=self._acknowledge if name == "gate" else None,

@@ -52,7 +52,7 @@ class Settings(BaseSettings):
     policies: Path = Path("policies")
     """Folder of the policy files that `sluicegate up` publishes first."""
     enrolment: Enrolment | None = Field(default=None, exclude=True)
-    """Role, login and keys of this host, in the file that it got when it was enrolled."""
+    """Role, login and keys of this host; `sluicegate enrol` writes it."""
 
     bootstrap: str = ""
     """Addresses of your Kafka brokers, `host:port,host:port`; empty starts an embedded one."""
@@ -198,6 +198,11 @@ class Settings(BaseSettings):
     def secret_paths(self) -> tuple[Path, ...]:
         """The folders and files that hold the secrets of this host."""
         return (self.run_dir, self.logins_path, *([self.enrolment.path] if self.enrolment else []))
+
+    def refuse_if_enrolled(self, work: str) -> None:
+        """Raises BadInput on an enrolled host, for work that needs the tenant's own keys."""
+        if self.enrolment is not None:
+            raise BadInput(f"{self.enrolment}, which cannot {work}; do that on the host that enrolled it")
 
     def instance(self, default: str) -> str:
         """The name of a process that is given none. Processes of one kind with the same name push each other out."""

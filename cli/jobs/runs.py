@@ -56,6 +56,8 @@ def steer_run(out: Output, found: Settings, run_id: str, word: RunWord, who: str
 
     folder = keys_dir(found)
     is_agent = (folder / f"agent.{who}.key").exists() and not (folder / f"operator.{who}.key").exists()
+    if found.enrolment is not None:
+        is_agent, who = found.enrolment.role == "agent", who or found.enrolment.subject
     speaker = {"agent": who} if is_agent else {"operator": who or OPERATOR}
     said = steer(found, run_id, word, **speaker, step=step, reason=reason)
     out.result({"run_id": run_id, "word": word, "answer": said})

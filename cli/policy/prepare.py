@@ -17,7 +17,7 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.streams.keys import folder as keys
-from sluicegate.streams.keys.logins import OPERATOR
+from sluicegate.streams.keys.logins import OPERATOR, member_logins
 from sluicegate.streams.keys.store import KeyStore, key_store_path
 from sluicegate.streams.keys.tls import make_service_secrets
 
@@ -64,6 +64,7 @@ def prepare(settings: Settings, folder: Path, operator: str = OPERATOR, *, keep:
     from sluicegate.cli.policy.proposal import bundle_of
     from sluicegate.infra.plan.check import administered
 
+    settings.refuse_if_enrolled("run `up` or `init`")
     keys.make_master(settings)
     keys.make_audit_master(settings)
     make_service_secrets(settings)
@@ -117,7 +118,7 @@ def planned(settings: Settings, bundle: Bundle) -> tuple[Settings, Plan]:
     """The settings with every pool of these policies, and what the policies need in Kafka. Raises BadInput."""
     policy = compile_bundle(bundle)
     ready = _with_pools(settings, policy)
-    return ready, tenant_plan(ready, _agents(policy))
+    return ready, tenant_plan(ready, _agents(policy), member_logins(ready))
 
 
 def _agents(policy: CompiledPolicy) -> tuple[str, ...]:
@@ -138,7 +139,7 @@ def read_bundle(settings: Settings, folder: Path, *, make_keys: bool = False) ->
         if person.get("public_key") is None and (there or make_keys):
             person["public_key"] = keys.new_person(settings, person["id"])
             filled = True
-        if make_keys and OPERATOR in person.get("roles", ()):
+        if make_keys and OPERATOR in person.get("roles", ()) and not keys.has_secret(settings, keys.HANDED_OUT):
             keys.new_operator(settings, person["id"])  # signs their commands on the page
     if filled:
         bundle = parse_documents(documents)
@@ -177,7 +178,7 @@ def make_tenant(settings: Settings, agents: tuple[str, ...]) -> None:
     if administered(settings):
         ensure_tenant(settings, agents)
     else:
-        require_plan(settings, tenant_plan(settings, agents))
+        require_plan(settings, tenant_plan(settings, agents, member_logins(settings)))
 
 
 def activate_if_new(settings: Settings, state: ControlState, bundle: Bundle, folder: Path, operator: str) -> Activated:

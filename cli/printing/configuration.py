@@ -23,6 +23,8 @@ def speaker(found: Settings, kind: str, given: str) -> str:
     """The named agent or person, or the only one with a key in the run folder. Raises BadInput if there are several."""
     if given:
         return given
+    if found.enrolment is not None and found.enrolment.subject:
+        return found.enrolment.subject
     from sluicegate.streams.keys.folder import keys_dir
 
     names = sorted([path.name.split(".", 1)[1].removesuffix(".key") for path in keys_dir(found).glob(f"{kind}.*.key")])

@@ -9,6 +9,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import ControlSource
 from sluicegate.streams.control.fold import ControlFold
+from sluicegate.streams.control.members import until_revoked
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.folder import GATES, OPERATORS, keys_dir, trusted_gates, trusted_operators
@@ -25,7 +26,7 @@ def believed_gates(settings: Settings) -> dict[str, Ed25519Verifier]:
     if not gates:
         where = keys_dir(settings) / GATES
         raise BadInput(
-            f"`{where}` lists no gate, so this worker could not run anything; copy the file from the gate's machine"
+            f"`{where}` lists no gate, so this worker could not run anything; use a file of `sluicegate enrol`"
         )
     return gates
 
@@ -36,7 +37,7 @@ def own_control(settings: Settings, user: str, instance: str, codec: Codec) -> C
     if not operators:
         where = keys_dir(settings) / OPERATORS
         text = f"`{where}` lists no operator, so nobody could pause this worker"
-        raise BadInput(f"{text}; copy the file from the gate's machine")
+        raise BadInput(f"{text}; use a file of `sluicegate enrol`")
     config = ControlConfig(
         connection=kafka_config(settings, user),
         user=user,
@@ -44,7 +45,8 @@ def own_control(settings: Settings, user: str, instance: str, codec: Codec) -> C
         tenant=settings.tenant,
         age_ms_max=settings.control_age_ms_max,
     )
-    reader = ControlReader(config, ControlFold(codec, settings.tenant, operators), ControlState())
+    fold = until_revoked(ControlFold(codec, settings.tenant, operators), settings.enrolment)
+    reader = ControlReader(config, fold, ControlState())
     reader.start()
     return reader
 

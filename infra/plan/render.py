@@ -19,6 +19,8 @@ from sluicegate.schemas.errors import BadInput
 _SCRIPT: Final = """\
 #!/bin/sh
 # Made by `sluicegate kafka plan`. It can run again. It changes no topic that exists, and removes nothing.
+"""
+_START: Final = """\
 set -eu
 : "${BOOTSTRAP:?set it to host:port of a broker}"
 : "${COMMAND_CONFIG:?set it to the client properties of an administrator}"
@@ -90,7 +92,7 @@ _NEXT: Final = " \\\n  "
 
 def as_commands(plan: Plan) -> str:
     """A POSIX shell script. A login gets its quotas first, so that it is never without them."""
-    lines = [_SCRIPT, _LOGIN if plan.scram else _FOREIGN_LOGINS]
+    lines = [_SCRIPT + _START, _LOGIN if plan.scram else _FOREIGN_LOGINS]
     for name, topic in plan.topics.items():
         size = f"--partitions {topic.partitions}" + f" --replication-factor {topic.replicas}" * (topic.replicas > 0)
         config = [f"--config {quote(f'{key}={value}')}" for key, value in topic.config.items()]
@@ -105,7 +107,17 @@ def as_commands(plan: Plan) -> str:
     return "\n".join(lines)
 
 
-def _acl_commands(login: str, rights: Iterable[Right]) -> Iterator[str]:
+def as_removal(plan: Plan) -> str:
+    """A script that removes the logins of a plan. Rights go first, because only that affects open connections."""
+    lines = ["#!/bin/sh", _START]
+    for login in plan.logins:
+        lines += _acl_commands(login, plan.only([login]).rights, "--remove --force")
+        if plan.scram:
+            lines.append(f"kafka kafka-configs.sh --alter --user {quote(login)} --delete-config {plan.mechanism}")
+    return "\n".join(lines)
+
+
+def _acl_commands(login: str, rights: Iterable[Right], verb: str = "--add") -> Iterator[str]:
     """Each command starts Java, so one names all resources of an operation."""
     groups = defaultdict[tuple[str, str], list[str]](list)
     for right in rights:
@@ -113,7 +125,7 @@ def _acl_commands(login: str, rights: Iterable[Right]) -> Iterator[str]:
         groups[right.pattern, right.operation].append(f"--{option} {quote(right.name)}")
     for (pattern, operation), resources in groups.items():
         how = f"--operation {_camel(operation)} --resource-pattern-type {pattern.lower()}"
-        yield _NEXT.join([f"kafka kafka-acls.sh --add --allow-principal {quote(f'User:{login}')} {how}", *resources])
+        yield _NEXT.join([f"kafka kafka-acls.sh {verb} --allow-principal {quote(f'User:{login}')} {how}", *resources])
 
 
 def as_terraform(plan: Plan) -> str:

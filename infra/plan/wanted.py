@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from sluicegate.infra.acls import AGENT, Right, logins, rights
+from sluicegate.infra.acls import AGENT, Right, logins, member_rights, rights
 from sluicegate.streams.contract.changelog import changelog_config, changelogs
 from sluicegate.streams.contract.topics import names, physical, spec_of
 
@@ -71,14 +71,16 @@ def quotas_of(settings: Settings, user: str) -> dict[str, int]:
     }
 
 
-def login_plan(settings: Settings, user: str, allowed: Iterable[Right]) -> Plan:
-    """One login (named without the tenant) with its quotas and these rights."""
-    quotas = {physical(settings.tenant, user): quotas_of(settings, user)}
-    return Plan({}, quotas, sorted(set(allowed)), settings.sasl_mechanism)
+def members_plan(settings: Settings, members: Sequence[str]) -> Plan:
+    """The logins of these enrolled hosts (named without the tenant), with their quotas and rights."""
+    quotas = {physical(settings.tenant, login): quotas_of(settings, login) for login in members}
+    allowed = [right for login in members for right in member_rights(settings.tenant, login, settings.pools)]
+    return Plan({}, quotas, sorted(allowed), settings.sasl_mechanism)
 
 
-def tenant_plan(settings: Settings, agents: Sequence[str]) -> Plan:
+def tenant_plan(settings: Settings, agents: Sequence[str], members: Sequence[str] = ()) -> Plan:
     """All that a tenant with these agents needs. Raises BadInput if the rights of one login would include another's."""
     quotas = {physical(settings.tenant, user): quotas_of(settings, user) for user in logins(agents, settings.pools)}
-    allowed = rights(settings.tenant, agents, settings.pools)
-    return Plan(wanted_topics(settings), quotas, allowed, settings.sasl_mechanism)
+    hosts = members_plan(settings, members)
+    allowed = [*rights(settings.tenant, agents, settings.pools), *hosts.rights]
+    return Plan(wanted_topics(settings), {**quotas, **hosts.logins}, allowed, settings.sasl_mechanism)

@@ -15,9 +15,19 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Command, Decision, Event, SnapshotPublished, TimerRequest
 from sluicegate.streams.contract.engine import Position, Record, position_of
 from sluicegate.streams.contract.topics import COPIES, physical
+from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.scopes import job_scope
-from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS
-from sluicegate.streams.keys.identity import ISSUED_AT, KEY_ID, RECORD_ID, SIGNATURE, public_key, signed_message
+from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState
+from sluicegate.streams.keys.identity import (
+    ISSUED_AT,
+    KEY_ID,
+    MEMBER_MARK,
+    RECORD_ID,
+    SIGNATURE,
+    public_key,
+    signed_message,
+)
+from sluicegate.streams.keys.members import signing_member
 
 ABOUT_POLICY: Final = ("activate", "sign_off")
 Keys = Mapping[str, str]
@@ -90,7 +100,9 @@ def evidence_of(
     judged = {digest: published[digest] for digest in used if digest in published}
     found |= {position_of(record): (record, event) for record, event in judged.values()}
     found |= dict(_commands(records, codec, job_id, {event.name for _, event in judged.values()}, found.values()))
-    keys = [dict(trusted or {}), *[keys_of(event) for _, event in (judged | published).values()]]
+    members, enrolments = _members(records, codec, tenant, trusted or {}, found.values())
+    found |= {position_of(record): (record, codec.decode(record.value)) for record in enrolments}
+    keys = [dict(trusted or {}), members, *[keys_of(event) for _, event in (judged | published).values()]]
     pieces = [
         Piece(record, found[at][1], hashlib.sha256(record.value).hexdigest(), _signature(record, tenant, keys))
         for record in records
@@ -128,6 +140,23 @@ def _about(records: list[Record], codec: Codec, job_id: str, agent_id: str) -> F
     for record in records:
         if record.topic.startswith("timer.fired.") and position_of(record) in causes:
             yield position_of(record), (record, codec.decode(record.value))
+
+
+def _members(
+    records: list[Record], codec: Codec, tenant: str, trusted: Keys, found: Iterable[tuple[Record, Event]]
+) -> tuple[Keys, list[Record]]:
+    """The keys of the enrolled hosts that signed these records, and their accepted enrolments and revocations."""
+    signed = {dict(record.headers).get(KEY_ID, b"").decode("utf-8", "replace") for record, _ in found}
+    ids = {key_id.partition(MEMBER_MARK)[2] for key_id in signed} - {""}
+    operators = {key_id: public_key(key) for key_id, key in trusted.items() if key_id.startswith("operator/")}
+    fold, state, changes = ControlFold(codec, tenant, operators), ControlState(), []
+    for record in records if ids else ():
+        if record.topic == COMMANDS:
+            before, state = state, fold(state, record)
+            if any(before.members.get(each) != state.members.get(each) for each in ids):
+                changes.append(record)
+    members = {key_id: signing_member(state.members, key_id, at_ms=0) for key_id in signed}
+    return {key_id: member.public_key for key_id, member in members.items() if member is not None}, changes
 
 
 def _is_set_for(timer: TimerRequest, names: set[str]) -> bool:

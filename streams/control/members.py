@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
 
-from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.errors import BadInput, LoginRefused
 from sluicegate.schemas.events import MemberEnrolled, MemberRevoked
 from sluicegate.schemas.files.names import PERSON
+from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control.state import ControlState
+from sluicegate.streams.keys.enrolment import Enrolment
 from sluicegate.streams.keys.identity import public_key
 from sluicegate.streams.keys.members import SIGNS_FOR, Member
 
+Fold = Callable[[ControlState, Record], ControlState]
 ROOT: Final = "operator/operator"
 """Only the first operator enrols. Any other one could otherwise make a gate of their own, and read every payload."""
 
@@ -35,6 +39,18 @@ def members_after(state: ControlState, event: MemberEnrolled | MemberRevoked, at
         return "bad_member"
     fields = {name: getattr(event, name) for name in ("role", "name", "subject", "public_key", "consent")}
     return {**state.members, event.member_id: Member(**fields, enrolled_at_ms=at_ms)}
+
+
+def until_revoked(fold: Fold, own: Enrolment | None) -> Fold:
+    """The fold of a process on this host. It raises LoginRefused at the host's revocation, which ends the process."""
+
+    def folded(state: ControlState, record: Record) -> ControlState:
+        state = fold(state, record)
+        if own is not None and own.member_id in state.members and not state.members[own.member_id].counts(None):
+            raise LoginRefused(f"{own}, which was revoked; ask an operator for a new file")
+        return state
+
+    return folded
 
 
 def _is_usable(event: MemberEnrolled) -> bool:

@@ -68,7 +68,9 @@ def await_broker(connection: Mapping[str, str], wait_sec: float = BROKER_WAIT_SE
 
 def login_message(connection: Mapping[str, str]) -> str:
     """The message for a refused login, without the password."""
-    return f"Kafka refused the login `{connection.get('sasl.username', '')}`; check its password in the run folder"
+    login = connection.get("sasl.username", "")
+    enrolled = "it was revoked, or is not created yet; ask an operator"
+    return f"Kafka refused the login `{login}`; {enrolled if '@' in login else 'check its password in the run folder'}"
 
 
 class LossLog:

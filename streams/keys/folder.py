@@ -42,6 +42,9 @@ OPERATORS: Final = "operators.json"
 MONITORS: Final = "monitors.json"
 GATES: Final = "gates.json"
 POOLS: Final = "pools.json"
+TRUST_FILES: Final = (OPERATORS, MONITORS, GATES, POOLS)
+HANDED_OUT: Final = "enrolled"
+"""This file says that other hosts have a copy of `operators.json`. They would not obey an operator who is added."""
 OVERSIGHT: Final = "oversight"
 GATE: Final = "gate"
 """The name with which all gates of a tenant sign grants."""
@@ -289,6 +292,11 @@ def _make_trusted(settings: Settings, kind: str, name: str, file: str) -> str:
     """Make a key on first use and trust it in ``file``; the public key in base64."""
     key_id, public, known = f"{kind}/{name}", _make(settings, kind, name), _trusted(settings, file)
     if known.get(key_id) != public:
+        if file == OPERATORS and has_secret(settings, HANDED_OUT):
+            raise BadInput(
+                f"enrolled hosts would not obey a new key of `{key_id}`; restore the old one, "
+                "or add a person with `sluicegate enrol operator NAME`"
+            )
         content = json.dumps({**known, key_id: public}, indent=2, sort_keys=True)
         write_private(keys_dir(settings) / file, content.encode(), replace=True)
     return public
@@ -314,6 +322,16 @@ def _verifiers(settings: Settings, file: str, *kinds: str) -> dict[str, Ed25519V
     return {key_id: public_key(text) for key_id, text in trusted if key_id.partition("/")[0] in kinds}
 
 
+def check_trust(settings: Settings) -> None:
+    """Raises BadInput if a list of trusted keys is missing or empty: a step would refuse what is rightly signed."""
+    for file in TRUST_FILES:
+        if not _trusted(settings, file):
+            raise BadInput(
+                f"`{keys_dir(settings) / file}` is missing or empty; run `sluicegate init`, "
+                "or on another host use a file of `sluicegate enrol`"
+            )
+
+
 def trusted_operators(settings: Settings) -> dict[str, Ed25519Verifier]:
     """Key id to verifier of everyone whose commands count here.
 
@@ -324,9 +342,7 @@ def trusted_operators(settings: Settings) -> dict[str, Ed25519Verifier]:
 
 def trusted_keys(settings: Settings) -> dict[str, str]:
     """Key id to public key in base64 of the keys that no policy names: operators, monitors and services."""
-    return {
-        key_id: key for file in (OPERATORS, MONITORS, GATES, POOLS) for key_id, key in _trusted(settings, file).items()
-    }
+    return {key_id: key for file in TRUST_FILES for key_id, key in _trusted(settings, file).items()}
 
 
 def trusted_pools(settings: Settings) -> dict[str, Ed25519Verifier]:

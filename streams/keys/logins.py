@@ -13,6 +13,7 @@ from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.keys.enrolment import KAFKA_CA, is_private, member_login, users_of
 from sluicegate.streams.keys.folder import write_private
+from sluicegate.streams.keys.members import SIGNS_FOR
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -84,6 +85,14 @@ def load_logins(path: Path) -> dict[str, str]:
 def save_logins(path: Path, logins: Mapping[str, str]) -> None:
     """Write the file atomically with mode 0600. A new folder gets mode 0700."""
     write_private(path, json.dumps(dict(sorted(logins.items())), indent=2).encode() + b"\n")
+
+
+def member_logins(settings: Settings) -> list[str]:
+    """The logins of this tenant's enrolled hosts in the logins file, without the tenant."""
+    prefix = physical(settings.tenant, "")
+    own = [each.removeprefix(prefix) for each in load_logins(settings.logins_path) if each.startswith(prefix)]
+    # The default tenant has no prefix, but no other tenant is named like a role.
+    return [each for each in own if "@" in each and users_of(each)[0].partition(".")[0] in SIGNS_FOR]
 
 
 def password_of(settings: Settings, user: str) -> str:

@@ -12,7 +12,7 @@ from called import Cli
 from sluicegate.infra.acls import Right
 from sluicegate.infra.admin import durability_drift
 from sluicegate.infra.plan.render import as_commands, as_terraform
-from sluicegate.infra.plan.wanted import login_plan
+from sluicegate.infra.plan.wanted import Plan, quotas_of
 from sluicegate.streams.keys.logins import load_logins
 from sluicegate.streams.settings import Settings
 
@@ -48,7 +48,7 @@ def test_a_wrong_part_is_refused(cli: Cli, words: str, said: str) -> None:
 def test_a_name_is_never_run(tmp_path: Path) -> None:
     """Kafka's admin runs the plan, and others choose the names in it."""
     name = "a'\n$(touch run)${file(1)}"
-    plan = login_plan(Settings(sasl_mechanism="PLAIN"), name, [Right(name, "GROUP", "LITERAL", name, "READ")])
+    plan = Plan({}, {name: quotas_of(Settings(), name)}, [Right(name, "GROUP", "LITERAL", name, "READ")], "PLAIN")
     for tool in ("kafka-configs.sh", "kafka-acls.sh"):
         (tmp_path / tool).symlink_to("/bin/echo")
     given = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "BOOTSTRAP": "b", "COMMAND_CONFIG": "c"}

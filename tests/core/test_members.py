@@ -1,0 +1,212 @@
+"""Enrolled hosts: whose signature counts for whom, and until when; and the one file of such a host."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+from collections.abc import Mapping
+from functools import reduce
+from pathlib import Path
+from typing import Any, get_args
+
+import pytest
+from world import CODEC, OPERATOR, OPERATORS, PEOPLE, TENANT, World
+
+from sluicegate.cli.operate.enrol import Role
+from sluicegate.cli.operate.run import Processor
+from sluicegate.clients.grants.grants import signature_fault
+from sluicegate.processors.turn.control import Control
+from sluicegate.processors.verify.evidence import evidence_of
+from sluicegate.schemas.errors import BadInput, LoginRefused
+from sluicegate.schemas.events import Command, Decision, MemberEnrolled, MemberRevoked, Refused, TokenChanged
+from sluicegate.streams.control.members import until_revoked
+from sluicegate.streams.control.state import COMMANDS, ControlState
+from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, without_member
+from sluicegate.streams.keys.members import SIGNS_FOR, consent_message
+from sluicegate.streams.settings import Settings
+
+ROOT = Ed25519Signer("operator/operator", b"r" * 32)
+
+
+def host(principal: str, member: str = "h") -> Ed25519Signer:
+    return Ed25519Signer(f"{principal}#{member}", hashlib.sha256(member.encode()).digest())
+
+
+def public(signer: Ed25519Signer) -> str:
+    return base64.b64encode(signer.public()).decode()
+
+
+class Hosts(World):
+    """A tenant whose first operator enrols."""
+
+    trusted: Mapping[str, Ed25519Verifier] = {**OPERATORS, ROOT.key_id: Ed25519Verifier(ROOT.public())}
+
+    def say(self, by: Ed25519Signer, cls: Any, **fields: Any) -> str | None:
+        """Write a command; the code of its refusal."""
+        self.log.advance(1)
+        event = cls(command_id=self.number("command"), by=without_member(by.key_id), **fields)
+        self.signed(by, COMMANDS, fields.get("scope", "member"), event)
+        last = self.state().last
+        assert last is not None
+        return last.code
+
+    def enrol(self, role: str, subject: str = "", member: str = "h", by: Any = ROOT, **more: Any) -> str | None:
+        fields = {"name": "host", "public_key": public(host("", member)), "consent": b"", **more}
+        return self.say(by, MemberEnrolled, member_id=member, role=role, subject=subject, **fields)
+
+    def revoke(self, by: Ed25519Signer = OPERATOR) -> str | None:
+        return self.say(by, MemberRevoked, member_id="h")
+
+    def ask(self, job_id: str, member: str = "h") -> None:
+        self.signed(host("agent/deployer", member), "job.intents", "deployer", self.intent(job_id, "job.a.read"))
+
+    def judged(self) -> list[str]:
+        self.run()
+        return [each.job_id for each in self.events("job.decisions", Decision)]
+
+
+def test_what_a_member_wrote_before_its_revocation_counts_and_nothing_after() -> None:
+    """The gate reads both only after the revocation. A new enrolment of the name does not revive the old key."""
+    world = Hosts()
+    world.enrol("agent", "deployer")
+    world.ask("before")
+    assert world.revoke() is None
+    assert world.enrol("agent", "deployer", "new") is None
+    world.ask("after")
+    world.ask("renewed", "new")
+    assert world.judged() == ["before", "renewed"]
+    assert world.last("job.decisions", Refused).code == "unknown_key"
+    assert not world.verified().faults
+
+
+@pytest.mark.parametrize(
+    ("role", "subject", "allowed"),
+    [
+        ("agent", "deployer", ["agent/deployer"]),
+        ("agent", "stranger", []),
+        ("worker", "default", ["pool/default"]),
+        ("door", "", ["agent/reader", "pool/agent-itself"]),
+        ("gate", "", ["gate/gate"]),
+        ("desk", "", ["desk/desk"]),
+        ("reviewer", "ken", []),
+        ("watch", "", []),
+    ],
+)
+def test_a_member_signs_only_for_its_own_principals(role: str, subject: str, allowed: list[str]) -> None:
+    """A door signs only for agents with a token; a reviewer's host needs that person's consent."""
+    world = Hosts()
+    assert world.enrol(role, subject) is None
+    world.say(OPERATOR, TokenChanged, scope="agent:reader", token_sha256="0" * 64)
+    tried = "agent/deployer agent/reader agent/stranger agent/workflow/x agent/* pool/default pool/agent-itself"
+    names = f"{tried} gate/gate desk/desk person/ken operator/operator oversight/oversight".split()
+    assert [name for name in names if Control(world.state(), TENANT, None, {}).key(f"{name}#h")] == allowed
+    world.revoke()
+    assert [name for name in names if Control(world.state(), TENANT, None, {}).key(f"{name}#h")] == []
+
+
+@pytest.mark.parametrize("agreed", ["ken", "rosa"])
+def test_a_verdict_of_a_member_needs_the_consent_of_its_person_and_is_evidence(agreed: str) -> None:
+    """Another person's consent is none. The evidence holds the key, and the enrolment that makes it count."""
+    world, own = Hosts(), host("person/ken")
+    world.enrol("reviewer", "ken", consent=PEOPLE[agreed].sign(consent_message(TENANT, public(own))))
+    world.submit("j", "job.deploy.web")
+    verdict = world.verdict("j", "approve")
+    world.signed(own, "approval.verdicts", verdict.desk, verdict)
+    world.run()
+    assert len(world.grants("j")) == (agreed == "ken")
+    found = evidence_of(world.records(), CODEC, TENANT, "j", trusted={ROOT.key_id: public(ROOT)})
+    assert found is not None
+    keys = {each.kind: each.signature.public_key for each in found.of("Verdict", "MemberEnrolled") if each.signature}
+    assert keys == {"Verdict": public(own), "MemberEnrolled": public(ROOT)}
+
+
+def test_workers_and_verify_take_the_grants_of_an_enrolled_gate_until_a_second_after_its_revocation() -> None:
+    """The gate here does not end itself, as a stolen one would not."""
+
+    class Remote(Hosts):
+        gate_key = host("gate/gate")
+
+    world = Remote()
+    world.enrol("gate")
+    world.revoke()
+    for job_id, taken in (("at-once", True), ("late", False)):
+        world.submit(job_id, "job.a.read")
+        (grant,) = [each for each in world.log.records("job.grants.default") if each.key == job_id.encode()]
+        assert (signature_fault(grant, TENANT, {}, world.state().members) is None) == taken
+        assert (not world.verified().faults) == taken
+        world.log.advance(1_000)
+
+
+def test_an_enrolled_operator_pauses_but_does_not_enrol() -> None:
+    """Only the first operator enrols; a revoked one gives no more commands."""
+    world, own = Hosts(), host("operator/ida")
+    assert world.enrol("operator", "ida") is None
+    assert world.say(own, Command, kind="pause", scope="everything") is None
+    assert [world.enrol("gate", member="g", by=by) for by in (own, OPERATOR)] == ["wrong_signer"] * 2
+    assert world.revoke(own) is None
+    assert world.say(own, Command, kind="resume", scope="everything") == "unknown_key"
+
+
+def test_no_other_member_gives_commands() -> None:
+    """A gate's key is no operator's, and oversight revokes nobody."""
+    world = Hosts()
+    world.enrol("oversight")
+    world.enrol("gate", member="g")
+    assert world.revoke(host("oversight/oversight")) == "wrong_signer"
+    assert world.say(host("gate/gate", "g"), Command, kind="pause", scope="everything") == "unknown_key"
+
+
+def test_bad_and_repeated_enrolments_are_refused() -> None:
+    """A copy of an enrolment does not undo its revocation."""
+    world = Hosts()
+    bad = [("agent", "*"), ("operator", "operator"), ("king", "")]
+    assert {world.enrol(*each) for each in bad} | {world.enrol("gate", public_key="x")} == {"bad_member"}
+    assert [world.enrol("gate"), world.enrol("gate", member="other")] == [None, "name_used"]
+    assert [world.revoke(), world.revoke(), world.enrol("gate")] == [None, "unknown_member", "name_used"]
+
+
+def test_every_process_can_be_enrolled() -> None:
+    """The lists of roles agree."""
+    assert set(get_args(Processor)) < set(get_args(Role)) == set(SIGNS_FOR)
+
+
+@pytest.fixture
+def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    path = tmp_path / "host.yaml"
+    path.write_text("enrolment: {role: gate, name: host, member_id: h, password: hunter2, files: {a: aHVudGVyMg==}}")
+    path.chmod(0o600)
+    monkeypatch.setenv("SLUICEGATE_CONFIG", str(path))
+    return path
+
+
+def test_the_file_is_private_or_mounted_and_its_secrets_are_never_shown(file: Path) -> None:
+    """0440 is how Kubernetes mounts a secret. Handlers are kept from `secret_paths`."""
+    for mode in (0o600, 0o400, 0o440):
+        file.chmod(mode)
+        assert file in Settings().secret_paths
+    assert "hunter2" not in f"{Settings()!r} {Settings()} {Settings().model_dump()}"
+    for mode in (0o644, 0o444, 0o660):
+        file.chmod(mode)
+        with pytest.raises(BadInput, match="chmod 600"):
+            Settings()
+
+
+@pytest.mark.parametrize("damage", [("role: gate,", ""), ("==}}", ""), ("==", ""), ("hunter2", "[hunter2]")])
+def test_a_damaged_file_is_refused_without_its_content(file: Path, damage: tuple[str, str]) -> None:
+    """Errors go to logs that others read."""
+    file.write_text(file.read_text().replace(*damage))
+    with pytest.raises(BadInput) as raised:
+        Settings()
+    assert "hunter2" not in str(raised.value)
+    assert "aHVud" not in str(raised.value)
+
+
+def test_a_process_ends_at_its_own_revocation(file: Path) -> None:
+    """It says why, instead of writing records that nobody accepts."""
+    world = Hosts()
+    fold = until_revoked(world.fold, Settings().enrolment)
+    world.enrol("gate")
+    reduce(fold, world.log.records(COMMANDS), ControlState())
+    world.revoke()
+    with pytest.raises(LoginRefused, match="gate `host`, which was revoked"):
+        reduce(fold, world.log.records(COMMANDS), ControlState())
