@@ -32,15 +32,25 @@ from sluicegate.streams.settings import Settings
 
 NAME_CHARS_MAX: Final = 64
 EVERYBODY: Final = tuple(SIGNS_FOR)
+AUDITORS: Final = ("web", "operator")
+"""The roles that ask the audit service."""
 FILES: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(keys.TRUST_FILES, EVERYBODY),
     keys.MASTER: KNOWS_AGENTS,
     keys.AUDIT_MASTER: (*DRAWS, "oversight"),
+    "keys.crt": EVERYBODY,
+    "keys.tls": ("keys",),
+    "audit.crt": AUDITORS,
+    "audit.tls": ("projector",),
+    "audit.token": (*AUDITORS, "projector"),
 }
 """Files of the run folder's `keys`, and the roles that get them."""
 SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(("tenant", "security_protocol", "sasl_mechanism", "partitions", "registry_url"), EVERYBODY),
     **dict.fromkeys(("control_age_ms_max", "commit_interval_ms", *StepSettings.__struct_fields__), EVERYBODY),
+    "keys_url": EVERYBODY,
+    "keys_kms": ("keys",),
+    "audit_url": AUDITORS,
     "handlers_max": ("worker",),
     "audit_epoch_sec": ("oversight",),
     "clickhouse_dsn": ("projector",),
