@@ -80,6 +80,21 @@ TOOLS := $(VENV)/tools
 
 tools: ## find or install the programs that test-platform needs
 
+KEYCLOAK_VERSION := 26.4.7
+KEYCLOAK_SHA256 := aca60ab72ae4d67adc6b8fe7fca5e08d16a6bb5e4a4f2ebb54050e3f5503fd2b
+KEYCLOAK := $(TOOLS)/keycloak
+tools: $(KEYCLOAK)/.built-$(KEYCLOAK_VERSION)
+
+$(KEYCLOAK)/.built-$(KEYCLOAK_VERSION): | $(STAMP)
+	@command -v mvn >/dev/null || { echo 'Keycloak needs Maven and Java 17 or newer: apt-get install maven' >&2; exit 1; }
+	@rm -rf $(KEYCLOAK) && mkdir -p $(KEYCLOAK)
+	@mvn --quiet --batch-mode dependency:copy -DoutputDirectory=$(abspath $(KEYCLOAK)) \
+		-Dartifact=org.keycloak:keycloak-quarkus-dist:$(KEYCLOAK_VERSION):tar.gz
+	@cd $(KEYCLOAK) && echo "$(KEYCLOAK_SHA256) " *.tar.gz | sha256sum --check --quiet && \
+		tar -xzf *.tar.gz --strip-components=1 && rm *.tar.gz
+	@JAVA_OPTS_APPEND=-XX:TieredStopAtLevel=1 $(KEYCLOAK)/bin/kc.sh build --db=dev-mem >/dev/null
+	@touch $@
+
 test-platform: $(DEV_STAMP) browser tools ## the tests with other hosts and with the programs that operators use
 	$(TESTS) tests/platform $(TEST_FLAGS)
 

@@ -94,14 +94,14 @@ def folded_control(
 class Operator(SigningClient):
     """Signs commands as an operator, or as ``person`` for sign-offs and emergency access. Use it in a ``with`` block.
 
-    Raises BadInput if this machine has no key for them, and LoginRefused, NotPermitted or Unavailable if Kafka cannot
-    be used.
+    ``user`` is the Kafka login. Raises BadInput if this machine has no key for them, and LoginRefused, NotPermitted or
+    Unavailable if Kafka cannot be used.
     """
 
-    def __init__(self, settings: Settings, name: str = OPERATOR, *, person: str = "") -> None:
+    def __init__(self, settings: Settings, name: str = OPERATOR, *, person: str = "", user: str = OPERATOR) -> None:
         name = settings.instance(name) if name == OPERATOR else name  # an enrolled operator need not say who they are
         signer = person_signer(settings, person) if person else operator_signer(settings, name)
-        super().__init__(settings, OPERATOR, signer)
+        super().__init__(settings, user, signer)
         self._by = without_member(signer.key_id)
 
     def publish_snapshot(self, snapshot: Snapshot, git_commit: str | None, git_dirty: bool) -> Published:
@@ -161,10 +161,11 @@ class Operator(SigningClient):
 class Acknowledgements:
     """Waits for the gates' answers to a command. Create it before you send the command."""
 
-    def __init__(self, settings: Settings) -> None:
-        self._settings = settings
+    def __init__(self, settings: Settings, user: str = "") -> None:
+        """``user`` is a Kafka login to use instead of those of an operator."""
+        self._settings, self._user = settings, user or OPERATOR
         self._codec = Codec(registry_for(settings.registry_url))
-        self._tail = Tail(settings, READER, (DECISIONS,), start="end")
+        self._tail = Tail(settings, user or READER, (DECISIONS,), start="end")
 
     def close(self) -> None:
         """Close the connection."""
@@ -174,11 +175,11 @@ class Acknowledgements:
         """Wait until every gate process has answered, at most ``timeout_sec``. Returns at once if none runs."""
         began = time.monotonic()
         found: dict[str, Acknowledged] = {}
-        members, looked_at = gate_members(self._settings), began
+        members, looked_at = gate_members(self._settings, self._user), began
         while True:
             now = time.monotonic()
             if now - looked_at > MEMBERS_EVERY_SEC:
-                members, looked_at = gate_members(self._settings), now
+                members, looked_at = gate_members(self._settings, self._user), now
             if set(members) <= found.keys() or now - began > timeout_sec:
                 refused = {name: each.code or "" for name, each in found.items() if not each.accepted}
                 accepted = sorted([name for name, each in found.items() if each.accepted])
@@ -200,16 +201,16 @@ class Acknowledgements:
 
 
 @contextmanager
-def acknowledgements(settings: Settings) -> Iterator[Acknowledgements]:
+def acknowledgements(settings: Settings, user: str = "") -> Iterator[Acknowledgements]:
     """`Acknowledgements` for a ``with`` block."""
-    watching = Acknowledgements(settings)
+    watching = Acknowledgements(settings, user)
     try:
         yield watching
     finally:
         watching.close()
 
 
-def gate_members(settings: Settings) -> list[str]:
+def gate_members(settings: Settings, user: str = OPERATOR) -> list[str]:
     """The gate processes that run now, by Kafka's consumer group. Raises Unavailable if Kafka does not answer.
 
     Kafka creates the coordinator of groups when it is asked for one for the first time, and moves it when a broker
@@ -223,7 +224,7 @@ def gate_members(settings: Settings) -> list[str]:
     from sluicegate.streams.keys.logins import kafka_config
 
     group = physical(settings.tenant, "gate")
-    client = AdminClient(kafka_config(settings, OPERATOR), logger=LOGGER)
+    client = AdminClient(kafka_config(settings, user), logger=LOGGER)
     passing = {
         KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
         KafkaError.COORDINATOR_NOT_AVAILABLE,
@@ -237,7 +238,7 @@ def gate_members(settings: Settings) -> list[str]:
             break
         except KafkaException as error:
             if error.args[0].code() not in passing or time.monotonic() > deadline:
-                raise error_for(error.args[0], OPERATOR, f"describe the group `{group}`") from None
+                raise error_for(error.args[0], user, f"describe the group `{group}`") from None
         time.sleep(POLL_SEC)
     ids = [member.group_instance_id or member.client_id for member in described.members]
     return sorted([name.removeprefix(f"{group}.") for name in ids])

@@ -91,8 +91,14 @@ class Settings(BaseSettings):
     """Where audit queries are answered, `https://host:port`; empty for the projector that runs in `run_dir`."""
     audit_port: int = Field(default=0, ge=0, le=65_535)
     """Port for audit queries over HTTP; 0 takes a free one."""
+    web_host: str = "127.0.0.1"
+    """Address on which the reviewers' page listens; any but loopback needs the TLS files or an https `web_url`."""
     web_port: int = Field(default=0, ge=0, le=65_535)
-    """Port of the reviewers' page, on this machine only; 0 takes a free one and keeps it."""
+    """Port of the reviewers' page; 0 takes a free one and keeps it."""
+    web_tls_cert: Path | None = None
+    """PEM file with the page's certificate chain."""
+    web_tls_key: Path | None = None
+    """PEM file with the private key of that certificate."""
     door_host: str = "127.0.0.1"
     """Address on which the HTTP door for agents listens; any but loopback needs the two TLS files."""
     door_port: int = Field(default=0, ge=0, le=65_535)
@@ -109,7 +115,7 @@ class Settings(BaseSettings):
     notify_file: Path | None = None
     """File that says who is notified of what and where; default `notify.yaml` in `run_dir`, if it exists."""
     web_url: str = Field(default="", pattern=r"^(https?://[^\s/]+(/\S*)?)?$")
-    """Public URL of the reviewers' page behind your proxy, for links in notifications."""
+    """URL at which browsers reach the reviewers' page; also for logins and for links in notifications."""
 
     control_age_ms_max: int = Field(default=500, ge=100, le=8_000)
     """How old a process's knowledge of pauses and policies may be when it decides or starts a job, in ms."""

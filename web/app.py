@@ -15,7 +15,7 @@ from starlette.routing import Route
 
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.web import entrance
-from sluicegate.web.access.guard import App, Guard
+from sluicegate.web.access.guard import App, Guard, name_of
 from sluicegate.web.live import Changes
 from sluicegate.web.pages import answering, control_pages, job_pages, people_pages, queue_page, request_page, several
 from sluicegate.web.pages.interface import INTERFACE
@@ -27,6 +27,8 @@ STATIC_TYPES: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "im
 PAGES: Final = (
     Way(method="GET", path="/login", answer=entrance.door, right=None),
     Way(method="POST", path="/login", answer=entrance.enter, right=None),
+    Way(method="GET", path=entrance.TO_PROVIDER, answer=entrance.to_provider, right=None),
+    Way(method="GET", path=entrance.CALLBACK, answer=entrance.from_provider, right=None),
     Way(method="POST", path="/logout", answer=entrance.leave, right=None),
     Way(method="GET", path="/", answer=queue_page.show),
     Way(method="POST", path="/several", answer=several.answer, right="decide"),
@@ -93,4 +95,4 @@ def make_app(world: World, changes: Changes) -> App:
         routes.append(Route("/slack/actions", _clicks(world.clicks), methods=["POST"]))
     anywhere = Way(method="GET", path="/{path:path}", answer=_nowhere, right=None)
     application = Starlette(routes=[*routes, Route(anywhere.path, endpoint(world, anywhere))])
-    return Guard(application, filter(None, [urlsplit(world.web_url).hostname]))
+    return Guard(application, filter(None, [name_of(urlsplit(world.web_url).netloc)]))

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import ipaddress
 import socket
+import ssl
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.errors import BadInput, Unavailable
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp
@@ -24,6 +26,22 @@ def last_address(endpoint: Path) -> str | None:
         return endpoint.read_text("utf-8").strip() or None
     except OSError:
         return None
+
+
+def is_loopback(host: str) -> bool:
+    """Whether only this machine can reach an address."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+def check_certificate(cert: Path, key: Path) -> None:
+    """Raise BadInput unless a server can use these files for TLS."""
+    try:
+        ssl.create_default_context(ssl.Purpose.CLIENT_AUTH).load_cert_chain(cert, key, password="")
+    except OSError as error:
+        raise BadInput(f"`{cert}` and `{key}` are not a certificate and its key in PEM ({error})") from None
 
 
 def listen(endpoint: Path, setting: str, port: int, host: str = "127.0.0.1", scheme: str = "http") -> socket.socket:

@@ -1,7 +1,8 @@
-"""The page as a process: it listens on loopback, always on the same port, until it is told to stop."""
+"""The page as a process: it always listens on the same port, until it is told to stop."""
 
 from __future__ import annotations
 
+import socket
 import threading
 from collections.abc import Callable
 from contextlib import closing
@@ -9,7 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from sluicegate.web.app import make_app
-from sluicegate.web.listening import last_address, listen, serving
+from sluicegate.web.door.connection import OPTIONS
+from sluicegate.web.listening import last_address, serving
 from sluicegate.web.live import Changes
 from sluicegate.web.pages.world import World
 
@@ -24,16 +26,17 @@ def address(run_dir: Path) -> str | None:
 
 def serve(
     world: World,
-    run_dir: Path,
+    listening: socket.socket,
     stop: threading.Event,
     on_start: Callable[[], None],
     *,
-    port: int = 0,
+    cert: Path | None = None,
+    key: Path | None = None,
 ) -> None:
-    """Serve until told to stop. Raises Unavailable if the port is in use, or why the page cannot read its data."""
+    """Serve until told to stop, with TLS if there are its two files. Raises why the page cannot read its data."""
     changes = Changes(world.desk)
-    listening = listen(run_dir / ENDPOINT, "web_port", port)
-    with serving(make_app(world, changes), listening) as check, closing(changes):
+    options = {**OPTIONS, "ssl_certfile": cert, "ssl_keyfile": key}
+    with serving(make_app(world, changes), listening, **options) as check, closing(changes):
         on_start()
         while not stop.wait(1.0):
             world.policy()  # raises the error that ended its reader: without changes the page must restart

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from sluicegate.clients.desk.request import VerdictAnswer
     from sluicegate.clients.reviewer import Reviewer
     from sluicegate.policies.people.terms import DeskTerms
-    from sluicegate.policies.snapshot.compile import CompiledPolicy
+    from sluicegate.processors.turn.control import Control
 
 _EXITS: Final = {"refused": output.NEGATIVE, "unanswered": output.UNDECIDED}
 
@@ -29,16 +29,16 @@ def reviewer_of(person: str) -> Reviewer:
     name = speaker(found, "person", person)
     from sluicegate.clients.reviewer import Reviewer
 
-    return Reviewer(found, name, payload_fault=lambda topic, payload: _policy().action(topic).fault(payload))
+    return Reviewer(found, name, payload_fault=lambda topic, payload: _control().policy.action(topic).fault(payload))
 
 
 def desk_terms() -> DeskTerms:
     """People, queues and limits of the active policy. Raises BadInput when none is active."""
-    return _policy().desk
+    return _control().desk
 
 
-def _policy() -> CompiledPolicy:
-    """The active policy. Raises BadInput when there is none."""
+def _control() -> Control:
+    """The active policy and the logins. Raises BadInput when no policy is active."""
     from sluicegate.cli.policy.control_log import control_state
     from sluicegate.processors.turn.control import Control
 
@@ -46,7 +46,7 @@ def _policy() -> CompiledPolicy:
     control = Control(control_state(found, "reviewer"), found.tenant, None, {})
     if not control.ready:
         raise BadInput("no policy is active; publish one with `sluicegate policy publish`")
-    return control.policy
+    return control
 
 
 def report(out: Output, answers: Sequence[VerdictAnswer], said: str) -> None:

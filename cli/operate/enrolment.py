@@ -87,6 +87,9 @@ def drafted(settings: Settings, state: ControlState, role: str, name: str, subje
     if role == "reviewer" and not consent:
         del files[OWN_KEY]
         notes.append(f"{subject} keeps their own key, so the file has none: put it in `keys` of their run folder")
+    if role == "web" and not control.policy.page(member_id, name).model_fields_set:
+        entry = f"pages: {{ {member_id}: {{ people: all }} }}"
+        notes.append(f"nobody can log in yet: add `{entry}` to reviewers.yaml and publish it; see docs/login.md")
     if settings.embedded:
         notes.append("the embedded Kafka listens on this machine only; for other hosts set `bootstrap` to your own")
     who = {"role": role, "name": name, "subject": subject, "member_id": member_id}
@@ -132,6 +135,9 @@ def _files(settings: Settings, role: str, subject: str) -> dict[str, bytes]:
         # A job that is sent again through another host must get the same hash. No agent's id has a blank.
         salts = agent_secret(keys.load_master(settings), "salts of members")
         found[SALTS] = salts if role == "door" else agent_secret(salts, subject)
+    for file in (keys.OIDC_SECRET, keys.OIDC_CA) if role == "web" else ():
+        if keys.has_secret(settings, file):
+            found[file] = keys.secret(settings, file, "see docs/login.md")
     if settings.ssl_ca_location:
         try:
             found[KAFKA_CA] = Path(settings.ssl_ca_location).read_bytes()

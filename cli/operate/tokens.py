@@ -6,10 +6,8 @@ While the embedded Kafka does not run, the change waits in the run folder until 
 
 from __future__ import annotations
 
-import ipaddress
 import secrets
 import socket
-import ssl
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -23,7 +21,7 @@ from sluicegate.clients.operator import Operator, folded_control
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.ids import token_sha256
 from sluicegate.streams.keys.folder import agent_signer, write_private
-from sluicegate.web.listening import last_address, listen
+from sluicegate.web.listening import check_certificate, is_loopback, last_address, listen
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -36,20 +34,10 @@ def door_socket(settings: Settings, instance: str = "0") -> socket.socket:
     """The socket of a door. Raises BadInput for unusable TLS files, or for none outside loopback; Unavailable."""
     host, cert, key = settings.door_host, settings.door_tls_cert, settings.door_tls_key
     if cert and key:
-        try:
-            ssl.create_default_context(ssl.Purpose.CLIENT_AUTH).load_cert_chain(cert, key, password="")
-        except OSError as error:
-            raise BadInput(f"`{cert}` and `{key}` are not a certificate and its key in PEM ({error})") from None
-    elif cert or key or not _is_loopback(host):
+        check_certificate(cert, key)
+    elif cert or key or not is_loopback(host):
         raise BadInput(f"the door on `{host}` would get tokens unencrypted; set `door_tls_cert` and `door_tls_key`")
     return listen(_endpoint(settings, instance), "door_port", settings.door_port, host, "https" if cert else "http")
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def _endpoint(settings: Settings, instance: str = "0") -> Path:

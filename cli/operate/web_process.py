@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 import secrets
+import socket
 import threading
 from contextlib import ExitStack
 from functools import lru_cache
@@ -13,10 +15,13 @@ from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.operator import Operator, acknowledgements
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.clients.slack_actions import slack_actions
+from sluicegate.policies.documents.login import PageEntry
 from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, announced, exit_code_of, stopped_by_signals
+from sluicegate.processors.turn.control import Control
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.control.pages import pausing_members
 from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.control.scopes import covers, scope_fault
 from sluicegate.streams.control.state import ControlState
@@ -25,13 +30,15 @@ from sluicegate.streams.keys.logins import WEB
 from sluicegate.streams.process.health import Health
 from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import Sessions
+from sluicegate.web.listening import check_certificate, is_loopback, listen
 from sluicegate.web.pages.people import ActivePolicy
 from sluicegate.web.pages.world import Obeyed, Switched, SwitchWord, World
-from sluicegate.web.server import serve
+from sluicegate.web.server import ENDPOINT, address, serve
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
+log = logging.getLogger(__name__)
 NAME: Final = "web"
 HANDS_MAX: Final = 1_000
 OBEYED_SEC_MAX: Final = 10.0
@@ -50,41 +57,67 @@ def _run(settings: Settings, instance: str) -> None:
     control.start()
     try:
         control.current()  # nobody can log in before the policy is known
-        with DeskView(settings, user=WEB) as view:
+        with page_socket(settings) as listening, DeskView(settings, user=WEB) as view:
             view.refresh()
-            _serve(settings, view, control, stop)
+            _serve(settings, listening, view, control, stop)
     finally:
         control.stop()
 
 
-def _serve(settings: Settings, view: DeskView, control: ControlReader[ControlState], stop: threading.Event) -> None:
+def page_socket(settings: Settings) -> socket.socket:
+    """The socket of a page. Raises BadInput for unusable TLS files, or for no TLS outside loopback; Unavailable."""
+    host, cert, key = settings.web_host, settings.web_tls_cert, settings.web_tls_key
+    if cert and key:
+        check_certificate(cert, key)
+    elif cert or key or not (is_loopback(host) or settings.web_url.startswith("https:")):
+        raise BadInput(
+            f"the page on `{host}` would get logins unencrypted; set `web_tls_cert` and `web_tls_key`, "
+            "or only `web_url` to the https address of your proxy"
+        )
+    settings.run_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    return listen(settings.run_dir / ENDPOINT, "web_port", settings.web_port, host, "https" if cert else "http")
+
+
+def _serve(
+    settings: Settings,
+    listening: socket.socket,
+    view: DeskView,
+    control: ControlReader[ControlState],
+    stop: threading.Event,
+) -> None:
+    policy = _Policy(settings, control)
+
     def payload_fault(topic: str, payload: Any) -> str | None:
-        return _policy(control.latest).compiled.action(topic).fault(payload)
+        return policy().compiled.action(topic).fault(payload)
 
     hand = lru_cache(maxsize=HANDS_MAX)(
         lambda person: Reviewer(settings, person, view=view, payload_fault=payload_fault)
     )
-    clicks = slack_actions(settings, lambda slack_id: _policy(control.latest).person_in_slack(slack_id), hand)
+    clicks = slack_actions(settings, lambda slack_id: policy().person_in_slack(slack_id), hand)
     world = World(
         desk=view,
         hand=hand,
-        policy=lambda: _policy(control.latest),
+        policy=policy,
         switches=ControlSwitches(settings, control),
         auditor=Auditor(settings),
         sessions=Sessions(session_key(settings)),
         logins=Logins(settings.run_dir),
         tenant=settings.tenant,
-        web_url=settings.web_url,
+        web_url=settings.web_url.rstrip("/") or address(settings.run_dir) or "",
         clicks=clicks,
     )
     with ExitStack() as stack:
         if clicks is not None:
             stack.callback(clicks.close)
+        if settings.enrolment is not None:
+            from sluicegate.cli.operate.web_accounts import accounts_of
+
+            world.accounts = stack.enter_context(accounts_of(settings, control, world))
 
         def on_start() -> None:
             stack.callback(announced(lambda: Health(view.failure is None and control.age_ms <= CONTROL_AGE_MS_MAX)))
 
-        serve(world, settings.run_dir, stop, on_start, port=settings.web_port)
+        serve(world, listening, stop, on_start, cert=settings.web_tls_cert, key=settings.web_tls_key)
 
 
 def session_key(settings: Settings) -> bytes:
@@ -94,10 +127,28 @@ def session_key(settings: Settings) -> bytes:
     return read_private(path, "start the page once")
 
 
-def _policy(state: ControlState) -> ActivePolicy:
-    if state.active is None:
-        raise Unavailable("no policy is active yet; run `sluicegate up` or `sluicegate policy publish`")
-    return _read(state.active.documents)
+class _Policy:
+    """Gives the active policy with the people who have logged in. Raises Unavailable if none is active."""
+
+    def __init__(self, settings: Settings, control: ControlReader[ControlState]) -> None:
+        self._settings, self._control = settings, control
+        self._known: tuple[ControlState, ActivePolicy] | None = None
+
+    def __call__(self) -> ActivePolicy:
+        state, known, own = self._control.latest, self._known, self._settings.enrolment
+        if known is not None and known[0] is state:
+            return known[1]
+        if state.active is None:
+            raise Unavailable("no policy is active yet; run `sluicegate up` or `sluicegate policy publish`")
+        control, page = Control(state, self._settings.tenant, None, {}), None
+        if own is not None:
+            valid = state.member_id(own.role, own.name) == own.member_id
+            page = control.policy.page(own.member_id, own.name) if valid else PageEntry()
+            if valid and not (page.people or page.oidc):
+                log.warning("nobody can log in: list `%s` under `pages` in reviewers.yaml", own.member_id)
+        found = _read(state.active.documents).at(control.desk, page)
+        self._known = state, found
+        return found
 
 
 @lru_cache(maxsize=4)
@@ -106,7 +157,7 @@ def _read(documents: str) -> ActivePolicy:
 
 
 class ControlSwitches:
-    """`Switches` that send control commands, signed with the operator key of the person who acts."""
+    """`Switches` that send control commands. An enrolled page signs for the person, others use their operator key."""
 
     def __init__(self, settings: Settings, control: ControlReader[ControlState]) -> None:
         self._settings, self._control = settings, control
@@ -120,7 +171,11 @@ class ControlSwitches:
         )
 
     def throw(self, person: str, word: SwitchWord, scope: str, reason: str) -> Obeyed:
-        with Operator(self._settings, person) as speaking, acknowledgements(self._settings) as watching:
+        own = self._settings.enrolment
+        if own is not None and own.member_id not in pausing_members(self._control.latest):
+            raise BadInput(f"this page lacks `may_pause` in `reviewers.yaml`; use `sluicegate control {word}`")
+        speaking = Operator(self._settings, person, person=person if own else "", user=WEB)
+        with speaking, acknowledgements(self._settings, WEB) as watching:
             obeyed = watching.wait(speaking.command(word, scope, reason), OBEYED_SEC_MAX)
         return Obeyed(
             command_id=obeyed.command_id,

@@ -91,6 +91,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "{domain: in domain @}{epoch:, epoch @}{until_ms: until @}{reason:: @}{difference: (@)}",
     ev.MemberEnrolled: "{by} enrols the {role} {name} as {member_id}",
     ev.MemberRevoked: "{by} revokes the enrolment {member_id}",
+    ev.LoginChecked: "a page says that {issuer} knows {subject}{groups:, in the groups @}",
     ev.TokenChanged: "{by}: any earlier token of {scope} ends{token_sha256:, and it gets a new one}",
     ev.SnapshotPublished: "{publisher} publishes policy {name}{git_commit:, commit @}{git_dirty: with local changes}",
     ev.DeadLetter: "{application} failed on {cause.topic}/{cause.partition}/{cause.offset} [{reason}]: {message}",

@@ -20,6 +20,7 @@ from sluicegate.policies.changes.wording import canonical, clip, named, quoted
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ContractDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument
+from sluicegate.policies.people.terms import AUDITOR
 from sluicegate.policies.snapshot.load import Bundle
 
 LINES_MAX: Final = 200
@@ -41,6 +42,8 @@ _LEVELS: Final = widenings(
 _AGENT: Final = widenings(none=["version", "initial_level.reason", "initial_level.signer"], gained=["pools"])
 _PERSON: Final = widenings(none=["name", "hours*"], gained=["roles", "skills", "away", "login_sha256"])
 _QUEUE: Final = widenings(gained=["members"], lost=["skills"], any=["escalates_to"])
+_PAGE: Final = widenings(gained=["people"])
+_GROUP: Final = widenings(gained=["roles", "queues", "skills"])
 _AUDIT: Final = widenings(
     none=["version"],
     lower=["audit.sampling.rate", "audit.sampling.weights.*"],
@@ -131,13 +134,25 @@ def _document(kind: str, name: str, old: _Side, new: _Side) -> Iterator[Change]:
     elif kind == "reviewers":
         yield from _entries("person", PEOPLE, _PERSON, _ids(old[0].get("people")), _ids(new[0].get("people")))
         yield from _entries("queue", PEOPLE, _QUEUE, old[0].get("queues") or {}, new[0].get("queues") or {})
-        yield from compare(Place("reviewers", REST, _HARMLESS), *_without(("people", "queues"), old[0], new[0]))
+        yield from _entries("page", PEOPLE, _PAGE, old[0].get("pages") or {}, new[0].get("pages") or {})
+        yield from _provider(old[0].get("oidc") or {}, new[0].get("oidc") or {})
+        rest = _without(("people", "queues", "pages", "oidc"), old[0], new[0])
+        yield from compare(Place("reviewers", REST, _HARMLESS), *rest)
         yield from _order("people", old[0].get("people"), new[0].get("people"))
     else:
         sections = {"audit": (AUDIT, _AUDIT), "contract": (CONTRACT, _CONTRACT), "workflow": (WORKFLOWS, _WORKFLOW)}
         section, table = sections.get(kind, (REST, widenings(none=["version"])))
         subject = f"workflow {quoted(name)}" if kind == "workflow" else quoted(name) if kind == "other" else kind
         yield from compare(Place(subject, section, table), old[0], new[0])
+
+
+def _provider(old: Json, new: Json) -> Iterator[Change]:
+    before, after = old.get("groups") or {}, new.get("groups") or {}
+    yield from compare(Place("oidc", PEOPLE), *_without("groups", old, new))
+    yield from _entries("group", PEOPLE, _GROUP, before, after)
+    for name in sorted(before):
+        if AUDITOR in before[name].get("roles", ()) and AUDITOR not in after.get(name, {}).get("roles", ()):
+            yield Change(PEOPLE, f"group {quoted(name)} no longer keeps its members from deciding", wider=True)
 
 
 def _without(keys: str | Sequence[str], *documents: Json) -> Iterator[Json]:

@@ -8,6 +8,7 @@ from typing import Annotated, Final
 
 from pydantic import AfterValidator, Field
 
+from sluicegate.policies.documents.login import NO_ACCOUNT, OidcEntry, PageEntry, Word
 from sluicegate.policies.parsing.fields import (
     Match,
     Name,
@@ -136,6 +137,13 @@ class ReviewerEntry(Strict):
     """SHA-256 in hex of the token with which the person logs in to the reviewers' page."""
     slack_id: Name | None = None
     email: Annotated[str, Field(pattern=r"^[^@\s]{1,64}@[^@\s]{1,255}$")] | None = None
+    subject: Word | None = None
+    """Their id at the OIDC provider, or `none`."""
+
+    @property
+    def has_account(self) -> bool:
+        """Whether they log in at the OIDC provider."""
+        return self.subject not in (None, NO_ACCOUNT)
 
 
 class QueueEntry(Strict):
@@ -147,8 +155,10 @@ class QueueEntry(Strict):
 
 
 class ReviewersDocument(Strict):
-    """The people and their queues."""
+    """The people, their queues, and how they log in."""
 
     version: Version | None = None
     people: list[ReviewerEntry]
     queues: dict[Name, QueueEntry] = {}
+    pages: dict[PersonId, PageEntry] = {}
+    oidc: OidcEntry | None = None

@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from sluicegate.policies.documents.desk import moment_ms
+from sluicegate.policies.documents.login import EVERYBODY, PageEntry
+from sluicegate.policies.people.accounts import Account, by_person, unlisted_id, with_accounts
 
 if TYPE_CHECKING:
     from sluicegate.policies.documents.desk import ContractDocument, QueueEntry, ReviewerEntry, ReviewersDocument
@@ -40,9 +42,16 @@ class Absence(msgspec.Struct, frozen=True):
 
 
 class DeskTerms:
-    """The people, queues and limits of one snapshot."""
+    """The people, queues and limits of one snapshot. ``accounts`` add people, roles and queues by their groups."""
 
-    def __init__(self, contract: ContractDocument | None, reviewers: ReviewersDocument) -> None:
+    def __init__(
+        self, contract: ContractDocument | None, reviewers: ReviewersDocument, accounts: Iterable[Account] = ()
+    ) -> None:
+        self._documents = contract, reviewers
+        self.oidc = reviewers.oidc
+        self.accounts: Mapping[str, Account] = by_person(reviewers, accounts)
+        """Those who have logged in at the provider, by person id."""
+        reviewers = with_accounts(reviewers, self.accounts)
         policy = None if contract is None else contract.approval_queue_policy
         fatigue = None if contract is None else contract.fatigue_controls
         evidence = None if contract is None else contract.evidence_contract
@@ -68,6 +77,42 @@ class DeskTerms:
             for person in reviewers.people
             if person.away
         }
+
+    def after(self, accounts: Iterable[Account]) -> DeskTerms:
+        """The terms of the same snapshot, after these people have logged in."""
+        return DeskTerms(*self._documents, accounts)
+
+    def person(self, person: str) -> ReviewerEntry | None:
+        """Somebody who is listed or has logged in, with what their groups give them."""
+        return self._people.get(person)
+
+    def with_subject(self, subject: str) -> str | None:
+        """The id of the person who has logged in with this id at the provider."""
+        return next((person for person, account in self.accounts.items() if account.subject == subject), None)
+
+    def must_log_in(self, person: str, at_ms: int) -> bool:
+        """Whether somebody has an account at the provider, and no login that is valid at this time."""
+        if self.oidc is None:
+            return False
+        if person in self.accounts:
+            return self.accounts[person].at_ms + self.oidc.valid_sec * 1000 <= at_ms
+        return person in self._people and self._people[person].has_account
+
+    def names_of(self, person: str) -> tuple[str, ...]:
+        """A person's id and other names. They can change some of these, so use them only to refuse."""
+        account = self.accounts.get(person)
+        return (person, account.subject, unlisted_id(account.subject), *account.aliases) if account else (person,)
+
+    def takes_links(self, page: PageEntry, person: str) -> bool:
+        """Whether an enrolled page may log somebody in by a link or a token."""
+        local = person in self._people and person not in self.accounts and not self._people[person].has_account
+        return local and (page.people == EVERYBODY or person in page.people)
+
+    def page_signs_for(self, page: PageEntry, person: str) -> bool:
+        """Whether the signature of an enrolled page counts as that of a person."""
+        if person in self.accounts:
+            return page.oidc
+        return self.takes_links(page, person) and self._people[person].public_key is not None
 
     def serves(self, person: str, queue: str, skills_of: str | None = None) -> bool:
         """Whether a person may decide requests in a queue, not counting deputies.

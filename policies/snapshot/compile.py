@@ -12,6 +12,7 @@ import rfc8785
 
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ReviewerEntry
+from sluicegate.policies.documents.login import PageEntry
 from sluicegate.policies.output.policy import OutputPolicy
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.parsing.hours import Hours
@@ -100,7 +101,8 @@ class CompiledPolicy:
         self.agents: Mapping[str, docs.AgentEntry] = {agent.id: agent for agent in bundle.agents.agents}
         self.reviewers: Mapping[str, ReviewerEntry] = {person.id: person for person in bundle.reviewers.people}
         self.desk = DeskTerms(bundle.contract, bundle.reviewers)
-        """Who may decide, and within which limits."""
+        """Who may decide by the files alone, and within which limits. `Control.desk` adds who has logged in."""
+        self._pages = bundle.reviewers.pages
         self.requests = RequestPolicy(bundle.contract)
         """The settings of requests."""
         self.sign_off: docs.SignOff | None = settings.sign_off
@@ -202,6 +204,18 @@ class CompiledPolicy:
     def baseline(self, topic: str) -> Sketch | None:
         """The common baseline of all agents on a topic, for agents with too little history."""
         return self._baseline.get(topic)
+
+    def page(self, member_id: str, name: str) -> PageEntry:
+        """What an enrolled page may do; nothing if `reviewers.yaml` does not list it.
+
+        An operator can give its name to a new key. So where policies need a sign-off, only its member id counts.
+        """
+        named = self._pages.get(name) if self.sign_off is None else None
+        return self._pages.get(member_id) or named or PageEntry()
+
+    def reports_logins(self, member_id: str, name: str, issuer: str) -> bool:
+        """Whether an enrolled page may say who has logged in at this provider."""
+        return self.desk.oidc is not None and self.desk.oidc.issuer == issuer and self.page(member_id, name).oidc
 
     def reviewer(self, reviewer_id: str) -> ReviewerEntry | None:
         """A person of `reviewers.yaml`."""

@@ -18,6 +18,7 @@ from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.people.silence import check_silence
 from sluicegate.policies.people.terms import LADDER_MAX, DeskTerms
 from sluicegate.policies.rules.facts import BUILT_IN_FACTS, fact_name_problem
+from sluicegate.policies.snapshot.login import check_login, with_full_groups
 from sluicegate.policies.workflows.references import check_workflows
 from sluicegate.schemas.files.faults import nearest, suggest
 from sluicegate.schemas.files.source import Source
@@ -45,10 +46,12 @@ def check_references(sources: Iterable[Source], models: Mapping[str, BaseModel |
     check_silence(by_file, models)
     check_workflows(by_file, models)
     if people is not None:
+        check_login(*people, agents)
+        staffed = with_full_groups(people[1])
         for file, model in models.items():
-            _check_routes(by_file[file], model, people[1])
+            _check_routes(by_file[file], model, staffed)
             if by_file[file].has_text:
-                _check_approvers(by_file[file], model, people[1], agents[1].agents if agents is not None else [])
+                _check_approvers(by_file[file], model, staffed, agents[1].agents if agents is not None else [])
 
 
 def _found(

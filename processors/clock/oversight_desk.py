@@ -68,7 +68,7 @@ class DeskOversight:
         self._said_ms = self._said_ms or now_ms
         if self._answered < self._said_to and now_ms - self._said_ms < ANSWER_MS_MAX:
             return
-        terms = control.policy.desk
+        terms = control.desk
         staff = Staff(terms, self.levels, now_ms)
         late = late_queues(self.levels, terms, now_ms)
         wrong = [*late, *unserved_queues(self.levels, staff, now_ms), *disagreements(self.levels)]

@@ -26,6 +26,7 @@ class Staff:
             for person in terms.people
             if works(person.hours, now_ms)
             and not terms.is_away(person.id, now_ms)
+            and not terms.must_log_in(person.id, now_ms)
             and not levels.rests(person.id, now_ms)
         )
         self._serving: dict[str, frozenset[str]] = {}

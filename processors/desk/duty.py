@@ -41,7 +41,7 @@ def on_duty(turn: Turn, event: Duty) -> None:
 
 
 def _fault(turn: Turn, event: Duty, said: str) -> Fault | None:
-    terms = turn.control.policy.desk
+    terms = turn.control.desk
     known = {person.id for person in terms.people}
     if event.person not in known:
         return "unknown_person", f"there is no reviewer `{event.person}` with a key; see `reviewers.yaml`"

@@ -8,7 +8,7 @@ import msgspec
 
 from sluicegate.policies.people.terms import LADDER_MAX
 from sluicegate.policies.rules.constraints import ConstraintError
-from sluicegate.processors.desk.rights import somebody_may
+from sluicegate.processors.desk.rights import somebody_could_answer
 from sluicegate.processors.desk.state import Open, depends_much
 from sluicegate.processors.turn.turn import Turn
 from sluicegate.schemas.events import ApprovalRequest, Verdict, VerdictWord
@@ -31,7 +31,7 @@ ERROR_CLASS_CHARS_MAX: Final = 64
 
 def missing_evidence(turn: Turn, verdict: Verdict) -> list[str]:
     """The fields of the evidence contract that a verdict lacks."""
-    names = turn.control.policy.desk.evidence_fields
+    names = turn.control.desk.evidence_fields
     return [name for name in names if getattr(verdict, EVIDENCE_ATTRIBUTES.get(name, name)) in (None, "", 0)]
 
 
@@ -40,7 +40,7 @@ def fault(
 ) -> tuple[str | None, str]:
     """Why a signed verdict does not count, whoever gave it: (code, message), or (None, "")."""
     missing = missing_evidence(turn, verdict)
-    if missing and turn.control.policy.desk.reject_if_incomplete:
+    if missing and turn.control.desk.reject_if_incomplete:
         return (
             "incomplete",
             f"the verdict lacks {', '.join(f'`{name}`' for name in missing)}; send it with these fields",
@@ -81,7 +81,7 @@ def above(turn: Turn, entry: Open, request: ApprovalRequest) -> str | None:
     if request.escalates_to is not None:
         return request.escalates_to
     climbs = request.on_timeout == "escalate" and entry.escalations < LADDER_MAX
-    return turn.control.policy.desk.above(entry.queue) if climbs else None
+    return turn.control.desk.above(entry.queue) if climbs else None
 
 
 def silence_approves(turn: Turn, entry: Open, request: ApprovalRequest) -> bool:
@@ -92,7 +92,7 @@ def silence_approves(turn: Turn, entry: Open, request: ApprovalRequest) -> bool:
     """
     silent = not entry.votes and not entry.held_by(turn.at_ms)
     spared = request.on_timeout == "approve" and not depends_much(request) and silent
-    return spared and somebody_may(turn, msgspec.structs.replace(entry, queues=entry.queues[:1]), request)
+    return spared and somebody_could_answer(turn, msgspec.structs.replace(entry, queues=entry.queues[:1]), request)
 
 
 def _choice_fault(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str] | None:

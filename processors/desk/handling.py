@@ -130,7 +130,7 @@ def _take(doing: Doing, person: str) -> Done | Fault:
 
 def _release(doing: Doing) -> Done | Fault:
     holder = doing.event.to or doing.who
-    if holder != doing.who and not doing.turn.control.policy.desk.is_lead(doing.who):
+    if holder != doing.who and not doing.turn.control.desk.is_lead(doing.who):
         return "not_yours", f"`{holder}` holds this request; only they or a lead can release it"
     if holder not in doing.entry.held_by(doing.turn.at_ms):
         return "not_held", f"`{holder}` does not hold this request"
@@ -145,7 +145,7 @@ def _hand_over(doing: Doing) -> Done | Fault:
     held = entry.held_by(turn.at_ms)
     if to is None or to == doing.who:
         return "no_person", "name the person to hand it over to"
-    if doing.who not in held and not turn.control.policy.desk.is_lead(doing.who):
+    if doing.who not in held and not turn.control.desk.is_lead(doing.who):
         return "not_held", "you do not hold this request; claim it first, or ask a lead to hand it over"
     before = doing.who if doing.who in held else next(iter(held), None)
     if before is not None:
@@ -189,7 +189,7 @@ def _extend(doing: Doing) -> Done | Fault:
 def _escalate(doing: Doing) -> Done | Fault:
     turn, entry, request = doing.turn, doing.entry, doing.request
     fault = _allowed(doing)
-    queue = request.escalates_to or turn.control.policy.desk.above(entry.queue)
+    queue = request.escalates_to or turn.control.desk.above(entry.queue)
     if fault is not None:
         return fault
     if queue is None or queue == entry.queue:
@@ -229,7 +229,7 @@ def _ask(doing: Doing) -> Done | Fault:
 def _move(doing: Doing) -> Done | Fault:
     """Move a request to another queue, if nobody holds it and somebody there may decide it."""
     turn, entry, queue = doing.turn, doing.entry, doing.event.to
-    terms = turn.control.policy.desk
+    terms = turn.control.desk
     if not terms.auto_rebalance:
         return "not_balanced", "`reviewers.yaml` does not allow moving requests between queues"
     if queue is None or queue not in terms.queues or queue == entry.queue:

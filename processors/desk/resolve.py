@@ -64,7 +64,7 @@ def find_somebody(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
         code, why = "nobody_there", f"everybody in queue `{entry.queue}` who may decide this is away until it expires"
         if not somebody_may(turn, entry, request):
             code, why = "nobody_may_take", f"nobody in queue `{entry.queue}` may decide this"
-        queue = turn.control.policy.desk.above(entry.queue)
+        queue = turn.control.desk.above(entry.queue)
         rest = "add people, or hand it over" if queue is None else f"it goes on to `{queue}`"
         alarm(turn, code, f"{why}; {rest}", entry, request)
         if queue is None or queue in entry.queues:
@@ -109,6 +109,9 @@ def signed(turn: Turn, desk: str, kind: str, wrong: str, of: str) -> tuple[Princ
         return checked.principal, "wrong_signer", wrong
     if checked.code is None and turn.key != desk:
         return checked.principal, "misrouted", f"written under key `{turn.key}`; the key of {of} must be its desk"
+    who = checked.principal if checked.code is None and kind == "person" else None
+    if who is not None and turn.control.desk.must_log_in(who.id, turn.record.timestamp_ms):
+        return who, "login_expired", "you have no valid login at the provider; log in on the reviewers' page first"
     return checked.principal, checked.code, checked.message
 
 
@@ -128,7 +131,7 @@ def spoken(
 
 def escalates_at_ms(turn: Turn, request: ApprovalRequest) -> int:
     """When a request that enters a queue now escalates; 0 if it does not."""
-    after_ms = turn.control.policy.desk.escalate_after_ms
+    after_ms = turn.control.desk.escalate_after_ms
     return 0 if after_ms is None or request.escalates_to is not None else turn.at_ms + after_ms
 
 

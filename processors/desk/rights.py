@@ -36,9 +36,9 @@ class Place(msgspec.Struct, frozen=True):
 
 def place_of(turn: Turn, entry: Open, request: ApprovalRequest, person: str, duty: OnDuty) -> Place | Fault:
     """As whom a person may decide a request, or why they may not."""
-    if turn.control.policy.desk.only_reads(person):
+    if turn.control.desk.only_reads(person):
         return "only_reads", "people with the role `auditor` cannot decide; another person must"
-    own = _own_fault(request, person)
+    own = _own_fault(turn, request, person)
     if own is not None:
         return own
     if person in heard(entry):
@@ -47,16 +47,22 @@ def place_of(turn: Turn, entry: Open, request: ApprovalRequest, person: str, dut
     if asked.takes(person, queues, entry.queues[0]):
         return Place(person)
     for absent in _acts_for(turn, entry, person, duty):
-        free = not is_barred(request, absent) and absent not in heard(entry)
+        free = not _own_fault(turn, request, absent) and absent not in heard(entry) and _still_known(turn, absent)
         if free and asked.takes(absent, queues, entry.queues[0]):
             return Place(absent, absent)
     return "not_in_queue", f"you do not serve queue `{entry.queue}`; ask one of its reviewers, or ask to be added"
 
 
-def _own_fault(request: ApprovalRequest, person: str) -> Fault | None:
+def _still_known(turn: Turn, person: str) -> bool:
+    """Whether the desk can rely on somebody's rights. After their login has expired, they may have lost a group."""
+    account = turn.control.desk.accounts.get(person)
+    return account is None or not account.groups or not turn.control.desk.must_log_in(person, turn.at_ms)
+
+
+def _own_fault(turn: Turn, request: ApprovalRequest, person: str) -> Fault | None:
     if person in request.approved_by:
         return "own_approval", "you approved this job, so another person must audit it"
-    if is_barred(request, person):
+    if any(is_barred(request, name) for name in turn.control.desk.names_of(person)):
         return "own_agent", "this is your own job; another person must decide"
     return None
 
@@ -72,19 +78,19 @@ def _served(turn: Turn, entry: Open) -> list[str]:
     A queue that is not in `reviewers.yaml` is open to everybody. If it was there when the request came, it is open to
     nobody: renaming a queue must not open its requests to all.
     """
-    return [queue for queue in entry.queues if not entry.described or queue in turn.control.policy.desk.queues]
+    return [queue for queue in entry.queues if not entry.described or queue in turn.control.desk.queues]
 
 
 def thresholds_of(turn: Turn, request: ApprovalRequest) -> Thresholds:
     """Who must approve a request, by its rules and the active policy's people."""
-    return Thresholds(turn.control.policy.desk, request.rules, request.thresholds)
+    return Thresholds(turn.control.desk, request.rules, request.thresholds)
 
 
 def _acts_for(turn: Turn, entry: Open, person: str, duty: OnDuty) -> Iterator[str]:
     for acting in duty.acts_for:
         if acting.until_ms > turn.at_ms and (not acting.queues or not set(acting.queues).isdisjoint(entry.queues)):
             yield acting.person
-    yield from turn.control.policy.desk.stands_in_for(person, turn.at_ms)
+    yield from turn.control.desk.stands_in_for(person, turn.at_ms)
 
 
 def room_fault(turn: Turn, request_id: str, entry: Open, person: str, duty: OnDuty, places: int) -> Fault | None:
@@ -101,7 +107,7 @@ def room_fault(turn: Turn, request_id: str, entry: Open, person: str, duty: OnDu
             "claimed",
             f"claimed by `{', '.join(sorted(held))}`; choose another request, or wait until it is released",
         )
-    limit = turn.control.policy.desk.claims_max or CLAIMS_MAX
+    limit = turn.control.desk.claims_max or CLAIMS_MAX
     holds = duty.holds(turn.at_ms)
     if len(holds) >= limit:
         return "at_limit", f"you hold {len(holds)} requests, limit {limit}; decide or release one first"
@@ -110,22 +116,28 @@ def room_fault(turn: Turn, request_id: str, entry: Open, person: str, duty: OnDu
 
 def somebody_is_there(turn: Turn, entry: Open, request: ApprovalRequest) -> bool:
     """Whether anybody who may decide a request, also for others, is back before its deadline."""
-    terms = turn.control.policy.desk
+    terms = turn.control.desk
     here = [each for each in terms.people if not terms.is_away(each.id, turn.at_ms, entry.expires_at_ms)]
-    return any(_own_fault(request, person) is None for person in _able(turn, entry, request, here)) or any(
+    return any(_own_fault(turn, request, person) is None for person in _able(turn, entry, request, here)) or any(
         isinstance(place_of(turn, entry, request, each.id, duty_of(turn, each.id)), Place) for each in here
     )
 
 
 def somebody_may(turn: Turn, entry: Open, request: ApprovalRequest) -> bool:
     """Whether anybody may decide a request, on duty or not."""
-    return any(_able(turn, entry, request, turn.control.policy.desk.people))
+    return any(_able(turn, entry, request, turn.control.desk.people))
+
+
+def somebody_could_answer(turn: Turn, entry: Open, request: ApprovalRequest) -> bool:
+    """As `somebody_may`, without those whose login has expired: they may have left the company."""
+    terms = turn.control.desk
+    return any(not terms.must_log_in(person, turn.at_ms) for person in _able(turn, entry, request, terms.people))
 
 
 def _able(turn: Turn, entry: Open, request: ApprovalRequest, people: Iterable[ReviewerEntry]) -> Iterator[str]:
     """Those of these people who may decide a request for themselves."""
     asked, queues, voted = thresholds_of(turn, request), _served(turn, entry), heard(entry)
     for person in people:
-        free = AUDITOR not in person.roles and person.id not in voted and not is_barred(request, person.id)
+        free = AUDITOR not in person.roles and person.id not in voted and not _own_fault(turn, request, person.id)
         if free and asked.takes(person.id, queues, entry.queues[0]):
             yield person.id

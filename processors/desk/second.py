@@ -75,11 +75,11 @@ def looks_afterwards(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
 
 
 def _sampled(turn: Turn, request: ApprovalRequest) -> bool:
-    return request.kind == "intent" and turn.control.policy.desk.second_review_rate > 0
+    return request.kind == "intent" and turn.control.desk.second_review_rate > 0
 
 
 def _draw(turn: Turn, request: ApprovalRequest) -> tuple[int, Decimal, bool]:
-    rate = turn.control.policy.desk.second_review_rate
+    rate = turn.control.desk.second_review_rate
     return turn.control.draw(SAMPLE, request.request_id, rate)
 
 

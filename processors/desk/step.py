@@ -93,7 +93,7 @@ def on_request(turn: Turn, request: ApprovalRequest) -> None:
         job_id=request.job_id,
         agent_id=request.agent_id,
         queues=[request.queue],
-        described=request.queue in turn.control.policy.desk.queues,
+        described=request.queue in turn.control.desk.queues,
         expires_at_ms=request.expires_at_ms,
         latest_ms=request.expires_at_ms + request.extension_sec * 1000,
     )
@@ -142,7 +142,7 @@ def on_timer(turn: Turn, event: TimerFired) -> None:
 
 def _up(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
     """Escalate a request that has waited too long in its queue."""
-    queue = turn.control.policy.desk.above(entry.queue)
+    queue = turn.control.desk.above(entry.queue)
     if queue is not None:
         escalate(turn, request, entry, queue)
         find_somebody(turn, entry, request)

@@ -59,7 +59,7 @@ def on_verdict(turn: Turn, verdict: Verdict) -> None:
 
 def _drop_gone(turn: Turn, entry: Open) -> None:
     """Drop approvals by people whose key was removed, because it may have been stolen. Others must approve instead."""
-    known = {each.id for each in turn.control.policy.desk.people}
+    known = {each.id for each in turn.control.desk.people}
     standing = [vote for vote in entry.votes if vote.ref.verdict == "deny" or vote.ref.approver_id in known]
     if len(standing) < len(entry.votes):
         entry.votes, entry.second_look = standing, False
@@ -112,7 +112,7 @@ def _edit_fault(turn: Turn, verdict: Verdict, entry: Open, request: ApprovalRequ
     alone = not entry.votes and not thresholds_of(turn, request).missing([Said(place.member, "approve")])
     if verdict.edited and not alone:
         return "edits_alone", "this request needs more people, who must approve the same content; approve it unedited"
-    if verdict.edited and depends_much(request) and turn.control.policy.desk.second_review_rate > 0:
+    if verdict.edited and depends_much(request) and turn.control.desk.second_review_rate > 0:
         return (
             "edits_alone",
             "a second reviewer may have to decide this and would not see your edits; approve it unedited",
@@ -214,7 +214,7 @@ def _evidence(entry: Open, word: str) -> list[VerdictRef]:
 
 def _tire(turn: Turn, person: str, duty: OnDuty) -> None:
     """Count approvals in a row. After the number in `reviewers.yaml` the person must take a rest."""
-    terms = turn.control.policy.desk
+    terms = turn.control.desk
     rested = turn.at_ms - duty.approved_at_ms >= REST_GAP_MS
     duty.run = 1 if rested else duty.run + 1
     duty.approved_at_ms = turn.at_ms

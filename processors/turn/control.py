@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from decimal import Decimal
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import TypeVar, TypeVarTuple
 
+from sluicegate.policies.people.accounts import Account
+from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_documents
 from sluicegate.policies.trust.sampling import drawn
@@ -75,6 +77,7 @@ def _terms(digest: str, documents: str) -> SnapshotTerms | None:
             break_glass_role=None if glass is None else glass.role,
             break_glass_sec_max=0 if glass is None else int(glass.max_sec),
             persons=persons,
+            reports_logins=policy.reports_logins,
         )
     except Exception:  # noqa: BLE001  # whatever is wrong, the snapshot cannot be used
         return None
@@ -129,6 +132,20 @@ class Control:
         if self._policy is None:
             raise InvariantBroken("no policy is active; publish one with `sluicegate policy publish`")
         return self._policy
+
+    @cached_property
+    def desk(self) -> DeskTerms:
+        """Who may decide: the people of the policy, and those who have logged in at its provider.
+
+        What a page has said stops counting when it is revoked, or taken out of the policy.
+        """
+        accounts = []
+        for login in self.state.logins.values():
+            said, page = login.said, self.state.members[login.member_id]
+            if page.counts(None) and self.policy.reports_logins(login.member_id, page.name, said.issuer):
+                told = {name: getattr(said, name) for name in ("subject", "groups", "name", "aliases")}
+                accounts.append(Account(**told, page_key=page.public_key, at_ms=login.at_ms))
+        return self.policy.desk.after(accounts) if accounts else self.policy.desk
 
     def owner(self, agent_id: str) -> str | None:
         """The person who owns an agent; None if the policy does not list the agent."""
@@ -190,7 +207,7 @@ class Control:
         """
         if MEMBER_MARK in key_id:
             member = signing_member(self.state.members, key_id, at_ms)
-            return public_key(member.public_key) if member and self._allows(member, *principal_of(key_id)) else None
+            return public_key(member.public_key) if member and self._allows(member, key_id) else None
         known = self._keys.get(key_id)
         if known is None:
             known = self._find(key_id)
@@ -200,8 +217,12 @@ class Control:
                 self._keys[key_id] = known
         return known
 
-    def _allows(self, member: Member, kind: str, name: str) -> bool:
+    def _allows(self, member: Member, key_id: str) -> bool:
         """Whether the policy lets a member sign for a principal that its role allows."""
+        kind, name = principal_of(key_id)
+        if kind == "person" and member.role == "web":
+            member_id = key_id.partition(MEMBER_MARK)[2]
+            return self.ready and self.desk.page_signs_for(self.policy.page(member_id, member.name), name)
         if kind == "person":
             own = self.key(f"person/{name}")
             return isinstance(own, Ed25519Verifier) and has_consent(member, self.tenant, own)

@@ -10,9 +10,19 @@ from typing import Any, Final
 
 import msgspec
 
+from sluicegate.processors.turn.control import Control, snapshot_terms
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.events import Command, Decision, Event, SnapshotPublished, TimerRequest
+from sluicegate.schemas.events import (
+    Command,
+    Decision,
+    Event,
+    LoginChecked,
+    MemberEnrolled,
+    SnapshotPublished,
+    TimerRequest,
+    VerdictAccepted,
+)
 from sluicegate.streams.contract.engine import Position, Record, position_of
 from sluicegate.streams.contract.topics import COPIES, physical
 from sluicegate.streams.control.fold import ControlFold
@@ -24,6 +34,7 @@ from sluicegate.streams.keys.identity import (
     MEMBER_MARK,
     RECORD_ID,
     SIGNATURE,
+    Ed25519Verifier,
     public_key,
     signed_message,
 )
@@ -72,6 +83,12 @@ class JobEvidence(msgspec.Struct, frozen=True):
         """The records of these event classes, in order, without the copies for workflow runs."""
         return [piece for piece in self.pieces if piece.kind in kinds and piece.record.topic not in COPIES]
 
+    def page_of(self, signature: Signature) -> str | None:
+        """The name of the enrolled page that made a signature in somebody's name; None if no page did."""
+        wanted = ("web", signature.key_id.partition(MEMBER_MARK)[2])
+        members = [piece.event for piece in self.pieces if isinstance(piece.event, MemberEnrolled)]
+        return next((each.name for each in members if (each.role, each.member_id) == wanted), None)
+
 
 def evidence_of(
     records: list[Record], codec: Codec, tenant: str, job_id: str, agent_id: str = "", trusted: Keys | None = None
@@ -100,6 +117,7 @@ def evidence_of(
     judged = {digest: published[digest] for digest in used if digest in published}
     found |= {position_of(record): (record, event) for record, event in judged.values()}
     found |= dict(_commands(records, codec, job_id, {event.name for _, event in judged.values()}, found.values()))
+    found |= dict(_logins(records, codec, tenant, trusted or {}, found.values()))
     members, enrolments = _members(records, codec, tenant, trusted or {}, found.values())
     found |= {position_of(record): (record, codec.decode(record.value)) for record in enrolments}
     keys = [dict(trusted or {}), members, *[keys_of(event) for _, event in (judged | published).values()]]
@@ -142,14 +160,35 @@ def _about(records: list[Record], codec: Codec, job_id: str, agent_id: str) -> F
             yield position_of(record), (record, codec.decode(record.value))
 
 
+def _operators(trusted: Keys) -> dict[str, Ed25519Verifier]:
+    return {key_id: public_key(key) for key_id, key in trusted.items() if key_id.startswith("operator/")}
+
+
+def _logins(
+    records: list[Record], codec: Codec, tenant: str, trusted: Keys, found: Iterable[tuple[Record, Event]]
+) -> Found:
+    """The logins at the OIDC provider by which the desk counted these verdicts."""
+    verdicts = [event for _, event in found if isinstance(event, VerdictAccepted)]
+    fold, state = ControlFold(codec, tenant, _operators(trusted), snapshot_terms), ControlState()
+    last: dict[str, tuple[Record, Event]] = {}
+    for record in [each for topic in (SNAPSHOTS, COMMANDS) for each in records if verdicts and each.topic == topic]:
+        before, state = state, fold(state, record)
+        if state.logins is not before.logins and isinstance(event := codec.decode(record.value), LoginChecked):
+            last[event.subject] = record, event
+        now = [each for each in verdicts if each.control_offset == state.offset]
+        accounts = Control(state, tenant, None, {}).desk.accounts if now and last else {}
+        for person in accounts.keys() & {name or "" for each in now for name in (each.approver_id, each.acting_for)}:
+            login = last[accounts[person].subject]
+            yield position_of(login[0]), login
+
+
 def _members(
     records: list[Record], codec: Codec, tenant: str, trusted: Keys, found: Iterable[tuple[Record, Event]]
 ) -> tuple[Keys, list[Record]]:
     """The keys of the enrolled hosts that signed these records, and their accepted enrolments and revocations."""
     signed = {dict(record.headers).get(KEY_ID, b"").decode("utf-8", "replace") for record, _ in found}
     ids = {key_id.partition(MEMBER_MARK)[2] for key_id in signed} - {""}
-    operators = {key_id: public_key(key) for key_id, key in trusted.items() if key_id.startswith("operator/")}
-    fold, state, changes = ControlFold(codec, tenant, operators), ControlState(), []
+    fold, state, changes = ControlFold(codec, tenant, _operators(trusted)), ControlState(), []
     for record in records if ids else ():
         if record.topic == COMMANDS:
             before, state = state, fold(state, record)

@@ -171,7 +171,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "scope",
         "operator oversight web",
         "gate outputs desk workflows worker watch keys oversight reviewer web agent door",
-        "Command TokenChanged MemberEnrolled MemberRevoked",
+        "Command TokenChanged LoginChecked MemberEnrolled MemberRevoked",
         single=True,
     ),
     _spec(

@@ -3,7 +3,7 @@
 Every process reads the same records in the same order and gets the same state. A command counts if an operator in the
 local file of trusted keys signed it (for emergency access and sign-offs: a person of the active policy), if it is not
 too old, and if its id is new. Otherwise it is refused, and every process says so in its acknowledgement. The same holds
-for policy snapshots and their digests.
+for policy snapshots and their digests. `pages.py` says what enrolled pages may write.
 
 Workers do not read policies, so they leave out ``terms_of``. They get the same pauses, stops, revocations and shortest
 lease, which do not depend on a policy, but know no active snapshot.
@@ -19,13 +19,21 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.schemas.codec import Codec, from_json
-from sluicegate.schemas.events import Command, MemberEnrolled, MemberRevoked, SnapshotPublished, TokenChanged
+from sluicegate.schemas.events import (
+    Command,
+    LoginChecked,
+    MemberEnrolled,
+    MemberRevoked,
+    SnapshotPublished,
+    TokenChanged,
+)
 from sluicegate.schemas.files.names import NAME
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.control import epochs as control_epochs
 from sluicegate.streams.control.members import members_after
+from sluicegate.streams.control.pages import PAGE, SWITCHES, logins_after, pausing_members, pausing_pages
 from sluicegate.streams.control.scopes import (
     EVERYTHING,
     GLASSES_MAX,
@@ -130,6 +138,8 @@ class ControlFold:
             return self._token(state, record, event)
         if isinstance(event, MemberEnrolled | MemberRevoked):
             return self._member(state, record, event)
+        if isinstance(event, LoginChecked):
+            return self._login(state, record, event)
         if not isinstance(event, Command):
             return _refused(state, "", "malformed")
         return self._obeyed(state, record, event)
@@ -165,6 +175,13 @@ class ControlFold:
             return _refused(state, event.command_id, members)
         return _took(state, event.command_id, members=members)
 
+    def _login(self, state: ControlState, record: Record, event: LoginChecked) -> ControlState:
+        code = self._checked(record, PAGE, with_members({}, state.members, record.timestamp_ms, "web"))
+        logins = code or logins_after(state, record, event, self._active_terms(state))
+        if isinstance(logins, str):
+            return _refused(state, event.command_id, logins)
+        return _took(state, event.command_id, logins=logins)
+
     def _token(self, state: ControlState, record: Record, event: TokenChanged) -> ControlState:
         kind, _, agent_id = event.scope.partition(":")
         tokens = {digest: agent for digest, agent in state.tokens.items() if agent != agent_id}
@@ -192,7 +209,10 @@ class ControlFold:
             person = None if terms is None else terms.persons.get(key_id)
             return self._commanding(state, record)(key_id) if person is None else person.verifier
 
-        code = self._checked(record, event.by, keys)
+        pages = with_members({}, pausing_members(state), record.timestamp_ms, "web")
+        for_person = event.kind in SWITCHES and event.by.startswith("person/")
+        on_page = for_person and self._checked(record, event.by, pages) is None
+        code = None if on_page else self._checked(record, event.by, keys)
         if code is not None:
             return code
         if _seen_name(event) in state.seen:
@@ -203,7 +223,7 @@ class ControlFold:
             return "bad_scope"
         if event.by.startswith(OVERSIGHT) and not _may_oversight(event):
             return "wrong_signer"
-        return None if event.by.startswith("person/") == (event.kind in PERSONS) else "wrong_signer"
+        return None if on_page or event.by.startswith("person/") == (event.kind in PERSONS) else "wrong_signer"
 
     def terms(self, snapshot: Snapshot) -> SnapshotTerms | None:
         """The rules of a snapshot about control; None if it is not usable or this process does not read policies."""
@@ -225,6 +245,7 @@ class ControlFold:
         snapshot = state.snapshot(event.policy_digest or "", event.policy_snapshot or "")
         if snapshot is None or snapshot.appended_at_ms > record.timestamp_ms:
             return _refused(state, event.command_id, "unknown_snapshot")
+        state = msgspec.structs.replace(state, pausing_pages=pausing_pages(snapshot))
         if self._terms_of is None:
             return _refused(state, event.command_id, "not_judged_here")
         terms = self.terms(snapshot)

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.schemas.events import LoginChecked
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.control.epochs import Epoch
 from sluicegate.streams.control.scopes import BreakGlass, Revocation, Stop, covers
@@ -59,6 +60,14 @@ class LevelSet(msgspec.Struct, frozen=True):
     reason: str | None
 
 
+class Login(msgspec.Struct, frozen=True):
+    """What the page ``member_id`` last said about a person. It counts from ``at_ms``, at latest its append time."""
+
+    said: LoginChecked
+    member_id: str
+    at_ms: int
+
+
 def level_name(agent_id: str, domain: str) -> str:
     """The key in `levels` for an agent, or for an agent in one domain."""
     return f"{agent_id}\n{domain}" if domain else agent_id
@@ -89,6 +98,10 @@ class ControlState(msgspec.Struct, frozen=True):
     """When the first token was given; 0 before. The door reads nothing until then."""
     members: dict[str, Member] = {}
     """Every host that was ever enrolled, by member id."""
+    logins: dict[str, Login] = {}
+    """Logins at the OIDC provider, by subject."""
+    pausing_pages: tuple[str, ...] = ()
+    """Names or member ids of the enrolled pages that may pause and resume."""
     proposed: Proposal | None = None
     activated: tuple[str, ...] = ()
     shortest_lease_sec: int | None = None

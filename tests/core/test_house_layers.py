@@ -38,7 +38,7 @@ WITHIN: Final[dict[str, str]] = {
     "policies/trust": "documents parsing people rules",
     "policies/workflows": "documents parsing",
     "policies/snapshot": "documents output parsing people rules trust workflows",
-    "policies/changes": "documents parsing rules snapshot",
+    "policies/changes": "documents parsing people rules snapshot",
     "policies/authoring": "documents parsing people rules snapshot",
     "streams/contract": "",
     "streams/process": "",

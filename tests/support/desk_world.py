@@ -123,6 +123,10 @@ class Desk(World):
         self.run()
         return request
 
+    def signer(self, person: str) -> Ed25519Signer:
+        """What a person signs with."""
+        return SIGNERS[person]
+
     def say(self, signer: Ed25519Signer, event: Event) -> None:
         """Write what somebody says to the desk."""
         self.signed(signer, "approval.verdicts", "desk", event)
@@ -139,14 +143,14 @@ class Desk(World):
             **changes,
         }
         verdict = Verdict(verdict_id=self.number("verdict"), request_id=request_id, desk="desk", verdict=word, **fields)
-        return self._answer(SIGNERS[person], verdict)
+        return self._answer(self.signer(person), verdict)
 
     def do(self, word: HandlingWord, request_id: str, person: str, **fields: Any) -> str | None:
         """Handling by a person; the code of its refusal, None when it is taken up."""
         handling = Handling(
             handling_id=self.number("handling"), request_id=request_id, desk="desk", word=word, **fields
         )
-        return self._answer(SIGNERS[person], handling)
+        return self._answer(self.signer(person), handling)
 
     def program(self, signer: Ed25519Signer, word: HandlingWord, request_id: str, **fields: Any) -> str | None:
         """Handling by oversight or a monitor."""
@@ -158,12 +162,12 @@ class Desk(World):
     def duty(self, word: DutyWord, person: str, by: str | None = None, **fields: Any) -> str | None:
         """A word on somebody's duty."""
         event = Duty(duty_id=self.number("duty"), desk="desk", word=word, person=person, **fields)
-        return self._answer(SIGNERS[by or person], event)
+        return self._answer(self.signer(by or person), event)
 
     def view(self, request_id: str, person: str) -> str | None:
         """Somebody wants to see what is masked."""
         event = Viewed(view_id=self.number("view"), request_id=request_id, desk="desk", approver_id=person)
-        return self._answer(SIGNERS[person], event)
+        return self._answer(self.signer(person), event)
 
     def alarm(self, signer: Ed25519Signer = OVERSIGHT, **fields: Any) -> str | None:
         """What oversight has measured."""

@@ -1,7 +1,7 @@
 """Checks every HTTP request and adds security headers to every response.
 
-The page listens on loopback. DNS rebinding fails at the Host header, a form on another site at the Origin header and
-the session's form token, injected text at the Content-Security-Policy.
+DNS rebinding fails at the Host header, a form on another site at the Origin header and the session's form token,
+injected text at the Content-Security-Policy.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class Guard:
     def _fault(self, method: str, headers: dict[bytes, str]) -> tuple[int, str] | None:
         host = headers.get(b"host", "")
         if name_of(host) not in self._hosts:
-            return 421, "the page does not answer to this host name; open the address that `sluicegate up` printed"
+            return 421, "the page does not answer to this host name; open its own address, or set `web_url`"
         length = headers.get(b"content-length", "0")
         if not length.isdigit() or int(length) > BODY_BYTES_MAX:
             return 413, f"the request is larger than {BODY_BYTES_MAX} bytes"

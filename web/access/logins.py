@@ -1,6 +1,6 @@
 """Who is logging in: by their own token, or by a link that works once.
 
-`Logins.person` is the only place that decides this; another way to log in, such as OpenID Connect, goes there.
+Logins with OpenID Connect are in `accounts.py`.
 """
 
 from __future__ import annotations

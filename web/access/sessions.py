@@ -58,7 +58,7 @@ class Sessions:
 
     def form_token(self, session: Session) -> str:
         """The token in every form of a session: another site cannot know it."""
-        return self._mark("form", session.nonce.encode())
+        return self.mark("form", session.nonce.encode())
 
     def fits(self, session: Session, token: str) -> bool:
         """Whether a form token belongs to this session."""
@@ -67,14 +67,15 @@ class Sessions:
     def sealed(self, use: str, content: bytes) -> str:
         """Signed text for a cookie. ``use`` keeps a value from being accepted for another purpose."""
         text = base64.urlsafe_b64encode(content).decode().rstrip("=")
-        return f"{text}.{self._mark(use, text.encode())}"
+        return f"{text}.{self.mark(use, text.encode())}"
 
     def opened(self, use: str, text: str) -> bytes | None:
         """The content of a text that `sealed` made; None for any other text."""
         body, _, mark = text.partition(".")
-        if not hmac.compare_digest(self._mark(use, body.encode()).encode(), mark.encode()):
+        if not hmac.compare_digest(self.mark(use, body.encode()).encode(), mark.encode()):
             return None
         return base64.urlsafe_b64decode(body + "=" * (-len(body) % 4))
 
-    def _mark(self, use: str, content: bytes) -> str:
+    def mark(self, use: str, content: bytes) -> str:
+        """64 hex digits that only this page can compute from a content."""
         return hmac.new(self._key, use.encode() + b"\0" + content, hashlib.sha256).hexdigest()

@@ -20,7 +20,7 @@ LINGER_SEC: Final = 2.0
 
 
 class Connection(H11Protocol):
-    """One connection to the door."""
+    """One connection to the door or the page."""
 
     _timer: asyncio.TimerHandle | None = None
     _refused = False
@@ -77,4 +77,4 @@ OPTIONS: Final[dict[str, Any]] = {
     "h11_max_incomplete_event_size": HEADER_BYTES_MAX,
     "timeout_keep_alive": 75,  # longer than load balancers keep an idle connection
 }
-"""The door's settings of uvicorn."""
+"""The settings of uvicorn for both."""

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Mapping
 from typing import Final, Literal
 
 import msgspec
 
+from sluicegate.policies.documents.login import OidcEntry, PageEntry
 from sluicegate.policies.people.terms import AUDITOR, LEAD, DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_documents
@@ -46,18 +48,35 @@ class ActivePolicy:
         self.bundle: Bundle = parse_documents(msgspec.json.decode(documents))
         self.compiled: CompiledPolicy = compile_bundle(self.bundle)
         self.desk: DeskTerms = self.compiled.desk
+        self.page: PageEntry | None = None
+        """What this page may do if it is enrolled. One that is not signs with people's own keys."""
         self.tokens: Mapping[str, str] = {
             person.id: person.login_sha256 for person in self.bundle.reviewers.people if person.login_sha256
         }
         self._people = {person.id: person for person in self.bundle.reviewers.people}
+
+    def at(self, desk: DeskTerms, page: PageEntry | None) -> ActivePolicy:
+        """The same policy with the people who have logged in, as one page sees it."""
+        found = copy.copy(self)
+        found.desk, found.page = desk, page
+        return found
+
+    @property
+    def oidc(self) -> OidcEntry | None:
+        """The provider, if this page may use it."""
+        return self.desk.oidc if self.page is not None and self.page.oidc else None
+
+    def by_link(self, person_id: str) -> Person | None:
+        """A person whom this page may log in by a link or a token; else None."""
+        return self.person(person_id) if self.page is None or self.desk.takes_links(self.page, person_id) else None
 
     def person_in_slack(self, slack_id: str) -> str | None:
         """The person with this Slack id."""
         return next((person.id for person in self._people.values() if person.slack_id == slack_id), None)
 
     def person(self, person_id: str) -> Person | None:
-        """A person from `reviewers.yaml`; None if there is none."""
-        found = self._people.get(person_id)
+        """A person from `reviewers.yaml` or one of its groups; None if there is none."""
+        found = self.desk.person(person_id)
         if found is None:
             return None
         reads_only = AUDITOR in found.roles
@@ -75,7 +94,7 @@ class ActivePolicy:
 
     def name_of(self, person_id: str) -> str:
         """A person's name, or their id if it is unknown."""
-        found = self._people.get(person_id)
+        found = self.desk.person(person_id)
         return person_id if found is None else found.name
 
     @property

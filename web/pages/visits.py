@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
@@ -14,9 +15,10 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Response
 
 from sluicegate.schemas.codec import from_json
-from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.web.access.accounts import AT_PROVIDER
 from sluicegate.web.access.guard import BODY_BYTES_MAX, LOOPBACK, name_of
-from sluicegate.web.access.sessions import SESSION_SEC_MAX, Session
+from sluicegate.web.access.sessions import Session
 from sluicegate.web.pages.people import SAID, Person, Right
 from sluicegate.web.pages.rendering import render
 from sluicegate.web.pages.world import World
@@ -24,6 +26,9 @@ from sluicegate.web.pages.world import World
 log = logging.getLogger(__name__)
 SESSION: Final = "sluicegate"
 NOTICE: Final = "sluicegate_notice"
+ATTEMPT: Final = "sluicegate_login"
+"""The cookie of a browser that is away at the OIDC provider."""
+BODY_SEC_MAX: Final = 30.0
 FORM_TOKEN: Final = "token"
 TOKEN_HEADER: Final = "x-form-token"
 FIELDS_MAX: Final = 2_000
@@ -64,8 +69,10 @@ class Visit:
         self.now_ms = world.clock()
         self.policy = world.policy()
         port = request.url.port  # browsers send cookies to every port of a host: the name keeps two pages apart
-        self.cookies = {name: f"{name}_{port}" if port else name for name in (SESSION, NOTICE)}
+        self.cookies = {name: f"{name}_{port}" if port else name for name in (SESSION, NOTICE, ATTEMPT)}
         self.is_api = request.url.path.startswith("/api/")
+        self._doubt: Unavailable | None = None
+        """Why nobody can tell whether the login is still valid."""
         self.session, self.person = self._who()
         self.notice = self._notice()
 
@@ -73,11 +80,24 @@ class Visit:
         scheme, _, token = self.request.headers.get("authorization", "").partition(" ")
         if self.is_api and scheme.lower() == "bearer":
             found = self.world.logins.by_token(token.strip(), self.policy.tokens)
-            return None, None if found is None else self.policy.person(found)
+            return None, None if found is None else self.policy.by_link(found)
         session = self.world.sessions.read(self.request.cookies.get(self.cookies[SESSION], ""), self.now_ms)
+        if session is not None and session.bound == AT_PROVIDER:
+            return session, self._at_provider(session)
         if session is None or session.bound != self.policy.tokens.get(session.person, ""):
             return None, None
-        return session, self.policy.person(session.person)
+        return session, self.policy.by_link(session.person)
+
+    def _at_provider(self, session: Session) -> Person | None:
+        if self.world.accounts is None or self.policy.oidc is None:
+            return None
+        try:
+            found = self.world.accounts.person(session, self.policy.oidc, self.now_ms)
+        except Unavailable as error:
+            self._doubt = error
+            return None
+        self.policy = self.world.policy()  # their groups may have changed just now
+        return None if found is None else self.policy.person(found)
 
     def _notice(self) -> Notice | None:
         content = self.world.sessions.opened("notice", self.request.cookies.get(self.cookies[NOTICE], ""))
@@ -121,11 +141,11 @@ class Visit:
             raise Refusal(HTTPStatus.UNPROCESSABLE_ENTITY, f"the JSON body is invalid: {error}") from None
 
     def check(self, right: Right | None) -> None:
-        """Raise Refusal if they do not have this right."""
+        """Raise Refusal if they do not have this right, and Unavailable if their provider does not answer."""
         if right is None:
             return
         if self.person is None:
-            raise Refusal(HTTPStatus.UNAUTHORIZED, "log in first")
+            raise self._doubt or Refusal(HTTPStatus.UNAUTHORIZED, "log in first")
         if not self.person.may(right):
             raise Refusal(HTTPStatus.FORBIDDEN, SAID[right])
         if self.request.method == "POST" and self.session is not None:
@@ -164,22 +184,13 @@ class Visit:
             response.set_cookie(self.cookies[NOTICE], sealed, max_age=60, path="/", httponly=True, samesite="lax")
         return response
 
-    def begin(self, person_id: str, path: str) -> Response:
-        """Log somebody in."""
-        bound = self.policy.tokens.get(person_id, "")
-        _, cookie = self.world.sessions.begin(person_id, bound, self.now_ms)
-        response = self.go(path)
+    def with_cookie(self, response: Response, name: str, value: str, lasts_sec: int) -> Response:
+        """The response with a cookie that no script can read."""
         host = name_of(self.request.headers.get("host", ""))
-        secure = self.world.web_url.startswith("https:") and host not in LOOPBACK
-        response.set_cookie(
-            self.cookies[SESSION],
-            cookie,
-            max_age=SESSION_SEC_MAX,
-            path="/",
-            httponly=True,
-            samesite="lax",
-            secure=secure,
+        secure = self.request.url.scheme == "https" or (
+            self.world.web_url.startswith("https:") and host not in LOOPBACK
         )
+        response.set_cookie(self.cookies[name], value, lasts_sec, httponly=True, samesite="lax", secure=secure)
         return response
 
 
@@ -191,14 +202,19 @@ def own_path(text: str) -> str:
 
 
 async def body_of(request: Request) -> bytes:
-    """The body. Raises Refusal as soon as it is larger than a form may be."""
+    """The body. Raises Refusal as soon as it is larger than a form may be, or takes too long."""
     parts: list[bytes] = []
     size = 0
-    async for part in request.stream():
-        size += len(part)
-        if size > BODY_BYTES_MAX:
-            raise Refusal(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the request is larger than {BODY_BYTES_MAX} bytes")
-        parts.append(part)
+    try:
+        async with asyncio.timeout(BODY_SEC_MAX):
+            async for part in request.stream():
+                size += len(part)
+                if size > BODY_BYTES_MAX:
+                    message = f"the request is larger than {BODY_BYTES_MAX} bytes"
+                    raise Refusal(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, message)
+                parts.append(part)
+    except TimeoutError:
+        raise Refusal(HTTPStatus.REQUEST_TIMEOUT, "the request took too long; send it again") from None
     return b"".join(parts)
 
 

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from sluicegate.clients.auditor import Auditor
     from sluicegate.clients.reviewer import Reviewer
     from sluicegate.clients.slack_actions import Reply
+    from sluicegate.web.access.accounts import Accounts
     from sluicegate.web.access.logins import Logins
     from sluicegate.web.access.sessions import Sessions
     from sluicegate.web.pages.people import ActivePolicy
@@ -74,7 +75,7 @@ class Obeyed(msgspec.Struct, kw_only=True):
 
 
 class Switches(Protocol):
-    """Reads the control state and signs commands with a person's own operator key."""
+    """Reads the control state and signs commands for a person."""
 
     def now(self) -> Switched: ...
     def throw(self, person: str, word: SwitchWord, scope: str, reason: str) -> Obeyed: ...
@@ -93,9 +94,11 @@ class World(msgspec.Struct, kw_only=True):
     auditor: Auditor
     sessions: Sessions
     logins: Logins
+    accounts: Accounts | None = None
+    """Logins at the OIDC provider; only an enrolled page has them."""
     tenant: str = ""
     web_url: str = ""
-    """The address of the page behind a proxy; empty if there is none."""
+    """The address at which browsers reach the page."""
     clicks: Clicks | None = None
     """Handles clicks on Slack messages, where Slack is set up."""
     clock: Callable[[], int] = now_ms

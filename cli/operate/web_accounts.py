@@ -1,0 +1,54 @@
+"""Connects an enrolled page's OIDC logins to the network and to `control.commands`."""
+
+from __future__ import annotations
+
+import ssl
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from typing import TYPE_CHECKING
+
+import httpx2
+
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.events import LoginChecked
+from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.control.reader import ControlReader
+from sluicegate.streams.control.state import COMMANDS, ControlState
+from sluicegate.streams.kafka.client import Publisher
+from sluicegate.streams.keys.folder import OIDC_CA, OIDC_SECRET, has_secret, secret, service_signer
+from sluicegate.streams.keys.logins import WEB
+from sluicegate.web.access.accounts import Accounts
+from sluicegate.web.access.provider import Provider
+from sluicegate.web.entrance import CALLBACK
+from sluicegate.web.pages.world import World
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+
+@contextmanager
+def accounts_of(settings: Settings, control: ControlReader[ControlState], world: World) -> Iterator[Accounts]:
+    """The page's logins at a provider, for a ``with`` block. Raises BadInput for a file that cannot be used."""
+    signer, codec = service_signer(settings, WEB), Codec(registry_for(settings.registry_url))
+    try:
+        trusted = ssl.create_default_context(cadata=_optional(settings, OIDC_CA) or None)
+    except ssl.SSLError:
+        raise BadInput(f"`{OIDC_CA}` holds no certificate in PEM; correct it and enrol the page again") from None
+
+    def write(event: LoginChecked) -> None:
+        publisher.publish_signed(signer, codec, COMMANDS, f"login:{event.subject}".encode(), event, event.command_id)
+        found = control.renewed().logins.get(event.subject)
+        if found is None or found.said.groups != event.groups or found.said.checked_at_ms < event.checked_at_ms:
+            raise Unavailable("the log refused this login; try again, or have the clock of the page's host checked")
+        time.sleep(settings.control_age_ms_max / 1000)  # so long the desk may still decide by what it knew before
+
+    with httpx2.Client(verify=trusted) as http, closing(Publisher(settings, WEB)) as publisher:
+        provider = Provider(http, world.web_url + CALLBACK, _optional(settings, OIDC_SECRET))
+        yield Accounts(provider, lambda: world.policy().desk, write)
+
+
+def _optional(settings: Settings, name: str) -> str:
+    content = secret(settings, name, "see docs/login.md") if has_secret(settings, name) else b""
+    return content.decode("ascii", "ignore").strip()

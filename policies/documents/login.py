@@ -1,0 +1,79 @@
+"""The parts of `reviewers.yaml` about logging in: the enrolled pages, the OIDC provider, and what its groups give."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Final, Literal
+
+from pydantic import AfterValidator, Field
+
+from sluicegate.policies.parsing.fields import Name, PersonId
+from sluicegate.schemas.files.models import Refused, Strict
+
+NO_ACCOUNT: Final = "none"
+"""The `subject` of somebody who has no account at the provider."""
+EVERYBODY: Final = "all"
+GROUPS_MAX: Final = 200
+EDITABLE_CLAIMS: Final = frozenset(
+    "name given_name family_name middle_name nickname preferred_username username unique_name upn email phone_number "
+    "profile picture website gender birthdate zoneinfo locale address".split()
+)
+"""Claims that people can change at common providers, or that are given to somebody else later."""
+_PROTECTED: Final = re.compile(r"(https://[^\s/@?#\\]+|http://(127\.0\.0\.1|localhost|\[::1\])(:\d+)?)(/[^\s#]*)?")
+
+
+def is_protected(url: str) -> bool:
+    """Whether nobody on the network can read or change what is sent to a URL: it has TLS, or is on this machine."""
+    return _PROTECTED.fullmatch(url) is not None
+
+
+def _check_issuer(url: str) -> str:
+    if not is_protected(url):
+        raise Refused(f"`{url}` is not an `https://` address", "copy `issuer` from the provider's configuration")
+    return url
+
+
+def _check_claim(name: str) -> str:
+    if name in EDITABLE_CLAIMS:
+        raise Refused(f"people can change their `{name}`", "name a claim that only the provider sets")
+    return name
+
+
+Word = Annotated[str, Field(min_length=1, max_length=255)]
+"""A name that the provider chooses."""
+Claim = Annotated[Word, AfterValidator(_check_claim)]
+
+
+class PageEntry(Strict):
+    """What one enrolled page may do."""
+
+    people: list[PersonId] | Literal["all"] = []
+    """Whom it may log in by link or token, and sign for; never somebody with an account at the provider."""
+    oidc: bool = False
+    """Whether it may report logins at the provider, and sign for those people."""
+    may_pause: bool = False
+    """Whether it may pause, resume, stop and revoke jobs; `streams/control/pages.py` reads this."""
+
+
+class GroupEntry(Strict):
+    """What the members of one of the provider's groups get."""
+
+    roles: list[Name] = []
+    queues: list[Name] = []
+    skills: list[Name] = []
+
+
+class OidcEntry(Strict):
+    """The OpenID Connect provider."""
+
+    issuer: Annotated[Word, AfterValidator(_check_issuer)]
+    client_id: Word
+    scopes: list[Word] = ["profile", "email"]
+    """What the page asks for besides `openid`."""
+    subject_claim: Claim = "sub"
+    groups_claim: Claim = "groups"
+    groups: Annotated[dict[Word, GroupEntry], Field(max_length=GROUPS_MAX)] = {}
+    recheck_sec: Annotated[int, Field(ge=1, le=3_600)] = 300
+    """How old the provider's last answer may be when the page serves a person."""
+    valid_sec: Annotated[int, Field(ge=60, le=86_400)] = 28_800
+    """How long the desk believes a login in the log."""

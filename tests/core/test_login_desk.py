@@ -1,0 +1,244 @@
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from functools import reduce
+from typing import Any
+
+import msgspec
+import pytest
+from desk_world import SIGNERS
+from login_world import FIRST_OPERATOR, MEMBER, Company, on_page, reviewers
+from world import CODEC, TENANT
+
+from sluicegate.policies.changes.difference import difference
+from sluicegate.policies.snapshot.load import Bundle, parse_bundle
+from sluicegate.schemas.errors import SluicegateError
+from sluicegate.schemas.events import Command, MemberRevoked, Threshold
+from sluicegate.streams.control.fold import ControlFold
+from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState
+
+VALID_MS = 8 * 3_600_000
+WEEK_SEC = 7 * 86_400
+TWO = [Threshold(layer="safety", rule="hold", approve=2, deny=1, groups="")]
+TWO_TREASURERS = [Threshold(layer="safety", rule="hold", approve=2, deny=1, groups="treasurer")]
+Edit = Callable[[dict[str, Any]], object]
+
+
+def test_a_group_gives_its_queues_and_no_others() -> None:
+    """The desk decides by the groups in the log, whatever the page signs."""
+    company = Company()
+    company.ask(queue="finance-approvers")
+    assert company.judge("r1", "approve", "u-new") == "unknown_key"
+    for groups, code in (
+        (["finance-approvers", "lead"], "unknown_key"),
+        (["ops"], "not_in_queue"),
+        (["audit", "treasury"], "only_reads"),
+        (["treasury"], None),
+    ):
+        assert company.log_in("u-new", *groups) is None
+        assert company.judge("r1", "approve", "u-new") == code
+    assert company.outcome() == "approved"
+
+
+def test_who_leaves_a_group_loses_it_and_no_old_record_brings_it_back() -> None:
+    """Their approval of a request that is still open no longer counts, either."""
+    company = Company()
+    company.ask(thresholds=TWO_TREASURERS)
+    company.log_in("u-1", "treasury")
+    then_ms = company.log.clock_ms
+    assert company.judge("r1", "approve", "u-1") is None
+    company.log_in("u-1", "ops")
+    assert company.log_in("u-1", "treasury", checked_at_ms=then_ms) == "repeated"
+    company.log_in("u-2", "treasury")
+    assert (company.judge("r1", "approve", "u-2"), company.outcome()) == (None, None)
+
+
+def test_a_login_expires_at_the_desk_but_an_approval_stays() -> None:
+    """After `valid_sec` neither the page, nor the person's own key, nor a deputy can use their groups."""
+    company = Company()
+    for request in ("r1", "r2"):
+        company.ask(request, thresholds=TWO_TREASURERS, due_sec=WEEK_SEC)
+    company.log_in("u-ann", "treasury")
+    assert company.judge("r1", "approve", "ann") is None
+    assert company.duty("delegate", "ann", to="bob", until_ms=company.log.clock_ms + 2 * VALID_MS) is None
+    assert company.do("claim", "r2", "bob") is None
+    company.log.advance(VALID_MS)
+    company.log_in("u-2", "treasury")
+    assert (company.judge("r1", "approve", "u-2"), company.outcome()) == (None, "approved")
+    assert company.judge("r2", "approve", "ann") == company.do("claim", "r2", "ann") == "login_expired"
+    assert company.judge("r2", "approve", "bob") == "not_in_queue"
+    company.own_keys = True
+    assert company.judge("r2", "approve", "ann") == "login_expired"
+
+
+@pytest.mark.parametrize(("due_sec", "outcome"), [(60, "approved"), (WEEK_SEC, "expired")])
+def test_silence_approves_only_if_somebody_could_have_answered(due_sec: int, outcome: str) -> None:
+    """Somebody whose login has expired may have left."""
+    document = reviewers()
+    document["queues"]["ops-approvers"] = {}
+    company = Company(document)
+    company.log_in("u-1", "ops")
+    company.ask(on_timeout="approve", tier="low", due_sec=due_sec)
+    company.advance(due_sec)
+    assert company.outcome() == outcome
+
+
+def test_one_human_is_one_pair_of_eyes() -> None:
+    """Not two by page and own key, by id and subject, or by being listed between two approvals."""
+    company = Company()
+    company.ask(thresholds=TWO)
+    company.ask("r2", thresholds=TWO)
+    company.log_in("u-ann", "ops")
+    company.log_in("u-1", "ops")
+    assert company.judge("r1", "approve", "ann") is company.judge("r2", "approve", "u-1") is None
+    assert company.judge("r1", "approve", "u-ann") == "unknown_key"
+    document = reviewers()
+    document["people"].append({"id": "gus", "name": "Gus", "subject": "u-1"})
+    company.change(document)
+    assert (company.judge("r2", "approve", "gus"), company.outcome("r2")) == (None, None)
+    company.own_keys = True
+    assert company.judge("r1", "approve", "ann") == "already_voted"
+
+
+def test_nobody_approves_their_own_job_under_any_of_their_names() -> None:
+    """An agent may name its user by id, subject or e-mail address."""
+    company = Company()
+    company.log_in("u-ann", "ops", aliases=["ann@example.com"])
+    for number, own in enumerate(
+        ({"agent_owner": "ann"}, {"on_behalf_of": "u-ann"}, {"on_behalf_of": "ann@example.com"})
+    ):
+        company.ask(f"r{number}", **own)
+        assert company.judge(f"r{number}", "approve", "ann") == "own_agent"
+
+
+def test_a_page_signs_only_for_those_whom_the_policy_gives_it() -> None:
+    """`all` leaves out people with an account, and a subject that is spelled like an id is not that person."""
+    company = Company()
+    company.ask()
+    company.log_in("cleo", "ops")
+    company.log_in("none", "ops")
+    assert [company.do("look", "r1", each) for each in ("ann", "bob", "cleo")] == ["unknown_key", None, "unknown_key"]
+    company.log_in("u-ann")
+    company.change(reviewers(people="all", oidc=False))
+    assert [company.do("look", "r1", each) for each in ("ann", "none", "cleo")] == ["unknown_key", "unknown_key", None]
+
+
+def test_only_a_listed_page_reports_logins_and_they_end_with_it() -> None:
+    """Not another page, an operator or a person; not about another provider or the future."""
+    company = Company()
+    company.enrol("other-1")
+    for by in (on_page("web/web", "other-1"), on_page("person/bob"), FIRST_OPERATOR, SIGNERS["bob"]):
+        assert company.log_in("u-1", "ops", by=by) in ("wrong_signer", "unknown_key")
+    assert company.log_in("u-1", "ops", issuer="https://evil.example") == "wrong_signer"
+    assert company.log_in("u-1", "ops", checked_at_ms=company.log.clock_ms + VALID_MS) == "ahead"
+    assert company.log_in("u-1", "ops", name="x" * 9_000) == "malformed"
+    company.log_in("auth0|1#2", "ops")
+    assert [person[:5] for person in company.terms().accounts] == ["oidc-"]
+    company.control(FIRST_OPERATOR, MemberRevoked(command_id="r", member_id=MEMBER, by=FIRST_OPERATOR.key_id))
+    assert company.terms().accounts == {}
+    assert company.log_in("u-1", "ops") == "unknown_key"
+
+
+def test_verify_replays_the_groups_from_the_log() -> None:
+    """With other groups in the record of the login, the approval no longer follows."""
+    company = Company(agents="agents: [{ id: deployer, owner: ann, version: '1', key: { kind: hmac } }]")
+    company.log_in("u-1", "ops")
+    company.submit("j1", "job.crm.update")
+    company.run()
+    company.say(company.signer("u-1"), company.verdict("j1", "approve", "u-1"))
+    company.run()
+    company.log_in("u-1")
+    assert company.grants("j1")
+    assert company.verified().faults == []
+    member, nobody = company.log.records(COMMANDS)[-2:]
+    other = msgspec.structs.replace(member, value=nobody.value, headers=nobody.headers)
+    assert company.verified([other if each == member else each for each in company.records()]).faults
+
+
+def command(company: Company, kind: Any, by: str = "person/bob", *, own: bool = False, **more: Any) -> str | None:
+    event = Command(command_id=company.number("c"), kind=kind, scope="everything", reason="because", by=by, **more)
+    return company.control(SIGNERS["bob"] if own else on_page(by), event)
+
+
+def test_a_page_never_signs_off_and_an_operator_alone_gives_it_no_voice() -> None:
+    """Where policies need a sign-off, only the member id names a page; its name could be enrolled again."""
+    company = Company(reviewers(may_pause=True), bundle="sign_off: { people: 1 }")
+    assert company.log_in("u-1", "ops") == "wrong_signer"
+    for page in ({"may_pause": True}, {"may_pause": True, "people": "all"}):
+        company.change({**reviewers(), "pages": {MEMBER: reviewers(**page)["pages"]["page"]}})
+        proposed = company.state().proposed
+        assert proposed is not None
+        about: dict[str, Any] = {"ref": proposed.command_id, "policy_digest": proposed.snapshot.digest}
+        for kind in ("sign_off", "break_glass", "activate", "set_level", "erase"):
+            assert {command(company, kind, by, **about) for by in ("person/bob", "web/web")} == {"unknown_key"}
+        assert command(company, "sign_off", own=True, **about) is None
+        assert company.log_in("u-1", "ops") is None
+
+
+def test_a_page_pauses_only_with_may_pause_and_workers_agree() -> None:
+    """Workers compile no policy, and must still know every pause."""
+    company = Company()
+    assert command(company, "pause") == "unknown_key"
+    company.change(reviewers(may_pause=True))
+    assert command(company, "pause", own=True) == "wrong_signer"
+    assert [command(company, word) for word in ("pause", "resume", "stop")] == [None] * 3
+    company.change(reviewers(may_pause=False))
+    assert command(company, "resume") == "unknown_key"
+    records = [*company.log.records(SNAPSHOTS), *company.log.records(COMMANDS)]
+    worker = reduce(ControlFold(CODEC, TENANT, company.trusted), records, ControlState())
+    assert worker.pauses == company.state().pauses == ("everything",)
+
+
+def bundle(edit: Edit = id, **files: str) -> Bundle:
+    document = reviewers()
+    edit(document)
+    return parse_bundle({"reviewers.yaml": json.dumps(document), **{f"{name}.yaml": files[name] for name in files}})
+
+
+@pytest.mark.parametrize(
+    ("edit", "said"),
+    [
+        (lambda it: it["people"][1].pop("subject"), "could log in as a second person"),
+        (lambda it: it["people"][2].update(subject="u-ann"), "same `subject`"),
+        (lambda it: it["people"][0].update(login_sha256="a" * 64), "outlive their account"),
+        (lambda it: it["pages"]["page"].update(people=["ann"]), "logs in at the provider"),
+        (lambda it: it["oidc"].update(subject_claim="email"), "people can change their `email`"),
+        (lambda it: it["oidc"].update(issuer="http://localhost.evil.example"), "not an `https://`"),
+        (lambda it: it["oidc"].update(valid_sec=600), "could expire before"),
+        (lambda it: it["oidc"]["groups"]["ops"].update(queues=["opps"]), "no queue `opps`"),
+        (lambda it: it.pop("oidc"), "there is no provider"),
+    ],
+)
+def test_an_unsafe_login_is_a_fault_of_the_policy(edit: Edit, said: str) -> None:
+    """It is found before it is published."""
+    with pytest.raises(SluicegateError, match=said):
+        bundle(edit)
+
+
+def test_groups_staff_rules_but_give_no_sign_off_and_owners_must_be_listed() -> None:
+    """Nobody knows how many a group has. An owner without a subject would not be recognised."""
+    rule = "decision: require_approval, thresholds: [{ approve: 3, from: [treasurer] }]"
+    bundle(safety=f"rules: [{{ id: r, match: {{ topics: ['*'] }}, {rule} }}]")
+    with pytest.raises(SluicegateError, match="has the role `treasurer`"):
+        bundle(bundle="sign_off: { people: 1, roles: [treasurer] }")
+    with pytest.raises(SluicegateError, match="approve their own agent"):
+        bundle(agents="agents: [{ id: bot, owner: gus, version: '1', key: { kind: hmac } }]")
+
+
+@pytest.mark.parametrize(
+    ("edit", "begins"),
+    [
+        (lambda it: it["oidc"]["groups"]["ops"].update(roles=["lead"]), "wider: group `ops`: `roles`"),
+        (lambda it: it["oidc"]["groups"].update(all={}), "wider: group `all` is new"),
+        (lambda it: it["oidc"]["groups"].pop("ops"), "group `ops` was removed"),
+        (lambda it: it["oidc"]["groups"].pop("audit"), "wider: group `audit` no longer keeps"),
+        (lambda it: it["oidc"].update(issuer="https://other.example"), "wider: oidc: `issuer`"),
+        (lambda it: it["pages"]["page"].update(people="all"), "wider: page `page`: `people`"),
+        (lambda it: it["pages"]["page"].update(may_pause=True), "wider: page `page`: `may_pause`"),
+        (lambda it: it["people"][0].update(subject="u-1"), "wider: person `ann`: `subject`"),
+    ],
+)
+def test_a_change_of_the_mapping_shows_in_the_difference(edit: Edit, begins: str) -> None:
+    """Those who sign it off see what allows more."""
+    assert difference(bundle(), bundle(edit))[0].startswith(begins)

@@ -1,0 +1,86 @@
+"""A desk in memory with an enrolled page, and a `reviewers.yaml` that maps the groups of an OIDC provider."""
+
+from __future__ import annotations
+
+import base64
+import json
+from typing import Any, Final
+
+from desk_world import CONTRACT, Desk, changed, people
+
+from sluicegate.policies.people.terms import DeskTerms
+from sluicegate.processors.turn.control import Control
+from sluicegate.schemas.events import Event, LoginChecked, MemberEnrolled
+from sluicegate.streams.control.members import ROOT
+from sluicegate.streams.control.state import COMMANDS
+from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier
+
+ISSUER: Final = "https://id.example.com"
+MEMBER: Final = "page-1a2b3c"
+FIRST_OPERATOR: Final = Ed25519Signer(ROOT, b"1" * 32)
+
+
+def on_page(principal: str, member: str = MEMBER) -> Ed25519Signer:
+    """The signer of a page, in the name of a principal."""
+    return Ed25519Signer(f"{principal}#{member}", member.encode().ljust(32))
+
+
+def reviewers(**page: Any) -> dict[str, Any]:
+    """Ann has the account `u-ann`, and the page may log in Bob by a link; ``page`` changes what else it may."""
+    found = people()
+    for person in found["people"]:
+        person["subject"] = "u-ann" if person["id"] == "ann" else "none"
+    groups = {
+        "ops": {"queues": ["ops-approvers"]},
+        "treasury": {"roles": ["treasurer", "lead"], "queues": ["finance-approvers"], "skills": ["money"]},
+        "audit": {"roles": ["auditor"]},
+    }
+    oidc = {"issuer": ISSUER, "client_id": "sluicegate", "groups": groups}
+    return {**found, "pages": {"page": {"oidc": True, "people": ["bob"], **page}}, "oidc": oidc}
+
+
+class Company(Desk):
+    """People act on the page, unless ``own_keys`` is set."""
+
+    trusted = {**Desk.trusted, ROOT: Ed25519Verifier(FIRST_OPERATOR.public())}  # noqa: RUF012
+    own_keys = False
+
+    def __init__(self, document: dict[str, Any] | None = None, **files: str) -> None:
+        self._files = {f"{name}.yaml": text for name, text in files.items()}
+        super().__init__(changed(CONTRACT, sampled_second_review_rate=0), document or reviewers())
+        self.enrol(MEMBER)
+
+    def activate(self, files: dict[str, str], **settings: Any) -> None:
+        self._files = files | self._files if "agents.yaml" in files else self._files | files
+        super().activate(self._files, **settings)
+
+    def change(self, document: dict[str, Any]) -> None:
+        """Publish another `reviewers.yaml`."""
+        self.activate({"reviewers.yaml": json.dumps(document)})
+
+    def signer(self, person: str) -> Ed25519Signer:
+        return super().signer(person) if self.own_keys else on_page(f"person/{person}")
+
+    def control(self, signer: Ed25519Signer, event: Event) -> str | None:
+        """Write to `control.commands`; the code of the refusal, or None."""
+        self.signed(signer, COMMANDS, getattr(event, "scope", "-"), event)
+        last = self.state().last
+        assert last is not None
+        return last.code
+
+    def enrol(self, member: str) -> None:
+        """Enrol a page."""
+        key = base64.b64encode(on_page("", member).public()).decode()
+        who = {"member_id": member, "role": "web", "name": member.partition("-")[0], "public_key": key}
+        assert self.control(FIRST_OPERATOR, MemberEnrolled(command_id=member, **who, consent=b"", by=ROOT)) is None
+
+    def log_in(self, subject: str, *groups: str, by: Ed25519Signer | None = None, **more: Any) -> str | None:
+        """The page says what the provider told it; the code of the refusal, or None."""
+        self.log.advance(1)
+        fields: dict[str, Any] = {"issuer": ISSUER, "checked_at_ms": self.log.clock_ms, **more}
+        event = LoginChecked(command_id=self.number("login"), subject=subject, groups=list(groups), **fields)
+        return self.control(by or on_page("web/web"), event)
+
+    def terms(self) -> DeskTerms:
+        """Who may decide now."""
+        return Control(self.state(), "default", None, {}).desk
