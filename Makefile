@@ -95,6 +95,16 @@ $(KEYCLOAK)/.built-$(KEYCLOAK_VERSION): | $(STAMP)
 	@JAVA_OPTS_APPEND=-XX:TieredStopAtLevel=1 $(KEYCLOAK)/bin/kc.sh build --db=dev-mem >/dev/null
 	@touch $@
 
+# Debian's own build. It is unpacked, not installed: installing would start it as a service.
+tools: $(TOOLS)/promtool
+$(TOOLS)/promtool: | $(STAMP)
+	@mkdir -p $(TOOLS)/prometheus-deb
+	@cd $(TOOLS) && if command -v prometheus >/dev/null && command -v promtool >/dev/null; then \
+		ln -sf "$$(command -v prometheus)" "$$(command -v promtool)" .; else \
+		(cd prometheus-deb && { apt-get download -qq prometheus || { apt-get update -qq && apt-get download -qq prometheus; }; } && \
+		dpkg -x prometheus_*.deb . && rm prometheus_*.deb) && ln -sf prometheus-deb/usr/bin/prom* .; fi || \
+		{ echo 'the tests of monitoring need `prometheus` and `promtool`; install them' >&2; exit 1; }
+
 test-platform: $(DEV_STAMP) browser tools ## the tests with other hosts and with the programs that operators use
 	$(TESTS) tests/platform $(TEST_FLAGS)
 

@@ -17,8 +17,9 @@ import anyio
 import httpx2
 
 from sluicegate.adapters.connection import Exchange, client_options
-from sluicegate.adapters.life import Life, Patience, Request, about, live, permit, watch
+from sluicegate.adapters.life import RELAYED_TRACEPARENT, Life, Patience, Request, about, live, permit, watch
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported, message_of
+from sluicegate.schemas.tracing.traceparent import TRACEPARENT, current_traceparent
 
 __all__ = ["AsyncDoor", "Door", "Failed", "Refused", "Status", "Unreported", "constraints", "message_of", "new_id"]
 
@@ -73,7 +74,10 @@ class _Operations(ABC, Generic[Answer, Output]):
     def _live(self, life: Life, run: Callable[[Any], Output]) -> Answer: ...
 
     def _exchange(self, request: Request) -> Exchange:
-        return Exchange(request.method, request.path, request.given, self.url, self._retry_sec * request.patience)
+        exchange = Exchange(request.method, request.path, request.given, self.url, self._retry_sec * request.patience)
+        if TRACEPARENT.fullmatch(traceparent := RELAYED_TRACEPARENT.get() or current_traceparent()):
+            exchange.request["headers"] = {"traceparent": traceparent}
+        return exchange
 
     def call(
         self,

@@ -11,6 +11,7 @@ import logging
 import time
 from collections.abc import Collection, Generator
 from contextlib import suppress
+from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
@@ -22,6 +23,8 @@ from sluicegate.schemas.files.constraints import unkept
 POLL_SEC_MAX: Final = 50.0
 OUTPUT_BYTES_MAX: Final = 900_000
 """A record of the log holds no more."""
+RELAYED_TRACEPARENT: Final = ContextVar("traceparent", default="")
+"""The span of a caller in another process, for whom this task works."""
 LOGGER: Final = logging.getLogger("sluicegate.adapters")
 
 

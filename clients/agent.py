@@ -33,6 +33,7 @@ from sluicegate.schemas.errors import BadInput, RecordTooLarge
 from sluicegate.schemas.events import Ask, Event, Withdrawal
 from sluicegate.schemas.ids import derived_id
 from sluicegate.schemas.sealing import Keyring
+from sluicegate.schemas.tracing.traceparent import current_traceparent
 from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Headers, Out, size_bytes
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.kafka.client import Published, signed_headers
@@ -98,7 +99,7 @@ class Agent(SigningClient):
         ``job_id`` is random by default. Choose your own to submit the same job again after a crash: it never runs
         twice. ``risk_tags`` adds to the tags that the policy sets. ``confidence`` is the agent's own, from 0 to 1.
         ``context`` is any JSON that helps a reviewer to decide. ``ask`` requests a person's approval even if the policy
-        does not.
+        does not. ``traceparent`` is the parent of the job's trace; by default the current span of OpenTelemetry.
 
         Raises BadInput, BadPayload or RecordTooLarge before anything is sent, and NotPermitted or Unavailable if Kafka
         does not accept the job.
@@ -124,7 +125,8 @@ class Agent(SigningClient):
             run_id=run_id,
             plan_hash=plan_hash,
         )
-        extra = () if traceparent is None else (("traceparent", traceparent.encode()),)
+        traceparent = traceparent or current_traceparent()
+        extra = (("traceparent", traceparent.encode()),) if traceparent else ()
         reader = self._reader()
         decisions_from, results_from = reader.positions()
         handle = Handle(

@@ -11,11 +11,13 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Collection
+from functools import cache
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
 import msgspec
+from prometheus_client import Counter, Histogram
 
 from sluicegate.schemas.errors import KeyErased, SealingError, SluicegateError
 from sluicegate.schemas.key_ids import KeyId, month_of, parse_key_id, request_digits
@@ -33,6 +35,7 @@ from sluicegate.streams.keys.request import (
     question_message,
 )
 from sluicegate.streams.keys.store import KeyStore
+from sluicegate.streams.process.metrics import METRICS
 from sluicegate.streams.process.network import Network, Service, ServiceHandler
 
 CONNECTION_SEC_MAX: Final = 10
@@ -175,13 +178,24 @@ class KeyService(Service):
         write_private(run_dir / ENDPOINT_FILE, self.endpoint.encode() + b"\n", replace=True)
 
 
+@cache
+def _meters() -> tuple[Counter, Histogram]:
+    answered = Counter("sluicegate_key_requests_total", "Answers of the key service.", ["status"], registry=METRICS)
+    answered.labels(HTTPStatus.SERVICE_UNAVAILABLE.value)  # from 0, so that an alert sees the first one
+    return answered, Histogram("sluicegate_key_request_duration_seconds", "Time for one answer.", registry=METRICS)
+
+
 def _handler(answers: KeyAnswers) -> type[ServiceHandler]:
+    answered, took = _meters()
+
     class KeyHandler(ServiceHandler):
         protocol_version = "HTTP/1.1"  # who asks for a key asks for more: the connection stays open
         timeout = CONNECTION_SEC_MAX
 
         def do_POST(self) -> None:  # noqa: N802  # the base class names it so
-            status, found = _reply(self.path, lambda: answers.key(self._body(), self.proved))
+            with took.time():
+                status, found = _reply(self.path, lambda: answers.key(self._body(), self.proved))
+            answered.labels(int(status)).inc()
             headers = {"Content-Type": "application/json", "Cache-Control": "no-store"}
             if status != HTTPStatus.OK:  # the question may not have been read
                 headers["Connection"] = "close"

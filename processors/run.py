@@ -127,7 +127,9 @@ def _run(name: str, settings: Settings, instance: str, ddl: Sequence[str], stack
         notify.main(settings, instance, lambda running: announce(running.status))
     elif name == "projector":
         from sluicegate.processors.clickhouse import service
+        from sluicegate.processors.telemetry.reader import telemetry
 
+        stack.enter_context(telemetry(settings))
         service.serve(settings, ddl, stopped_by_signals(), lambda projector: announce(projector.status))
     elif name == "oversight":
         from sluicegate.processors.clock import oversight
@@ -136,7 +138,7 @@ def _run(name: str, settings: Settings, instance: str, ddl: Sequence[str], stack
         control = _control(name, settings, instance, stack)
 
         def on_start(running: oversight.Oversight) -> None:
-            announce(lambda: {"ready": running.ready})
+            announce(lambda: {"ready": running.ready and control.reader.age_ms <= CONTROL_AGE_MS_MAX})
 
         oversight.serve(settings, control.codec, control, signer, master, stop, on_start)
     elif name == "keys":

@@ -67,6 +67,8 @@ export interface DoorOptions {
   token?: string;
   /** Seconds of retries after a 429, a 5xx or a lost connection; six times as many for a report. Default: 10. */
   retrySec?: number;
+  /** Gives the W3C `traceparent` of the current span, which becomes the parent of a new job's trace. */
+  traceparent?: () => string | undefined;
 }
 
 /** `code` is one of the door's, `settings`, `not_a_door`, or `unreported`: the job has run, so do not repeat it. */

@@ -23,8 +23,14 @@ export class Door {
   #url;
   #headers;
   #retrySec;
+  #traceparent;
 
-  constructor({ url = process.env.SLUICEGATE_URL, token = process.env.SLUICEGATE_TOKEN, retrySec = 10 } = {}) {
+  constructor({
+    url = process.env.SLUICEGATE_URL,
+    token = process.env.SLUICEGATE_TOKEN,
+    retrySec = 10,
+    traceparent,
+  } = {}) {
     if (!URL.canParse(url) || !/^[!-~]+$/.test(token?.trim() ?? "")) {
       const where = "`sluicegate agents token NAME` prints both";
       throw new DoorError("settings", `set the variables SLUICEGATE_URL and SLUICEGATE_TOKEN; ${where}`);
@@ -36,6 +42,7 @@ export class Door {
     this.#url = url.replace(/\/$/, "");
     this.#headers = { Authorization: `Bearer ${token.trim()}`, "Content-Type": "application/json" };
     this.#retrySec = retrySec;
+    this.#traceparent = traceparent;
   }
 
   call(topic, payload, run, { jobId = crypto.randomUUID(), fields, ...options } = {}) {
@@ -112,7 +119,9 @@ export class Door {
   async #send(method, path, given = {}, { signal, patience = 1 } = {}) {
     const url = this.#url + (method === "GET" ? `${path}?${new URLSearchParams(given)}` : path);
     const body = method === "POST" ? encoded(given) : undefined;
-    const request = { method, body, headers: this.#headers, redirect: "manual" };
+    const traceparent = path === "/v1/jobs" && this.#traceparent?.();
+    const headers = /^[0-9a-f-]{55}$/.test(traceparent) ? { ...this.#headers, traceparent } : this.#headers;
+    const request = { method, body, headers, redirect: "manual" };
     for (let pauseSec = 0.05, deadline; ; pauseSec = Math.min(2 * pauseSec, PAUSE_SEC_MAX)) {
       const limitSec = (given.wait_sec ?? 0) + ANSWER_SEC_MAX;
       const tried = await within(limitSec, signal, (signal) => exchange(url, { ...request, signal }));

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from sluicegate.adapters.client import Failed, new_id
-from sluicegate.adapters.life import LOGGER
+from sluicegate.adapters.life import LOGGER, RELAYED_TRACEPARENT
 from sluicegate.adapters.mcp import messages
 from sluicegate.adapters.mcp.jobs import RESULT_DEFINITION, Jobs
 from sluicegate.adapters.mcp.messages import Message, failure, is_id, notice, part, success
@@ -184,6 +184,7 @@ class Proxy:
             self._write(notice("notifications/progress", progressToken=token, progress=next(call.steps), message=text))
 
     async def _work(self, call: Call) -> None:
+        RELAYED_TRACEPARENT.set(str(part(call.request, "params", "_meta").get("traceparent", "")))
         try:
             result = await self._jobs.result(
                 call.request["params"], partial(self._run, call), partial(self._progress, call)

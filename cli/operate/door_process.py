@@ -49,3 +49,4 @@ def _run(settings: Settings, instance: str) -> None:
         while not stop.is_set():
             backend.follow()
             check()
+        backend.drain()

@@ -35,6 +35,9 @@ TOPICS: Final = (DECISIONS, RESULTS, f"job.grants.{AGENT_POOL}")
 NOTES: Final = (STARTED, ANSWERED, "attempt_lost")
 """The kinds of notes that change where a job stands."""
 LOOK_SEC: Final = 0.2
+DRAIN_SEC_MAX: Final = 2.0
+QUIET_SEC: Final = 0.5
+"""A call that began this recently may still be writing."""
 THREADS: Final = 32
 REPLIES_MAX: Final = 20_000
 
@@ -51,6 +54,7 @@ class Backend:
         self.replies: OrderedDict[tuple[int, int], Refused | Repeated] = OrderedDict()
         """The gate's last answers that belong to no job, by partition and offset of what it answers."""
         self.waiting = 0
+        self._called_at = -QUIET_SEC
         self.stopping = self._caught_up = False
         self._tail: Tail | None = None
         self._ends: dict[tuple[str, int], int] = {}
@@ -72,6 +76,7 @@ class Backend:
 
     async def control(self) -> ControlState:
         """Tokens, policy and pauses, at most `control_age_ms_max` old. Raises StaleControl."""
+        self._called_at = time.monotonic()
         if self._control.age_ms < self.settings.control_age_ms_max:
             return self._control.latest
         if self._confirming is None or self._confirming.done():
@@ -92,6 +97,12 @@ class Backend:
             watchers.remove(changed)
             if not watchers:
                 del self._watching[agent_id, job_id]
+
+    def drain(self) -> None:
+        """Read on while calls are under way, so that they get their decisions; at most `DRAIN_SEC_MAX`."""
+        deadline = time.monotonic() + DRAIN_SEC_MAX
+        while (now := time.monotonic()) < deadline and (self.waiting or now < self._called_at + QUIET_SEC):
+            self.follow()
 
     def release(self) -> None:
         """Let all calls that wait answer now, because the door stops."""

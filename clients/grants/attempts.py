@@ -40,6 +40,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import AGENT_POOL, derived_id
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.schemas.sealing import Keyring, NoKeyring
+from sluicegate.schemas.tracing.traceparent import log_fields, traceparent_in
 from sluicegate.streams.contract.engine import Headers, Out, Record
 from sluicegate.streams.contract.topics import DEFAULT_TENANT, physical
 from sluicegate.streams.kafka.client import event_headers, signed_headers
@@ -151,6 +152,8 @@ class Attempt:
 
     def __init__(self, grant: Grant, headers: Headers, first_beat_at: float, control_offset: int = -1) -> None:
         self.grant, self.headers, self.control_offset = grant, headers, control_offset
+        self.about = log_fields(grant.agent_id, grant.job_id, traceparent_in(headers))
+        """The `extra` of log lines about it."""
         self.stops = StopAnswers(self._ask, self._kill)
         self.process: HandlerProcess | None = None
         self._asked: str | None = None
@@ -170,6 +173,7 @@ class Attempt:
         threading.Thread(target=lambda: done(self._run(process, terms)), name=name, daemon=True).start()
 
     def _run(self, process: HandlerProcess, terms: Terms) -> Finished:
+        _LOGGER.info("attempt %d starts", self.grant.attempt, extra=self.about)
         try:
             process.start()
             done = finished(self.grant, process.wait(), terms, asked=self._asked is not None)
@@ -177,7 +181,7 @@ class Attempt:
                 process.breaches.put(breach)
             return done
         except Exception as error:  # without an answer, the slot would stay taken for ever
-            _LOGGER.exception("job %s: lost control of the handler's process", self.grant.job_id)
+            _LOGGER.exception("job %s: lost control of the handler's process", self.grant.job_id, extra=self.about)
             process.kill()
             return _failure(self.grant, "NoProcess", f"the worker lost control of the handler's process: {error}")
 

@@ -20,6 +20,7 @@ import msgspec
 
 from sluicegate.policies.trust.sampling import AuditTerms
 from sluicegate.processors.clock.oversight_desk import DeskJournal, DeskOversight
+from sluicegate.processors.clock.queue_metrics import QueueMetrics
 from sluicegate.processors.clock.service_levels import VERDICTS
 from sluicegate.processors.gate.audits import AUDITS
 from sluicegate.processors.turn.turn import DEFAULT_DESK
@@ -31,6 +32,7 @@ from sluicegate.streams.control.scopes import EVERYTHING
 from sluicegate.streams.control.state import COMMANDS, ControlState
 from sluicegate.streams.kafka.client import Publisher, Tail
 from sluicegate.streams.keys.identity import without_member
+from sluicegate.streams.process.metrics import METRICS
 
 if TYPE_CHECKING:
     from sluicegate.processors.turn.control import Control
@@ -176,12 +178,14 @@ def serve(
     )
     with closing(publisher), closing(DeskJournal(settings, codec, USER, _now_ms())) as journal:
         desk = DeskOversight(say, write, without_member(signer.key_id), journal.inputs_end - 1)
+        METRICS.register(queues := QueueMetrics(desk.levels, _now_ms))
         on_start(oversight)
         while not stop.is_set():
             now_ms = _now_ms()
             oversight.heed(control.current().state, now_ms)
             oversight.tick(now_ms)
             if journal.caught_up:
+                queues.complete = True
                 desk.tick(control.current(), now_ms)
             for event in journal.read(TICK_SEC):
                 desk.see(event)

@@ -1,24 +1,22 @@
 """Health and metrics of a process: `/live` and `/ready` for probes, `/health` as JSON, `/metrics` for Prometheus.
 
-All come from one callback of the process, so they always agree: every number in its report is also a gauge.
+All come from one callback of the process, so they always agree.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any, Final
 
 import msgspec
-from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_latest
-from prometheus_client.core import GaugeMetricFamily
+from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 
 from sluicegate.streams.process.loopback import LOOPBACK, Handler, LoopbackServer
+from sluicegate.streams.process.metrics import Scrape
 
 REQUEST_SEC_MAX: Final = 5
-ITEMS_MAX: Final = 1_000
-"""Maximum number of gauges from one nested mapping."""
 
 
 class Health(msgspec.Struct, frozen=True):
@@ -38,54 +36,26 @@ class Health(msgspec.Struct, frozen=True):
 Report = Callable[[], Health]
 
 
-class _Gauges:
-    """Makes gauges from a new report at each request."""
-
-    def __init__(self, labels: Mapping[str, str], report: Report) -> None:
-        self._names = list(labels)
-        self._values = list(labels.values())
-        self._report = report
-
-    def collect(self) -> Iterator[GaugeMetricFamily]:
-        health = self._report()
-        for name, value in {"ready": health.ready, **health.details}.items():
-            text = f"`{name}` of the process's own report"
-            if isinstance(value, (bool, int, float)):
-                gauge = GaugeMetricFamily(f"sluicegate_{name}", text, labels=self._names)
-                gauge.add_metric(self._values, float(value))
-                yield gauge
-            elif isinstance(value, Mapping):
-                gauge = GaugeMetricFamily(f"sluicegate_{name}", text, labels=[*self._names, "item"])
-                for item, number in _numbers(value):
-                    gauge.add_metric([*self._values, item], number)
-                yield gauge
-
-
-def _numbers(values: Mapping[Any, Any]) -> Iterable[tuple[str, float]]:
-    found = [(str(item), float(number)) for item, number in values.items() if isinstance(number, (bool, int, float))]
-    return found[:ITEMS_MAX]
-
-
 class HealthServer(LoopbackServer):
     """Serves health and metrics of this process in a thread, until stopped.
 
-    ``labels`` (application, instance) are added to every gauge. ``port`` 0 takes a free port; the attribute ``port`` is
+    ``labels`` (application, instance, tenant) name the process. ``port`` 0 takes a free port; the attribute ``port`` is
     the real one. ``report`` is called from the threads of the server and must not block. Raises Unavailable if the port
     is taken.
     """
 
     def __init__(self, report: Report, labels: Mapping[str, str], port: int = 0, host: str = LOOPBACK) -> None:
-        registry = CollectorRegistry(auto_describe=False)
-        registry.register(_Gauges(labels, report))
         taken = "cannot serve health on `{host}`, port `{port}` ({reason}); change `metrics_port` or `metrics_host`"
-        super().__init__(_handler(report, labels, registry), port, taken, host=host)
+        super().__init__(_handler(report, labels), port, taken, host=host)
         self.start()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Log nothing if a client disconnects before the answer."""
 
 
-def _handler(report: Report, labels: Mapping[str, str], registry: CollectorRegistry) -> type[Handler]:
+def _handler(report: Report, labels: Mapping[str, str]) -> type[Handler]:
+    common = {name: value for name, value in labels.items() if name != "instance"}  # that label is Prometheus's own
+
     class HealthHandler(Handler):
         timeout = REQUEST_SEC_MAX
 
@@ -95,7 +65,9 @@ def _handler(report: Report, labels: Mapping[str, str], registry: CollectorRegis
         def _found(self, path: str) -> tuple[HTTPStatus, bytes, dict[str, str]]:
             try:
                 if path == "/metrics":
-                    return HTTPStatus.OK, generate_latest(registry), {"Content-Type": CONTENT_TYPE_LATEST}
+                    health = report()
+                    scrape = Scrape({**health.details, "ready": health.working}, common)
+                    return HTTPStatus.OK, generate_latest(scrape), {"Content-Type": CONTENT_TYPE_LATEST}
                 if path not in ("/live", "/ready", "/health"):
                     said = b"no such page; ask for /live, /ready, /health or /metrics\n"
                     return HTTPStatus.NOT_FOUND, said, {"Content-Type": "text/plain"}

@@ -23,7 +23,7 @@ from sluicegate.streams.process.loopback import LOOPBACK
 from sluicegate.streams.settings import Settings
 
 LABELS = {"application": "watch", "instance": "1"}
-DETAILS = {"open_timers": 3, "lag_records": {"timer.requests/0": 7}, "state": "running"}
+DETAILS = {"open_timers": 3, "commit_count": 2, "lag_records": {"timer.requests/0": 7}, "state": "running"}
 
 
 def ask(url: str) -> tuple[int, str, bytes]:
@@ -63,16 +63,17 @@ def test_a_report_that_fails_is_a_process_that_is_not_well() -> None:
             assert "no status" in json.loads(body)["error"]
 
 
-def test_every_number_is_a_gauge() -> None:
+def test_the_figures_of_a_report_are_metrics() -> None:
     """Numbers with the process's labels, mappings with one line for each entry; texts are no metrics."""
     with HealthServer(lambda: Health(True, DETAILS), LABELS) as server:
         status, kind, body = ask(f"{server.endpoint}/metrics")
     lines = body.decode().splitlines()
     assert status == 200
     assert kind.startswith("text/plain")
-    assert 'sluicegate_ready{application="watch",instance="1"} 1.0' in lines
-    assert 'sluicegate_open_timers{application="watch",instance="1"} 3.0' in lines
-    assert 'sluicegate_lag_records{application="watch",instance="1",item="timer.requests/0"} 7.0' in lines
+    assert 'sluicegate_ready{application="watch"} 1.0' in lines
+    assert 'sluicegate_open_timers{application="watch"} 3.0' in lines
+    assert 'sluicegate_lag_records{application="watch",partition="0",topic="timer.requests"} 7.0' in lines
+    assert "# TYPE sluicegate_commits_total counter" in lines
     assert not [line for line in lines if "state" in line]
 
 

@@ -30,6 +30,7 @@ MAY_IMPORT: Final[dict[str, frozenset[str]]] = {
 }
 WITHIN: Final[dict[str, str]] = {
     "schemas/files": "",
+    "schemas/tracing": "",
     "policies/parsing": "",
     "policies/documents": "parsing",
     "policies/rules": "documents parsing",
@@ -50,6 +51,7 @@ WITHIN: Final[dict[str, str]] = {
     "processors/turn": "",
     "processors/clickhouse": "",
     "processors/notify": "",
+    "processors/telemetry": "",
     "processors/desk": "turn",
     "processors/outputs": "turn",
     "processors/gate": "outputs turn",

@@ -86,7 +86,7 @@ class Site:
                 process.kill()
 
 
-def _own_policies(folder: Path) -> None:
+def own_policies(folder: Path) -> None:
     shutil.rmtree(folder)
     shutil.copytree(POLICIES, folder)
 
@@ -94,7 +94,7 @@ def _own_policies(folder: Path) -> None:
 @pytest.fixture(scope="session")
 def site(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     name = f"entry{environ.get('PYTEST_XDIST_WORKER', '')}"
-    with running_up(broker, kafka_dir, tmp_path_factory.mktemp("door"), name, _own_policies) as tenant:
+    with running_up(broker, kafka_dir, tmp_path_factory.mktemp("door"), name, own_policies) as tenant:
         settings = tenant.settings()
         worker = Worker(settings, handlers={"*": lambda call: {"worker_got": call.payload}})
         worker.start()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import time
 from collections.abc import Coroutine, Mapping
 from functools import cache, partial
@@ -19,6 +18,7 @@ from starlette.routing import Route
 from sluicegate.clients.door.backend import Backend
 from sluicegate.clients.door.delegate import Declined
 from sluicegate.schemas.payload import parse_strict
+from sluicegate.schemas.tracing.traceparent import TRACEPARENT, log_fields
 from sluicegate.web.door.callers import BODY_BYTES_MAX, Caller, Callers
 from sluicegate.web.door.hooks import HOOK_OPERATIONS
 from sluicegate.web.door.models import JobStatus
@@ -31,7 +31,6 @@ SMALL_BYTES_MAX: Final = 16_384
 """A larger body is parsed in a thread, because that can take long."""
 BODY_SEC_MAX: Final = 10.0
 CALL_SEC_MAX: Final = 59.0
-TRACEPARENT: Final = re.compile(r"[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
 
 
 def make_app(backend: Backend) -> Starlette:
@@ -90,7 +89,8 @@ async def _handle(callers: Callers, methods: Mapping[str, Operation], request: R
     except ClientDisconnect:
         return Response(status_code=400)  # nobody reads it
     except Exception as error:  # noqa: BLE001  # every error has an answer, and `explained` logs ours
-        return problem(*explained(error), None if call is None else call.job_id[:200] or None)
+        about = None if call is None else log_fields(call.jobs.agent_id, call.job_id[:200], call.traceparent)
+        return problem(*explained(error, about), None if call is None else call.job_id[:200] or None)
 
 
 async def _given(request: Request, operation: Operation, caller: Caller) -> BaseModel:

@@ -45,7 +45,7 @@ def problem(code: str, detail: str, job_id: str | None = None) -> Response:
     return Response(body.model_dump_json(exclude_none=True), status, _HEADERS.get(status), MEDIA_TYPE)
 
 
-def explained(error: Exception) -> tuple[str, str]:
+def explained(error: Exception, about: dict[str, str] | None = None) -> tuple[str, str]:
     """Code and text of an error, for the caller. What is wrong inside goes to the log only: it names our hosts."""
     if isinstance(error, Declined):
         return error.code, str(error)
@@ -55,9 +55,9 @@ def explained(error: Exception) -> tuple[str, str]:
         return _KINDS[type(error)], str(error)
     again = "the request may have taken effect, so repeat it with the same `job_id` and `claim`"
     if isinstance(error, (SluicegateError, TimeoutError)):
-        _LOGGER.warning("a call failed: %r", error)
+        _LOGGER.warning("a call failed: %r", error, extra=about)
         return "unavailable", f"a part of Sluicegate does not answer; {again}"
-    _LOGGER.error("a call failed", exc_info=error)
+    _LOGGER.error("a call failed", exc_info=error, extra=about)
     return "internal", f"the door has a bug, and its log says more; {again}"
 
 

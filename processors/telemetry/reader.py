@@ -1,0 +1,147 @@
+"""Reads the log for metrics and traces, in a thread of the projector: that runs once, and may read every topic.
+
+It reads committed records only and keeps nothing on disk. At its start it reads a little of the past to know the open
+jobs, but counts none of that again. Whatever goes wrong here, the copy to ClickHouse goes on.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
+from typing import TYPE_CHECKING, Final
+
+from prometheus_client import CollectorRegistry, Metric
+from prometheus_client.core import GaugeMetricFamily
+
+from sluicegate.processors.telemetry.jobs import QUEUED, Job, Jobs
+from sluicegate.processors.telemetry.meters import Meters
+from sluicegate.processors.telemetry.order import DEAD_LETTERS, INPUTS, JOURNALS, CausalOrder
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.tracing.traceparent import log_fields
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.kafka.client import Tail
+from sluicegate.streams.process.metrics import METRICS
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+log = logging.getLogger("sluicegate.jobs")
+
+USER: Final = "projector"
+LOOK_BACK: Final = {"job.decisions": 100_000, "job.results": 150_000}
+"""How many offsets of the past are read at the start, in all partitions together."""
+POLL_SEC: Final = 0.2
+AGAIN_SEC: Final = 5.0
+CLOSE_SEC_MAX: Final = 3.0
+
+
+class Telemetry:
+    """Turns records into metrics and log lines. ``trace`` sends the trace of a job and returns its id."""
+
+    def __init__(
+        self, order: CausalOrder, registry: CollectorRegistry, trace: Callable[[Job], str] | None = None
+    ) -> None:
+        self._order, self._trace = order, trace
+        self._jobs, self._meters = Jobs(), Meters(registry)
+        self.read_to_ms = time.time() * 1000
+        """Up to what time the log was read."""
+        registry.register(self)
+
+    def take(self, records: Iterable[Record]) -> None:
+        """Take the next records of any partitions."""
+        for seen in self._order.take(records):
+            job = self._jobs.see(seen)
+            if not seen.new:
+                continue
+            self._meters.count(seen, job)
+            if job is not None and job.outcome:
+                fields = log_fields(job.agent_id, job.job_id, job.traceparent)
+                if self._trace is not None:
+                    fields["trace_id"] = self._trace(job)
+                log.info(
+                    "job ended", extra={**fields, "outcome": job.outcome, "took_ms": job.reached_ms - job.began_ms}
+                )
+
+    def collect(self) -> Iterator[Metric]:
+        """The gauges; safe from any thread."""
+        ages_ms: dict[str, float] = {}
+        for job in list(self._jobs.open.values()):
+            if (stage := job.now) is not None and stage.name == QUEUED:
+                ages_ms[job.pool] = max(ages_ms.get(job.pool, 0), self.read_to_ms - stage.began_ms)
+        text = "For how long a granted job has waited for a worker."
+        oldest = GaugeMetricFamily("sluicegate_oldest_grant_age_seconds", text, labels=["pool"])
+        for pool, age_ms in ages_ms.items():
+            oldest.add_metric([pool], age_ms / 1000)
+        yield oldest
+        text = "How far the metrics about jobs are behind the log."
+        yield GaugeMetricFamily("sluicegate_metrics_delay_seconds", text, max(time.time() - self.read_to_ms / 1000, 0))
+
+
+def wants_traces(environment: Mapping[str, str]) -> bool:
+    """Whether the standard variables of OpenTelemetry ask for traces in a protocol that is sent here."""
+
+    def otlp(name: str) -> str | None:
+        return environment.get(f"OTEL_EXPORTER_OTLP_TRACES_{name}") or environment.get(f"OTEL_EXPORTER_OTLP_{name}")
+
+    disabled = environment.get("OTEL_SDK_DISABLED", "").lower() == "true"
+    if disabled or not otlp("ENDPOINT") or "otlp" not in (environment.get("OTEL_TRACES_EXPORTER") or "otlp"):
+        return False
+    if (protocol := otlp("PROTOCOL")) and protocol != "http/protobuf":
+        log.error("no traces are sent with `%s`; set OTEL_EXPORTER_OTLP_TRACES_PROTOCOL to `http/protobuf`", protocol)
+        return False
+    return True
+
+
+@contextmanager
+def telemetry(settings: Settings) -> Iterator[None]:
+    """Read the log during the block, if `metrics_port` is set or traces are wanted.
+
+    Raises LoginRefused, NotPermitted or Unavailable at its start.
+    """
+    traced = wants_traces(os.environ)
+    if not traced and not settings.metrics_port:
+        yield
+        return
+    with closing(Tail(settings, USER, (*JOURNALS, DEAD_LETTERS, *INPUTS), start="end", once=True)) as tail:
+        ends = tail.positions()
+    starts = {place: max(end - LOOK_BACK.get(place[0], 0) // settings.partitions, 0) for place, end in ends.items()}
+    with ExitStack() as stack:
+        tail, trace, stop = (
+            stack.enter_context(closing(Tail(settings, USER, (), start=starts))),
+            None,
+            threading.Event(),
+        )
+        if traced:
+            from sluicegate.processors.telemetry.traces import Traces
+
+            trace = stack.enter_context(closing(Traces(settings.tenant))).send
+        reader = Telemetry(CausalOrder(Codec(registry_for(settings.registry_url)), starts, ends), METRICS, trace)
+        thread = threading.Thread(
+            target=_read, args=(tail, reader, stop, stack.pop_all()), name="telemetry", daemon=True
+        )
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join(CLOSE_SEC_MAX)  # a collector that does not answer must not hold up the end
+
+
+def _read(tail: Tail, reader: Telemetry, stop: threading.Event, opened: ExitStack) -> None:
+    with opened:
+        while not stop.is_set():
+            try:
+                reader.take(records := tail.poll(POLL_SEC))
+                if tail.at_end():
+                    reader.read_to_ms = time.time() * 1000
+                    stop.wait(POLL_SEC)  # many records at once cost less than each alone
+                elif records:
+                    reader.read_to_ms = records[-1].timestamp_ms
+            except Exception:
+                log.exception("cannot read the log for metrics and traces; trying again in %g s", AGAIN_SEC)
+                stop.wait(AGAIN_SEC)

@@ -1,0 +1,53 @@
+"""A job that has ended as a trace of OpenTelemetry. This module is imported only if traces are wanted."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from opentelemetry.context import Context
+from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+from opentelemetry.sdk.resources import OTELResourceDetector, Resource
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import BatchSpanProcessor
+from opentelemetry.trace import SpanKind, StatusCode, format_trace_id, set_span_in_context
+from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
+
+from sluicegate.processors.telemetry.jobs import Job, Value
+
+NS_PER_MS: Final = 1_000_000
+ERRORS: Final = ("failed", "lapsed", "unknown")
+"""A denial is not an error: the gate did what it is for."""
+
+
+class Traces:
+    """Sends spans over OTLP in a thread, as the variables `OTEL_*` say. Spans that nobody takes are dropped."""
+
+    def __init__(self, tenant: str) -> None:
+        ours = Resource.create({"service.name": "sluicegate", "sluicegate.tenant": tenant})
+        self._provider = TracerProvider(resource=ours.merge(OTELResourceDetector().detect()), shutdown_on_exit=False)
+        self._provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
+        self._tracer = self._provider.get_tracer("sluicegate")
+
+    def send(self, job: Job) -> str:
+        """Queue a span for the job and one below it for each stage. Returns the id of the trace."""
+        parent = TraceContextTextMapPropagator().extract({"traceparent": job.traceparent}, Context())
+        about = _ours({"agent_id": job.agent_id, "job_id": job.job_id, "topic": job.topic, "outcome": job.outcome})
+        whole = self._tracer.start_span("job", parent, SpanKind.SERVER, about, start_time=job.began_ms * NS_PER_MS)
+        within = set_span_in_context(whole, parent)
+        for stage in job.stages:
+            began_ns = stage.began_ms * NS_PER_MS
+            span = self._tracer.start_span(stage.name, within, attributes=_ours(stage.attributes), start_time=began_ns)
+            span.end(stage.ended_ms * NS_PER_MS)
+        if job.outcome in ERRORS:
+            whole.set_status(StatusCode.ERROR, job.outcome)
+        whole.end(job.reached_ms * NS_PER_MS)
+        return format_trace_id(whole.get_span_context().trace_id)
+
+    def close(self) -> None:
+        """Send what is queued."""
+        self._provider.shutdown()
+
+
+def _ours(attributes: Mapping[str, Value]) -> dict[str, Value]:
+    return {f"sluicegate.{name}": value for name, value in attributes.items()}

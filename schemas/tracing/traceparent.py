@@ -1,0 +1,31 @@
+"""The header `traceparent`: where it comes from, and what a log line says of it."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Iterable
+from typing import Final
+
+TRACEPARENT: Final = re.compile(r"[0-9a-f]{2}-([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}")
+"""The id of a span in W3C Trace Context. The group is the id of its trace."""
+
+
+def traceparent_in(headers: Iterable[tuple[str, bytes]]) -> str:
+    """The `traceparent` in a record's headers; empty if it has none, or anything else under that name."""
+    found = dict(headers).get("traceparent", b"").decode("ascii", "replace")
+    return found if TRACEPARENT.fullmatch(found) else ""
+
+
+def current_traceparent() -> str:
+    """The `traceparent` of the caller's span if the program uses OpenTelemetry, else empty. Imports nothing."""
+    current = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
+    if current is None or not (span := current().get_span_context()).is_valid:
+        return ""
+    return f"00-{span.trace_id:032x}-{span.span_id:016x}-{span.trace_flags:02x}"
+
+
+def log_fields(agent_id: str, job_id: str, traceparent: str) -> dict[str, str]:
+    """The `extra` of a log line about a job: agent, job, and trace if there is one."""
+    traced = TRACEPARENT.fullmatch(traceparent)
+    return {"agent_id": agent_id, "job_id": job_id} | ({"trace_id": traced[1]} if traced else {})
