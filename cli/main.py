@@ -13,7 +13,7 @@ import typer.core
 import typer.main
 
 from sluicegate.cli.approvals import approvals, autonomy, reviewers
-from sluicegate.cli.audit import audit
+from sluicegate.cli.audit import audit, clickhouse
 from sluicegate.cli.audit.verify import verify
 from sluicegate.cli.jobs import job, workflow
 from sluicegate.cli.light import INTERRUPTED, LIGHT, run_light, version_line
@@ -94,6 +94,7 @@ app.add_typer(agents.app, name="agents", rich_help_panel=RULES)
 app.add_typer(control.app, name="control", rich_help_panel=RULES)
 audit.app.command(hidden=True)(offline.draw)
 app.add_typer(audit.app, name="audit", rich_help_panel=CHECK)
+app.add_typer(clickhouse.app, name="clickhouse", rich_help_panel=CHECK)
 app.command(rich_help_panel=CHECK)(verify)
 app.command(rich_help_panel=CHECK)(archive)
 app.command(rich_help_panel=CHECK)(erase)

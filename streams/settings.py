@@ -77,6 +77,10 @@ class Settings(BaseSettings):
 
     clickhouse_dsn: str = ""
     """URL of a ClickHouse server; empty for the embedded ClickHouse."""
+    clickhouse_cluster: str = Field(default="", pattern=r"^[A-Za-z0-9_-]*$")
+    """Name of the ClickHouse cluster (one shard) whose servers all keep the tables; empty for one server."""
+    clickhouse_retention_days: int = Field(default=0, ge=0, le=10_000)
+    """How long ClickHouse keeps rows, in days; 0 for ever. Kafka keeps the log regardless."""
     archive_dir: Path | None = None
     """Folder where `sluicegate archive` keeps the log for longer than Kafka does."""
     keys_host: str = ""

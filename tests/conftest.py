@@ -7,7 +7,7 @@ from pathlib import Path
 
 import effort
 import pytest
-from fixtures_clickhouse import chdb_dsn, opened_room, prepared_database, room, server_dsn
+from fixtures_clickhouse import chdb_dsn, clickhouse_dsn, opened_room, prepared_database, room
 from fixtures_door import site
 from fixtures_engine import kafka_site
 from fixtures_kafka import broker, kafka_dir, lasting_tenant, tenant
@@ -15,13 +15,13 @@ from fixtures_kafka import broker, kafka_dir, lasting_tenant, tenant
 __all__ = [
     "broker",
     "chdb_dsn",
+    "clickhouse_dsn",
     "kafka_dir",
     "kafka_site",
     "lasting_tenant",
     "opened_room",
     "prepared_database",
     "room",
-    "server_dsn",
     "site",
     "tenant",
 ]
@@ -33,6 +33,7 @@ FILES_BETWEEN = 3
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--campaign", action="store_true", help="run the long tests, too (make campaign)")
+    parser.addoption("--clickhouse", metavar="DSN|docker", help="run the tests of ClickHouse, only, against a server")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -48,6 +49,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if item.path.is_relative_to(CAMPAIGN):
             item.add_marker("campaign")
+    if config.getoption("--clickhouse"):
+        items[:] = [item for item in items if "clickhouse_dsn" in getattr(item, "fixturenames", ())]
     if config.getoption("--campaign"):
         return
     long = [item for item in items if item.get_closest_marker("campaign")]

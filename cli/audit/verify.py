@@ -140,7 +140,9 @@ def _compared(out: Output, found: Settings, log: Log[StoredRecords], report: Rep
 
     with out.working("comparing ClickHouse"):
         codec = Codec(registry_for(found.registry_url))
-        return verify_room(Auditor(found), codec, log, lambda: spans(found, log.ends)[1], report)
+        return verify_room(
+            Auditor(found), codec, log, lambda: spans(found, log.ends)[1], report, found.clickhouse_retention_days
+        )
 
 
 def _copied(out: Output, file: Path, log: Log[StoredRecords]) -> None:
@@ -163,7 +165,12 @@ def _say(out: Output, report: Report, rows: RoomReport | None = None) -> None:
     if report.pending:
         out.say(f"{report.pending} recent inputs are not answered yet")
     if rows is not None:
-        counts = {"not in ClickHouse yet": rows.unprojected, "newer rows": rows.newer, "older than the log": rows.aged}
+        counts = {
+            "not in ClickHouse yet": rows.unprojected,
+            "newer rows": rows.newer,
+            "older than the log": rows.aged,
+            "past the retention": rows.expired,
+        }
         said = "".join([f"; {name}: {count}" for name, count in counts.items() if count])
         out.say(f"{rows.rows} rows in ClickHouse compared{said}")
     for fault in report.faults[:FAULTS_SHOWN]:

@@ -168,11 +168,17 @@ def _write(path: Path, content: bytes) -> None:
 
 
 def verify_room(
-    auditor: Auditor, codec: Codec, log: Log[Any], ends_now: Callable[[], Spans], report: Report
+    auditor: Auditor,
+    codec: Codec,
+    log: Log[Any],
+    ends_now: Callable[[], Spans],
+    report: Report,
+    retention_days: int = 0,
 ) -> RoomReport:
     """Compare every row in ClickHouse with the log; faults go into ``report``.
 
     ``ends_now`` returns the ends of the log after the rows were read. Raises Unavailable without an answer.
+    ``retention_days`` is the verifier's own setting: whoever can delete rows can also change what the tables say.
     """
     verifier = RoomVerifier(codec, log.records, (log.starts, log.ends), _covered(auditor), report)
     counts = " UNION ALL ".join([f"SELECT '{name}', count() FROM {name}" for name in verifier.tables])  # noqa: S608  # our own names
@@ -180,7 +186,8 @@ def verify_room(
     for table in [name for name in verifier.tables if name in filled]:
         for rows in _pages(auditor, table):
             verifier.take(table, rows)
-    return verifier.finish(ends_now())
+    kept_from_ms = int(time.time() - retention_days * 86_400) * 1000 if retention_days else 0
+    return verifier.finish(ends_now(), kept_from_ms)
 
 
 def _covered(auditor: Auditor) -> dict[tuple[str, int], int]:

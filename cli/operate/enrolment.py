@@ -53,7 +53,7 @@ SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     "audit_url": AUDITORS,
     "handlers_max": ("worker",),
     "audit_epoch_sec": ("oversight",),
-    "clickhouse_dsn": ("projector",),
+    **dict.fromkeys(("clickhouse_dsn", "clickhouse_cluster", "clickhouse_retention_days"), ("projector",)),
     "web_url": ("web", "notify"),
 }
 """Settings, and the roles that get them. Folders, and the addresses to listen on, are each host's own."""

@@ -44,5 +44,9 @@ def run(
         from sluicegate.infra.clickhouse import ddl
         from sluicegate.streams.log.clickhouse import database_name
 
-        tables = ddl(database_name(found.tenant))
+        tables = ddl(
+            database_name(found.tenant),
+            replicated=bool(found.clickhouse_cluster),
+            retention_days=found.clickhouse_retention_days,
+        )
     raise typer.Exit(run_processor(name, found, instance, tables))

@@ -189,6 +189,7 @@ def serve(
     """
     with contextlib.closing(ReadingRoom(store_dsn(settings), database_name(settings.tenant))) as room:
         room.prepare(ddl)
+        room.retain(settings.clickhouse_retention_days)
         codec = Codec(registry_for(settings.registry_url))
         projector = Projector(kafka_config(settings, "projector"), settings.tenant, room, codec)
         with AuditService(Audit(room, projector), settings) as service:

@@ -17,7 +17,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.engine import Position, Record
 from sluicegate.streams.contract.topics import COPIES
 from sluicegate.streams.log.scratch import Lists, Table, stored
-from sluicegate.streams.log.tables import EVENTS, PLACE_COLUMNS, Column, tables, unsealed_body
+from sluicegate.streams.log.tables import EVENTS, KEPT_TOPICS, PLACE_COLUMNS, Column, tables, unsealed_body
 
 SUBJECTS: Final = ("job_id", "agent_id", "request_id")
 """Columns of `events` that come from an event's fields, besides its body."""
@@ -29,13 +29,14 @@ class RoomReport(msgspec.Struct):
     """What was compared. Faults are in the report of the whole log.
 
     ``unprojected`` records have no row yet. ``newer`` rows belong to records that came after the log was read, ``aged``
-    rows to records that Kafka no longer has.
+    rows to records that Kafka no longer has. ``expired`` records are older than the retention, and have no row.
     """
 
     rows: int = 0
     unprojected: int = 0
     newer: int = 0
     aged: int = 0
+    expired: int = 0
 
 
 def columns_of(table: str) -> list[str]:
@@ -96,8 +97,11 @@ class RoomVerifier:
             else:
                 self._report.fault("row_foreign", place, f"`{table}` has a row for a record that is not in the log")
 
-    def finish(self, ends: Spans) -> RoomReport:
-        """Report missing rows. ``ends`` are the log's end offsets after the last row was read."""
+    def finish(self, ends: Spans, kept_from_ms: int = 0) -> RoomReport:
+        """Report missing rows. ``ends`` are the log's end offsets after the last row was read.
+
+        Records from before ``kept_from_ms`` need no row, except policies and commands.
+        """
         for (topic, partition, offset), table in ((at, name) for name in self._beyond for at in self._beyond.of(name)):
             if offset < ends.get((topic, partition), 0):
                 self.found.newer += 1
@@ -105,7 +109,10 @@ class RoomVerifier:
                 message = f"`{table}` has a row for an offset after the end of the log"
                 self._report.fault("row_foreign", (topic, partition, offset), message)
         for table, (topic, partition, offset) in self._left:
-            if offset < self._covered.get((topic, partition), 0):
+            record = self._records.at((topic, partition, offset)) if kept_from_ms else None
+            if record is not None and record.timestamp_ms < kept_from_ms and topic not in KEPT_TOPICS:
+                self.found.expired += table == EVENTS
+            elif offset < self._covered.get((topic, partition), 0):
                 message = f"`{table}` has no row for this record, though it was projected"
                 self._report.fault("row_missing", (topic, partition, offset), message)
             elif table == EVENTS:

@@ -21,7 +21,7 @@ from clickhouse_connect.driver.exceptions import ClickHouseError
 
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.contract.topics import DEFAULT_TENANT
-from sluicegate.streams.log.tables import EVENTS, column_sql, tables
+from sluicegate.streams.log.tables import EVENTS, KEPT_TOPICS, LOG_ENDS, column_sql, tables
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -42,6 +42,17 @@ EMBEDDED_OPTIONS: Final = {
 factor of 1.1 our tables take 2 % of a core for minutes."""
 WRITE_SETTINGS: Final = {"max_threads": 1, "max_insert_threads": 1, "async_insert": 0}
 """One insert makes one part, in order, and is complete when it returns. Resuming after a crash depends on that."""
+REPLICA_SEC_MAX: Final = 60
+SERVER_SETTINGS: Final = {
+    "insert_quorum": "auto",  # most replicas have a row before the projector goes on
+    "insert_quorum_timeout": REPLICA_SEC_MAX * 1000,
+    "receive_timeout": REPLICA_SEC_MAX,
+    "distributed_ddl_task_timeout": REPLICA_SEC_MAX,
+    "distributed_ddl_output_mode": "none_only_active",  # a replica that is away does not hold up a start
+}
+"""For the writer on a server; they matter only for replicated tables."""
+GRACE_DAYS: Final = 2
+"""Rows go at midnight, one to two days after the retention. So a start within it still has its grant."""
 READ_SETTINGS: Final = {
     "max_threads": 1,
     "max_block_size": 4_096,  # ClickHouse checks the time limit only between blocks
@@ -113,6 +124,7 @@ def _engine_text(error: Exception) -> str:
 
 _FILLED: Final = "SELECT name FROM system.tables WHERE database = {database:String} AND total_rows > 0"
 _COLUMNS: Final = "SELECT table, groupArray(name) FROM system.columns WHERE database = {database:String} GROUP BY table"
+_ENGINES: Final = "SELECT name, engine_full FROM system.tables WHERE database = {database:String}"
 _PLACE: Final = "concat(log_topic, '/', toString(log_partition))"
 _NOT_IN_EVENTS: Final = f"log_offset >= {{ends:Array(UInt64)}}[indexOf({{places:Array(String)}}, {_PLACE})]"
 """Rows of a typed table after the end of `events`; a partition that `events` does not have ends at 0."""
@@ -127,7 +139,8 @@ class ReadingRoom:
         self.database = database
         if dsn.startswith(EMBEDDED):
             Path(dsn.removeprefix(EMBEDDED)).mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._writer = self._open({})
+        self._writer = self._open({} if dsn.startswith(EMBEDDED) else SERVER_SETTINGS)
+        self._retention_days = 0
         self._types: dict[tuple[str, ...], Sequence[ClickHouseType]] = {}
         """Column types by table and column names. Asking for them takes a fifth of the time of a small insert."""
         self._is_prepared = False
@@ -145,10 +158,16 @@ class ReadingRoom:
             ) from None
 
     def prepare(self, ddl: Sequence[str]) -> None:
-        """Create database, tables and views with the given statements; can be repeated."""
-        self._add_columns()
-        for statement in ddl:
-            self._writer.command(statement)
+        """Create database, tables and views with the given statements; can be repeated. Raises Unavailable."""
+        try:
+            self._add_columns()
+            for statement in ddl:
+                self._writer.command(statement)
+        except ClickHouseError as error:
+            raise Unavailable(
+                f"ClickHouse does not make the tables of `{self.database}` ({_engine_text(error)}); "
+                "on a server, its administrator first runs what `sluicegate clickhouse plan` prints"
+            ) from None
         if not self._is_prepared:
             for _ in range(READERS):
                 self._readers.put(self._open(READ_SETTINGS, self.database))
@@ -164,6 +183,39 @@ class ReadingRoom:
             if missing:
                 added = ", ".join([f"ADD COLUMN {column_sql(each.name, each.type, each.doc)}" for each in missing])
                 self._writer.command(f"ALTER TABLE `{self.database}`.`{table.name}` {added}")
+
+    def retain(self, days: int) -> None:
+        """Let ClickHouse delete rows that are older than ``days``; 0 keeps all. Only what differs is changed."""
+        self._retention_days = days
+        engines = self._engines()
+        for table, prefix in {EVENTS: "", **{each.name: "log_" for each in tables().values()}}.items():
+            ours = f"TTL toStartOfDay({prefix}timestamp) + toIntervalDay"
+            wanted = f"{ours}({days + GRACE_DAYS})"
+            alter = f"ALTER TABLE `{self.database}`.`{table}`"
+            if days and wanted not in engines[table]:
+                self._writer.command(f"{alter} MODIFY {wanted} WHERE {prefix}topic NOT IN {KEPT_TOPICS}")
+            elif not days and ours in engines[table]:
+                self._writer.command(f"{alter} REMOVE TTL")
+
+    def _engines(self) -> dict[str, str]:
+        found = self._writer.query(_ENGINES, parameters={"database": self.database})
+        return {str(table): str(engine) for table, engine in found.result_rows}
+
+    def _catch_up(self) -> None:
+        """Wait until this replica has what the others took; else the projector would write it a second time."""
+        try:
+            for table, engine in self._engines().items():
+                if engine.startswith("Replicated"):
+                    self._writer.command(f"SYSTEM SYNC REPLICA `{self.database}`.`{table}` LIGHTWEIGHT")
+        except ClickHouseError as error:
+            raise Unavailable(
+                f"ClickHouse cannot tell that it has all rows ({_engine_text(error)}); "
+                "look at `system.replicas`, or name another replica in `clickhouse_dsn`"
+            ) from None
+
+    def _ends(self, table: str, end: str) -> dict[Place, int]:
+        sql = f"SELECT topic, partition, max({end}) FROM `{self.database}`.`{table}` GROUP BY topic, partition"
+        return {(str(topic), int(partition)): int(at) for topic, partition, at in self._writer.query(sql).result_rows}
 
     def insert(self, table: str, names: Sequence[str], columns: Sequence[Sequence[Any]]) -> None:
         """Write rows, column by column, as one part. After an error the outcome is unknown: call `resume` first."""
@@ -182,11 +234,14 @@ class ReadingRoom:
         return {str(name) for (name,) in found.result_rows}
 
     def resume(self) -> Resume:
-        """Find what is written. Typed tables are written before `events`, so a crash can leave extra rows there."""
-        places = self._writer.query(
-            f"SELECT topic, partition, max(offset) + 1 FROM `{self.database}`.`{EVENTS}` GROUP BY topic, partition"
-        ).result_rows
-        next_offsets = {(str(topic), int(partition)): int(offset) for topic, partition, offset in places}
+        """Find what is written. Typed tables are written before `events`, so a crash can leave extra rows there.
+
+        Raises Unavailable on a replica that cannot catch up with the others.
+        """
+        self._catch_up()
+        next_offsets = self._ends(EVENTS, "offset + 1")
+        if self._retention_days:  # a quiet partition may have no row left
+            next_offsets = self._ends(LOG_ENDS, "projected_to") | next_offsets
         filled = self.filled()
         selects = [
             f"SELECT '{table.name}', log_topic, log_partition, log_offset FROM `{self.database}`.`{table.name}` "

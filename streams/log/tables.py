@@ -24,6 +24,8 @@ LOG_ENDS: Final = "log_ends"
 LOG_IDENTITY: Final = "log_identity"
 UNDECODABLE: Final = "undecodable"
 """The type of a record that is not an event; its place, key and hash are stored, too."""
+KEPT_TOPICS: Final = ("control.commands", "policy.snapshots")
+"""Their rows outlive the retention: a policy or a command of years ago can decide today."""
 
 SEALED: Final = "Sealed"
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})

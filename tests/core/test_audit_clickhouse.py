@@ -74,9 +74,9 @@ class Door:
 
 
 @pytest.fixture(scope="module")
-def door(chdb_dsn: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Door]:
+def door(clickhouse_dsn: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Door]:
     """One service for all attempts, so that what one leaves behind would be met by the next."""
-    room = ReadingRoom(chdb_dsn, DATABASE)
+    room = ReadingRoom(clickhouse_dsn, DATABASE)
     room.prepare(ddl(DATABASE))
     given = [("j1", "ALLOW"), ("j2", "DENY"), ("j3", "DENY")]
     project(

@@ -195,9 +195,9 @@ def test_tables_and_their_columns_can_be_asked_for(audit: Audit) -> None:
     assert ["rules.id", "Array(String)", "id of the rule within its layer"] in columns
 
 
-def test_another_tenants_database_on_the_same_server_is_out_of_reach(audit: Audit, chdb_dsn: str) -> None:
+def test_another_tenants_database_on_the_same_server_is_out_of_reach(audit: Audit, clickhouse_dsn: str) -> None:
     """A table is named alone, or with this tenant's database; any other database is refused by name."""
-    other = ReadingRoom(chdb_dsn, "sluicegate_acme")
+    other = ReadingRoom(clickhouse_dsn, "sluicegate_acme")
     other._writer.command("CREATE DATABASE IF NOT EXISTS sluicegate_acme")
     other._writer.command("CREATE TABLE IF NOT EXISTS sluicegate_acme.events (a Int8) ENGINE = MergeTree ORDER BY a")
     other.close()

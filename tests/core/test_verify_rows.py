@@ -81,9 +81,11 @@ def place_of(record: Record) -> Place:
 
 
 @pytest.fixture(scope="module")
-def compared(chdb_dsn: str, records: list[Record], tmp_path_factory: pytest.TempPathFactory) -> Iterator[Compared]:
+def compared(
+    clickhouse_dsn: str, records: list[Record], tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Compared]:
     """Nobody changes this one."""
-    room = ReadingRoom(chdb_dsn, "sluicegate_compared")
+    room = ReadingRoom(clickhouse_dsn, "sluicegate_compared")
     room.prepare(ddl("sluicegate_compared"))
     found = Compared(room, records, tmp_path_factory.mktemp("compared"))
     yield found

@@ -1,9 +1,10 @@
-"""The embedded ClickHouse of the tests: one store for the run (a process opens one path), a database for each test."""
+"""The ClickHouse of the tests: one for the run, embedded (a process opens one path) or a server."""
 
 from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -37,29 +38,26 @@ def chdb_dsn(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     keeper.close()
 
 
-def docker_answers() -> bool:
-    """Whether a Docker engine is there to run containers."""
-    try:
-        import docker  # type: ignore[import-untyped]  # published without types
-        from docker.errors import DockerException  # type: ignore[import-untyped]  # as above
-    except ImportError:
-        return False
-    try:
-        client = docker.from_env(timeout=5)
-        try:
-            return bool(client.ping())
-        finally:
-            client.close()
-    except (DockerException, OSError):
-        return False
-
-
 @pytest.fixture(scope="session")
-def server_dsn(chdb_dsn: str) -> Iterator[str]:
-    """A ClickHouse server of the embedded engine's release where Docker answers, else the embedded store."""
-    if not docker_answers():
-        yield chdb_dsn
+def clickhouse_dsn(request: pytest.FixtureRequest) -> Iterator[str]:
+    """The ClickHouse that `--clickhouse` chooses. A server must have no database of ours, and has none afterwards."""
+    from sluicegate.streams.log.clickhouse import ReadingRoom
+
+    chosen = request.config.getoption("--clickhouse")
+    if not chosen:
+        yield request.getfixturevalue("chdb_dsn")
         return
+    with _container() if chosen == "docker" else nullcontext(chosen) as dsn, closing(ReadingRoom(dsn, "")) as admin:
+        ours = "SELECT name FROM system.databases WHERE name LIKE 'sluicegate%'"
+        assert not admin._writer.query(ours).result_rows, "Sluicegate uses this server; name one that is only for tests"
+        yield dsn
+        for (name,) in admin._writer.query(ours).result_rows:
+            admin._writer.command(f"DROP DATABASE `{name}` SYNC")
+
+
+@contextmanager
+def _container() -> Iterator[str]:
+    """A ClickHouse server of the embedded engine's release."""
     import chdb
     from testcontainers.core.container import DockerContainer
     from testcontainers.core.wait_strategies import HttpWaitStrategy
@@ -81,22 +79,22 @@ def server_dsn(chdb_dsn: str) -> Iterator[str]:
 
 
 @pytest.fixture(scope="session")
-def prepared_database(chdb_dsn: str) -> str:
+def prepared_database(clickhouse_dsn: str) -> str:
     """A database with all tables and views. Making them takes two seconds, so tests of one run share it."""
     from sluicegate.streams.log.clickhouse import ReadingRoom
 
     database = f"sluicegate_t{next(_NUMBERS)}"
-    room = ReadingRoom(chdb_dsn, database)
+    room = ReadingRoom(clickhouse_dsn, database)
     room.prepare(ddl(database))
     room.close()
     return database
 
 
 @pytest.fixture(scope="session")
-def opened_room(chdb_dsn: str, prepared_database: str) -> Iterator[ReadingRoom]:
+def opened_room(clickhouse_dsn: str, prepared_database: str) -> Iterator[ReadingRoom]:
     from sluicegate.streams.log.clickhouse import ReadingRoom
 
-    found = ReadingRoom(chdb_dsn, prepared_database)
+    found = ReadingRoom(clickhouse_dsn, prepared_database)
     found.prepare([])
     yield found
     found.close()
