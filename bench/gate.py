@@ -2,16 +2,29 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from typing import Final, NamedTuple
+
+from confluent_kafka import Producer
+from quixstreams.state.metadata import CHANGELOG_CF_MESSAGE_HEADER
 
 from bench.figures import Findings, figure
 from bench.material import INTENTS
 from bench.offline import Offline
 from bench.process import RELAY_GROUP
-from bench.stage import DECISIONS, Held, Stage, Watcher, cpu_sec, now_ms, per_second, running
+from bench.stage import DECISIONS, ROUND_SEC_MAX, Held, Stage, Watcher, cpu_sec, now_ms, per_second, running
+from sluicegate.infra.supervisor import Supervisor
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.contract.changelog import changelog_name
 from sluicegate.streams.contract.engine import Out, size_bytes
+from sluicegate.streams.contract.topics import APPLICATIONS
+from sluicegate.streams.kafka.client import Tail
+from sluicegate.streams.kafka.connection import LOGGER
+from sluicegate.streams.keys.logins import ADMIN, kafka_config
 from sluicegate.streams.settings import Settings
 
 KINDS: Final = ("gate", "noop", "relay")
@@ -31,6 +44,8 @@ WARMING: Final = 100
 """Intents that each process group meets before anything is measured."""
 
 Sizes = list[tuple[str, int, int]]
+VALUE_BYTES: Final = 300
+READY_SEC_MAX: Final = 600.0
 
 
 def outs_of_an_intent(rules: int = 0) -> Sizes:
@@ -133,3 +148,39 @@ def one_round(
         return Round(rate, max(used, TICK_SEC) / count * 1_000_000)
     finally:
         watcher.close()
+
+
+def measure_recovery(stage: Stage, findings: Findings, *, rounds: int, count: int) -> None:
+    """Start a gate whose changelog has ``count`` keys. The baseline is the recovery of Quix alone."""
+    settings = stage.tenant("recovery")
+    plain = settings.model_copy(update={"standby_state": False})
+    _ready_sec(settings, keep=False)  # the first start pays for the imports of all
+    _fill(settings, count)
+    ways = ((plain, False), (settings, False), (settings, True))
+    quix, cold, warm = zip(*[[_ready_sec(each, keep=keep) for each, keep in ways] for _ in range(rounds)], strict=True)
+    for how, values in (("an empty state folder", cold), ("its state folder, after `kill -9`", warm)):
+        name = f"a gate with {count:,} keys of {VALUE_BYTES} bytes is ready, from {how}"
+        findings.figures.append(figure(name, "s", values, "an empty folder without `standby_state`", quix))
+
+
+def _fill(settings: Settings, count: int) -> None:
+    topic = changelog_name(settings.tenant, APPLICATIONS["gate"])
+    producer = Producer({**kafka_config(settings, ADMIN), "queue.buffering.max.messages": count}, logger=LOGGER)
+    headers = {CHANGELOG_CF_MESSAGE_HEADER: b"default"}
+    for _ in range(count):
+        producer.produce(topic, b"\xfe" + os.urandom(VALUE_BYTES - 1), os.urandom(32), headers=headers)
+    producer.flush(ROUND_SEC_MAX)
+    with closing(Tail(settings.model_copy(update={"tenant": "default"}), ADMIN, (topic,), start="end")) as tail:
+        if sum(tail.positions().values()) != count:
+            raise Unavailable("Kafka did not take the whole changelog, so nothing is measured")
+
+
+def _ready_sec(settings: Settings, *, keep: bool) -> float:
+    if not keep:
+        shutil.rmtree(settings.run_dir / "state" / "gate", ignore_errors=True)
+    with Supervisor(settings, ("gate",)) as supervisor:
+        began = time.perf_counter()
+        supervisor.start()
+        supervisor.wait_ready(READY_SEC_MAX)
+        supervisor.kill("gate")
+        return time.perf_counter() - began

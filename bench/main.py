@@ -78,6 +78,9 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "desk": lambda stage, found, size: desk.measure(
         stage, found, rounds=size.rounds, load=desk.WHOLE if size.rounds > 1 else desk.QUICK
     ),
+    "recovery": lambda stage, found, size: gate.measure_recovery(
+        stage, found, rounds=size.rounds, count=10 * size.events
+    ),
     "verify": lambda stage, found, size: verify.measure(stage, found, count=size.intents // 2),
     "review": lambda _, found, size: review.measure(found, rounds=size.rounds, count=size.intents // 20),
     "door": lambda _, found, size: door.measure(found, rounds=size.rounds, count=size.jobs // 4),

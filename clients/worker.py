@@ -221,6 +221,7 @@ class Worker:
             how = "with Linux namespaces" if found.namespaces else f"without Linux namespaces ({found.why})"
             _LOGGER.info("worker %s isolates handlers %s", self.worker_id, how)
             while not self._stopping.is_set():
+                transactor.poll()
                 self._tick(transactor, grants, control)
             self._drain(transactor, control)
         except IndeterminateCommit:

@@ -33,6 +33,7 @@ from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.members import until_revoked
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.control.state import COMMANDS, ControlState
+from sluicegate.streams.kafka.connection import session_timeout_ms
 from sluicegate.streams.keys.folder import (
     check_trust,
     load_audit_master,
@@ -321,6 +322,8 @@ def _run_step(
         state_dir=settings.run_dir / "state" / name / instance,
         tenant=settings.tenant,
         interval_ms=settings.commit_interval_ms,
+        standby=settings.standby_state,
+        session_timeout_ms=session_timeout_ms(kafka_config(settings, name)),
     )
     step = processor.bound(control.codec, settings.tenant, settings.partitions)
     engine: QuixEngine[Control] = QuixEngine(config, step, control)

@@ -125,6 +125,8 @@ class Settings(BaseSettings):
     """How old a process's knowledge of pauses and policies may be when it decides or starts a job, in ms."""
     commit_interval_ms: int = Field(default=50, ge=1, le=5_000)
     """Longest time between two Kafka transactions of a busy processor, in ms; an idle one commits at once."""
+    standby_state: bool = True
+    """Whether each instance of a processor keeps a copy of the others' state, so that it can take over at once."""
     handlers_max: int = Field(default=8, ge=1, le=1_000)
     """Number of jobs that one worker runs at the same time."""
 

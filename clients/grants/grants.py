@@ -13,13 +13,15 @@ from sluicegate.clients.grants.intake import WAITING_MAX, Intake, Waiting
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import Grant
-from sluicegate.streams.contract.engine import SESSION_TIMEOUT_MS, Record
+from sluicegate.streams.contract.engine import AWAY_SEC_MAX, SESSION_TIMEOUT_MS, Record
 from sluicegate.streams.contract.partitioner import partition_for
 from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.kafka.client import METADATA_TIMEOUT_SEC, BrokerErrors, error_for, plain_consumer
+from sluicegate.streams.kafka.client import BrokerErrors, error_for, partition_count, plain_consumer, span_of
+from sluicegate.streams.kafka.connection import session_timeout_ms
 from sluicegate.streams.kafka.messages import arrived, record_of
 from sluicegate.streams.kafka.transact import Replaced
 from sluicegate.streams.keys.identity import Verifier, check_signature
+from sluicegate.streams.keys.logins import kafka_config
 from sluicegate.streams.keys.members import Member, with_members
 
 if TYPE_CHECKING:
@@ -57,7 +59,7 @@ class Grants:
             user,
             self._errors,
             group_instance_id=member,
-            session_timeout_ms=SESSION_TIMEOUT_MS,
+            session_timeout_ms=session_timeout_ms(kafka_config(settings, user)),
             heartbeat_interval_ms=SESSION_TIMEOUT_MS // 3,
             max_poll_interval_ms=POLL_INTERVAL_MS_MAX,
             partition_assignment_strategy="range",
@@ -74,13 +76,13 @@ class Grants:
         return self._was_assigned
 
     def _assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
-        committed = consumer.committed(partitions, timeout=METADATA_TIMEOUT_SEC) if partitions else []
-        self._partitions = len(consumer.list_topics(self._topic, METADATA_TIMEOUT_SEC).topics[self._topic].partitions)
+        committed = consumer.committed(partitions, timeout=AWAY_SEC_MAX) if partitions else []
+        self._partitions = partition_count(consumer, self._topic, self._user)
         for place in committed:
             if place.error is not None:
                 raise KafkaException(place.error)
             if place.offset < 0:  # nothing committed yet: start at the beginning
-                place.offset = consumer.get_watermark_offsets(place, timeout=METADATA_TIMEOUT_SEC, cached=False)[0]
+                place.offset = span_of(consumer, self._topic, place.partition, self._user)[0]
                 self._intakes[place.partition] = Intake(place.offset)
             else:
                 self._intakes[place.partition] = Intake(place.offset, place.metadata or "")

@@ -51,8 +51,8 @@ from sluicegate.schemas.ids import AGENT_POOL
 UNDER_WAY_MS_MAX: Final = 60_000
 """How long after the end or the revocation of its grant a correct worker's start may still reach the log.
 
-A worker uses what it knows for up to 8 s. If Kafka is away then, it waits up to 30 s for a new producer and up to 10 s
-for the transaction.
+A worker uses what it knows for up to 8 s. If Kafka is away then, it may wait for a new producer (up to 30 s in older
+versions) and up to 10 s for the transaction.
 """
 LEASES: Final = "leases"
 """The timer that running jobs of an agent share."""

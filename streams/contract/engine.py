@@ -17,9 +17,13 @@ from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, spec_of
 Headers = tuple[tuple[str, bytes], ...]
 
 TRANSACTION_TIMEOUT_MS: Final = 10_000
-"""Longer than the 8 s that a step waits for fresh control data, so that waiting never breaks a transaction."""
+"""Kafka aborts a transaction that is open for longer. Readers wait for that if its writer's host is lost."""
+AWAY_SEC_MAX: Final = 25.0
+"""How long a process waits for a Kafka that it cannot use. Kafka needs about 10 s to replace a broker that died."""
 SESSION_TIMEOUT_MS: Final = 6_000
 """A process that Kafka does not hear from for this long loses its partitions to the other processes."""
+CLUSTER_SESSION_TIMEOUT_MS: Final = 18_000
+"""The same on several brokers. It outlasts the death of the group's coordinator, during which nobody is heard."""
 RECORD_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 2_048
 """Maximum size of key, value and headers of one `Out`, in bytes; Kafka's record batch needs the rest."""
 STATE_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 8_192

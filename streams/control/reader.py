@@ -22,8 +22,9 @@ import msgspec
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from sluicegate.schemas.errors import InvariantBroken, LoginRefused, SluicegateError, StaleControl, Unavailable
-from sluicegate.streams.contract.engine import Out, Record
+from sluicegate.streams.contract.engine import AWAY_SEC_MAX, Out, Record
 from sluicegate.streams.contract.topics import DEFAULT_TENANT, logical, physical
+from sluicegate.streams.kafka.client import AGAIN_SEC, find_leaders
 from sluicegate.streams.kafka.connection import LOGGER, await_broker, login_message, refuses_login
 from sluicegate.streams.kafka.messages import arrived, produce_out, record_of
 
@@ -36,8 +37,6 @@ SNAPSHOTS: Final = "policy.snapshots"
 QUIET_SEC: Final = 2.0
 """How often a state is confirmed that nobody asks for: the health page shows how old it is."""
 CONFIRM_SEC_MAX: Final = 1.0
-CONTROL_WAIT_SEC_MAX: Final = 8.0
-"""How long a step waits for a confirmed state; less than the transaction timeout of the engine, 10 s."""
 _POLL_SEC: Final = 0.02
 _IDLE_SEC_MAX: Final = 0.25
 _BATCH_RECORDS: Final = 500
@@ -51,7 +50,7 @@ class ControlConfig(msgspec.Struct, frozen=True):
     instance: str
     tenant: str = DEFAULT_TENANT
     age_ms_max: int = 500
-    wait_sec_max: float = CONTROL_WAIT_SEC_MAX
+    wait_sec_max: float = AWAY_SEC_MAX
 
 
 def _clock() -> float:
@@ -89,7 +88,8 @@ class ControlReader(Generic[S]):
         self._caught_up = False
         self._failure: SluicegateError | None = None
         self._stopping = False
-        self._asking = Consumer(self._reading(), logger=LOGGER)
+        # By default one question that times out ends the connection, even during a login that is only slow.
+        self._asking = Consumer({**self._reading(), "socket.max.fails": 6}, logger=LOGGER)
         """Asks for the end of a topic. On the connection that reads, each question would wait until a fetch is over."""
         self._one_asks = threading.Lock()
         self._changed = threading.Condition()
@@ -154,7 +154,7 @@ class ControlReader(Generic[S]):
                     f"`{COMMANDS}` was not confirmed for {self._config.wait_sec_max:g} s ({self._why()}); "
                     f"restart the process when Kafka answers"
                 )
-            if self._caught_up and self._confirm():
+            if self._caught_up and not self._waiting and self._confirm():
                 continue
             with self._changed:
                 self._changed.wait(min(_POLL_SEC, deadline - now))
@@ -276,29 +276,27 @@ class ControlReader(Generic[S]):
         producer.poll(0)
 
     def _end(self, name: str) -> int | None:
-        """The end of a topic for readers of committed records; None if Kafka does not answer."""
+        """The end of a topic for readers of committed records; None if Kafka does not answer, or another asks."""
         at = TopicPartition(physical(self._config.tenant, name), 0)
+        if not self._one_asks.acquire(blocking=False):  # after a wait in a queue, every answer would be too old
+            return None
         try:
-            with self._one_asks:
-                if self._stopping:
-                    return None
-                begin, end = self._asking.get_watermark_offsets(at, timeout=CONFIRM_SEC_MAX, cached=False)
+            if self._stopping:
+                return None
+            begin, end = self._asking.get_watermark_offsets(at, timeout=CONFIRM_SEC_MAX, cached=False)
         except KafkaException as exc:
             if refuses_login(exc.args[0]):
                 raise LoginRefused(login_message(self._config.connection)) from exc
             log.warning("the end of `%s` is unknown: %s", name, exc.args[0].str())
-            self._ask_anew()
+            time.sleep(AGAIN_SEC)
+            find_leaders(self._asking, at.topic)
+            self._asking.poll(0)  # its log lines pile up otherwise
             return None
+        finally:
+            self._one_asks.release()
         if begin > 0:
             raise InvariantBroken(f"`{name}` begins at offset {begin}, not 0: someone deleted records")
         return int(end)
-
-    def _ask_anew(self) -> None:
-        """Replace the client that asks: it may believe for minutes that a broker that is gone leads the topic."""
-        with self._one_asks:
-            if not self._stopping:
-                self._asking.close()
-                self._asking = Consumer(self._reading(), logger=LOGGER)
 
     @property
     def _client_id(self) -> str:

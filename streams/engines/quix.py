@@ -16,7 +16,7 @@ transaction over
     outputs, the store's changelog, the group's offsets
 
 and the local RocksDB is changed only after it is committed. So the local files can be behind the changelog but never
-ahead of it. A process that finds them behind, or missing, reads the changelog again.
+ahead of it. A process that finds them behind, or missing, reads the rest of the changelog; see `standby.py`.
 
 Problems and their solutions
 ----------------------------
@@ -24,17 +24,14 @@ Problems and their solutions
 on one input stops all inputs. The journal records the order of inputs, so merging is switched off. The switch is a
 private part of Quix; a conformance test checks the effect.
 
-*Commits with unknown outcome.* librdkafka does not implement its part of KIP-890. A delayed EndTxn request can reach
-the broker when the same producer has already begun its next transaction, and commit half of it. This can happen in two
-cases. First, a request gets no answer: a commit that takes longer than ``transaction.timeout.ms`` ends the process, and
-librdkafka has not repeated the request by then. Second, a connection breaks: librdkafka repeats the request, succeeds,
-and only writes a log line. `sluicegate.streams.kafka.connection.LossLog` reads that log, and a producer that lost a
-connection ends the process after its transaction. The next process has the same transactional id. Its call of
-``init_transactions`` ends the open transaction and makes the broker refuse requests that are still on their way.
+*Brokers that fail.* Outputs and changes stay in memory until the commit, which `sluicegate.streams.kafka.transact`
+makes. If the transaction fails before a commit was asked for, the checkpoint is thrown away and the step meets the same
+records again, with the same state. Only a commit without a clear answer ends the process. The next process has the same
+transactional id, ends what is open, and reads from Kafka where it stands.
 
-*Lost partitions.* A process that was suspended too long loses its partitions. Quix drops their state but keeps the open
-checkpoint, and would commit it after it has joined the group again, although other processes have done that work. So
-losing partitions ends the process. (If partitions are revoked in order, the checkpoint is committed first.)
+*Lost partitions.* A process loses its partitions if it was suspended, or if the coordinator of its group is away. Quix
+keeps the open checkpoint, and would commit it after it has joined the group again, although other processes may have
+done that work. Here it is thrown away. (If partitions are revoked in order, the checkpoint is committed first.)
 
 *Names.* An instance always has the same transactional id. So a restart ends the old transaction at once, readers need
 not wait for its timeout, and access rules can name the id. The member id is static, so that a restart gets the same
@@ -48,9 +45,6 @@ timestamp begins with, because Quix guesses from the bytes whether a value has a
 the oldest record, if only because the marker of the last transaction expired. Quix would delete the partition's state
 or refuse to start. Here the offset moves to the oldest record and the state stays. For topics that are kept for ever
 this means that someone deleted records, so the process ends.
-
-*Timeouts.* A step waits at most 8 s for fresh control data. That is less than ``transaction.timeout.ms``, which is less
-than the poll interval after which the process would lose its partitions.
 
 `quix_application.py` lists the private parts of Quix that this needs.
 """
@@ -136,16 +130,17 @@ class QuixEngine(Generic[C]):
     def run(self) -> None:
         """Process records until `stop`, SIGTERM or SIGINT.
 
-        Raises LoginRefused, Unavailable, StaleControl, IndeterminateCommit, RecordTooLarge, or an error of the step or
-        of Quix. Then nothing of the open transaction is committed. The caller must end the process, and a supervisor
-        restarts it with the same instance name. Never call `run` twice.
+        Raises Unavailable, StaleControl or NothingWritten if Kafka is away for long; LoginRefused, NotPermitted,
+        IndeterminateCommit, RecordTooLarge, or an error of the step or of Quix. The caller must end the process, and a
+        supervisor restarts it with the same instance name. Never call `run` twice.
         """
         await_broker(self._config.connection)
         app = self._app = StepApplication(self._config, self._on_error)
         self._frame = self._build(app)
-        if self._stopping.is_set():
-            return
         try:
+            app.prepare_state(self._stopping.is_set)
+            if self._stopping.is_set():
+                return
             app.run()
         except Exception as exc:
             if self._ended_by is not None:
@@ -156,7 +151,7 @@ class QuixEngine(Generic[C]):
             if isinstance(reason, KafkaException) and reason.args[0].fatal():
                 said = reason.args[0].str()
                 raise IndeterminateCommit(
-                    f"the producer of `{self._config.member}` ended ({said}); the process must restart"
+                    f"the consumer of `{self._config.member}` ended ({said}); the process must restart"
                 ) from exc
             raise reason from None
         finally:

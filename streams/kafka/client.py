@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from sluicegate.schemas.errors import LoginRefused, RecordTooLarge, SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
-from sluicegate.streams.contract.engine import Headers, Record
+from sluicegate.streams.contract.engine import AWAY_SEC_MAX, Headers, Record
 from sluicegate.streams.contract.partitioner import partition_for
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, logical, physical
 from sluicegate.streams.kafka.connection import LOGGER, await_broker, refuses_login
@@ -28,11 +28,16 @@ if TYPE_CHECKING:
     from sluicegate.schemas.codec import Codec
     from sluicegate.streams.settings import Settings
 
+T = TypeVar("T")
+
 PARTITIONER: Final = "murmur2_random"
 """The partitioner of Java clients; librdkafka's default would choose other partitions than the gate expects."""
 DELIVERY_TIMEOUT_SEC: Final = 30.0
 METADATA_TIMEOUT_SEC: Final = 10.0
 POLL_SEC: Final = 0.05
+TRY_SEC: Final = 1.0
+"""After so long without an answer, a client asks whether another broker has taken over."""
+AGAIN_SEC: Final = 0.2
 RECORDS_PER_POLL_MAX: Final = 500
 
 _REFUSED: Final = {
@@ -143,6 +148,7 @@ class Publisher:
             logger=LOGGER,
         )
         self._one_polls = threading.Lock()
+        self._looked_at = 0.0
         with suppress(KafkaException):  # `publish` says what is wrong
             # The answer makes librdkafka ask for its producer id now. By itself it waits half a second.
             self._producer.list_topics(timeout=1.0)
@@ -169,12 +175,15 @@ class Publisher:
             raise Unavailable(
                 f"`{errors.user}` cannot {what}: too many records are waiting for Kafka; try again"
             ) from None
-        deadline = time.monotonic() + DELIVERY_TIMEOUT_SEC
+        began = time.monotonic()
         while not reported.is_set():
             with self._one_polls:  # else a thread sleeps on after another one has taken its report
                 self._producer.poll(0 if reported.is_set() else POLL_SEC)
+                if not reported.is_set() and time.monotonic() > max(began, self._looked_at) + TRY_SEC:
+                    find_leaders(self._producer, topic)  # it would wait for a broker that hangs until the deadline
+                    self._looked_at = time.monotonic()
             errors.check()
-            if time.monotonic() > deadline:
+            if time.monotonic() > began + DELIVERY_TIMEOUT_SEC:
                 raise Unavailable(
                     f"`{errors.user}` cannot {what}: Kafka did not answer within {DELIVERY_TIMEOUT_SEC:g} "
                     "s; check that `sluicegate up` is running"
@@ -234,12 +243,41 @@ def plain_consumer(settings: Settings, user: str, errors: BrokerErrors, **extra:
     )
 
 
+def find_leaders(client: Consumer | Producer, topic: str) -> None:
+    """Ask who leads a topic (Kafka name) now. By itself librdkafka goes on asking a broker that is gone."""
+    with suppress(KafkaException):
+        client.list_topics(topic, timeout=TRY_SEC)
+
+
+def patiently(consumer: Consumer, topics: Iterable[str], user: str, ask: Callable[[float], T]) -> T:
+    """The answer to a question about topics (Kafka names), also if their leaders change; ``ask`` gets a timeout in s.
+
+    Raises LoginRefused or NotPermitted at once, and Unavailable after `AWAY_SEC_MAX` or if a topic does not exist.
+    """
+    began, names = time.monotonic(), sorted(set(topics))
+    while True:
+        try:
+            return ask(TRY_SEC + (time.monotonic() - began) / 5)  # a broker that is only slow gets more time
+        except KafkaException as exc:
+            error = error_for(exc.args[0], user, f"read `{'`, `'.join(names)}`")
+            passing = isinstance(error, Unavailable) and exc.args[0].code() not in _NO_TOPIC
+            if not passing or time.monotonic() - began > AWAY_SEC_MAX:
+                raise error from None
+        time.sleep(AGAIN_SEC)
+        for name in names:
+            find_leaders(consumer, name)
+
+
+def span_of(consumer: Consumer, topic: str, partition: int, user: str) -> tuple[int, int]:
+    """The first available offset and the end of a partition (Kafka name), as Kafka says now. Raises as `patiently`."""
+    where = TopicPartition(topic, partition)
+    low, high = patiently(consumer, [topic], user, lambda sec: consumer.get_watermark_offsets(where, timeout=sec))
+    return int(low), int(high)
+
+
 def partition_count(consumer: Consumer, topic: str, user: str) -> int:
     """How many partitions a topic has (Kafka name). Raises NotPermitted or Unavailable."""
-    try:
-        found = consumer.list_topics(topic, timeout=METADATA_TIMEOUT_SEC).topics[topic]
-    except KafkaException as error:
-        raise error_for(error.args[0], user, f"read `{topic}`") from None
+    found = patiently(consumer, [topic], user, lambda sec: consumer.list_topics(topic, timeout=sec)).topics[topic]
     if found.error is not None:
         raise error_for(found.error, user, f"read `{topic}`")
     return len(found.partitions)
@@ -308,17 +346,7 @@ class Tail:
 
     def span(self, topic: str, partition: int) -> tuple[int, int]:
         """The first available offset and the end of the partition, as Kafka says now."""
-        where = TopicPartition(self._kafka(topic), partition)
-        try:
-            found = self._free().get_watermark_offsets(where, timeout=METADATA_TIMEOUT_SEC, cached=False)
-        except KafkaException as error:
-            if self._asking is not None:  # it may believe for minutes that a broker that is gone leads the partition
-                self._asking.close()
-                self._asking = None
-            raise error_for(error.args[0], self._errors.user, f"read `{where.topic}`") from None
-        if found is None:
-            raise Unavailable(f"Kafka does not say where `{where.topic}` ends; try again")
-        return int(found[0]), int(found[1])
+        return span_of(self._free(), self._kafka(topic), partition, self._errors.user)
 
     def poll(self, timeout_sec: float) -> list[Record]:
         """The next records, perhaps none after ``timeout_sec``. Raises NotPermitted or Unavailable."""
@@ -361,10 +389,8 @@ class Tail:
     def rewind_to(self, at_ms: int) -> None:
         """Read every partition again from the first record that was appended at or after a time. Raises Unavailable."""
         wanted = [TopicPartition(self._kafka(topic), partition, at_ms) for topic, partition in self._next]
-        try:
-            found = self._free().offsets_for_times(wanted, timeout=METADATA_TIMEOUT_SEC)
-        except KafkaException as error:
-            raise error_for(error.args[0], self._errors.user, "ask for the records since a time") from None
+        asking, topics = self._free(), [each.topic for each in wanted]
+        found = patiently(asking, topics, self._errors.user, lambda sec: asking.offsets_for_times(wanted, timeout=sec))
         for each in found:
             if each.offset >= 0:
                 self.rewind(logical(self._tenant, each.topic), each.partition, each.offset)

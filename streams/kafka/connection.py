@@ -17,6 +17,7 @@ from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient
 
 from sluicegate.schemas.errors import LoginRefused, Unavailable
+from sluicegate.streams.contract.engine import CLUSTER_SESSION_TIMEOUT_MS, SESSION_TIMEOUT_MS
 
 LOGGER: Final = logging.getLogger("sluicegate.kafka")
 LOGGER.addHandler(logging.NullHandler())  # log lines of librdkafka, shown only if this logger is enabled
@@ -27,9 +28,13 @@ ANSWERED_SEC: Final = 5.0
 _TRY_SEC: Final = 0.5
 _answered_at: Final[dict[tuple[str, ...], float]] = {}
 """The address, name and password of each login that Kafka accepted, and when."""
+_clusters: Final[set[str]] = set()
+"""The addresses at which several brokers were seen."""
 _LOGIN_ERRORS: Final = frozenset((KafkaError._AUTHENTICATION, KafkaError.SASL_AUTHENTICATION_FAILED))
 _LOST: Final = re.compile(r"failed: Local: (?!Authentication)")
 """How librdkafka reports a connection that was lost, or timed out, during the login."""
+_NEVER_UP: Final = re.compile(r"ms in state (INIT|DOWN|TRY_CONNECT|CONNECT|SSL_HANDSHAKE|APIVERSION_QUERY)\b")
+"""How it reports a connection that failed before it could carry a request of ours."""
 
 
 def refuses_login(error: KafkaError) -> bool:
@@ -51,7 +56,8 @@ def await_broker(connection: Mapping[str, str], wait_sec: float = BROKER_WAIT_SE
     deadline = time.monotonic() + wait_sec
     while True:
         try:
-            client.list_topics(timeout=_TRY_SEC)
+            if len(client.list_topics(timeout=_TRY_SEC).brokers) > 1:
+                _clusters.add(login[0])
             _answered_at[login] = time.monotonic()
             return
         except KafkaException as exc:
@@ -66,6 +72,12 @@ def await_broker(connection: Mapping[str, str], wait_sec: float = BROKER_WAIT_SE
             )
 
 
+def session_timeout_ms(connection: Mapping[str, str]) -> int:
+    """How long a member of a group may be silent on this Kafka. Raises as `await_broker`."""
+    await_broker(connection)
+    return CLUSTER_SESSION_TIMEOUT_MS if connection["bootstrap.servers"] in _clusters else SESSION_TIMEOUT_MS
+
+
 def login_message(connection: Mapping[str, str]) -> str:
     """The message for a refused login, without the password."""
     login = connection.get("sasl.username", "")
@@ -76,17 +88,16 @@ def login_message(connection: Mapping[str, str]) -> str:
 class LossLog:
     """Passes on the log lines of one librdkafka client, and notices when it lost a connection.
 
-    After a loss librdkafka may repeat a request although the first one is still on its way. It does not report this to
-    its ``error_cb``, only to its log. The lines arrive when the client is polled. librdkafka logs equal losses only
-    once in half a minute, so ``lost`` stays set after the first one. An idle connection that Kafka closed does not
-    count.
+    After a loss librdkafka may repeat a request although the first one is still on its way. It says so only in its log,
+    before it repeats anything. The client needs ``debug=broker``: the usual log leaves out repeated losses, and
+    connections that librdkafka gives up by itself. The lines arrive when the client is polled.
     """
 
-    def __init__(self, passed_to: logging.Logger) -> None:
-        self._passed_to = passed_to
+    def __init__(self) -> None:
         self.lost = False
 
     def log(self, level: int, form: str, facility: str, client: str, text: str) -> None:
-        """Called by librdkafka, which marks the end of a connection with `FAIL`."""
-        self.lost = self.lost or (facility == "FAIL" and level >= logging.INFO)
-        self._passed_to.log(level, form, facility, client, text)
+        """Called by librdkafka, which marks the end of a connection with `FAIL` and a timeout with `REQTMOUT`."""
+        if facility == "REQTMOUT" or (facility == "FAIL" and _NEVER_UP.search(text) is None):
+            self.lost = True
+        LOGGER.log(level, form, facility, client, text)

@@ -37,6 +37,12 @@ SERVICES: Final = (
 )
 """Logins of each tenant, besides those of agents (`agent.<id>`) and worker pools (`worker.<pool>`)."""
 _PASSWORD_BYTES: Final = 24
+_IMPATIENT: Final = {
+    "socket.timeout.ms": "5000",
+    "socket.connection.setup.timeout.ms": "10000",
+    "topic.metadata.refresh.interval.ms": "10000",
+}
+"""A broker that hangs or is cut off closes no connection. By default clients would stay with it for minutes."""
 
 
 def new_password() -> str:
@@ -131,6 +137,7 @@ def kafka_config(settings: Settings, user: str, **extra: str | int) -> dict[str,
         "sasl.password": password_of(settings, user),
         # A restarted broker is back at the same address within seconds, but by default clients wait up to 10 s.
         "reconnect.backoff.max.ms": "1000",
+        **({} if user == ADMIN else _IMPATIENT),  # creating topics takes its time
     }
     if settings.ssl_ca_location:
         config["ssl.ca.location"] = settings.ssl_ca_location

@@ -23,7 +23,7 @@ from typing import Final
 log = logging.getLogger(__name__)
 
 TURN_SEC_MAX: Final = 30.0
-"""How long one turn of a processor's loop may take: fresh control data (8 s), a flush and a commit (10 s each)."""
+"""How long one turn of a processor's loop may take: a wait for Kafka (25 s), or a transaction (27 s)."""
 STOP_SEC_MAX: Final = 8.0
 """How long a process may take to stop after SIGTERM. The supervisor kills it after 10 s."""
 HUNG: Final = 1

@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from confluent_kafka import Consumer, KafkaError, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from engine_processes import END_TXN, Proxy
 from engine_worlds import KafkaSite
-from waiting import until
+from waiting import WAIT_SEC, until
 
 from sluicegate.schemas.errors import (
     InvariantBroken,
@@ -135,12 +135,10 @@ def test_a_broker_that_does_not_answer_makes_control_stale(kafka_site: KafkaSite
     through = {**kafka_site.connection("gate"), "bootstrap.servers": proxy.address}
     found = reader(connection=through, age_ms_max=500, wait_sec_max=1.5)
     assert found.current() == ()
-    asking = found._asking
     proxy.freeze()
     until(lambda: found.age_ms > 500)
     with pytest.raises(StaleControl, match="does not answer"):
         found.current()
-    assert found._asking is not asking  # with several brokers it would ask the one that is gone for minutes
     proxy.thaw()
     until(lambda: found.age_ms < 500)
     assert found.current() == ()
@@ -283,17 +281,27 @@ def test_a_record_above_the_limit_is_refused_before_anything_is_written(transact
     assert len(transactor.commit([Out(STARTS, b"a", b"1")])) == 1
 
 
-def test_a_lost_connection_costs_a_transactor_only_its_producer(kafka_site: KafkaSite, proxy: Proxy) -> None:
-    """A request that was sent twice is on its way to a producer that is no more; the next commit takes a new one."""
-    transactor = _transactor(kafka_site, **{"bootstrap.servers": proxy.address})
-    before = transactor._producer
-    proxy.hold_next(END_TXN, cut=True)
+@pytest.mark.parametrize("cut", [True, False], ids=["connection lost", "timed out"])
+def test_a_late_commit_does_not_commit_half_of_the_next(kafka_site: KafkaSite, proxy: Proxy, cut: bool) -> None:
+    """Librdkafka repeats a commit without saying so. The first request arrives during the next transaction."""
+    through = {**kafka_site.connection("worker.default"), "bootstrap.servers": proxy.address}
+    name = physical(kafka_site.tenant, "worker.default.0")
+    transactor = Transactor(through, name, tenant=kafka_site.tenant, options={"socket.timeout.ms": 1_000})
+
+    def half(producer: Producer) -> None:
+        producer.produce(physical(kafka_site.tenant, STARTS), b"half", b"a")
+        transactor.flush()
+        proxy.release()
+        raise KafkaException(KafkaError(KafkaError._FAIL, "the other half"))
+
+    proxy.hold_next(END_TXN, cut=cut)
     transactor.commit([Out(STARTS, b"a", b"1")])
+    assert transactor._starts(WAIT_SEC)
+    with pytest.raises(NothingWritten, match="the other half"):
+        transactor.transact(half)
+    assert transactor._starts(WAIT_SEC)
     transactor.commit([Out(STARTS, b"a", b"2")])
-    assert transactor._producer is not before
-    proxy.release()
-    transactor.commit([Out(STARTS, b"a", b"3")])
-    assert [record.value for record in kafka_site.read(STARTS, 3)] == [b"1", b"2", b"3"]
+    assert [record.value for record in kafka_site.read(STARTS, 2)] == [b"1", b"2"]
 
 
 def test_a_wrong_password_is_told_at_once(kafka_site: KafkaSite) -> None:

@@ -5,15 +5,15 @@ from __future__ import annotations
 import signal
 import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 from engine_poison import produce_poison
-from engine_processes import END_TXN, TXN_OFFSET_COMMIT, EngineProcess, Proxy
+from engine_processes import END_TXN, INIT_PRODUCER_ID, TXN_OFFSET_COMMIT, EngineProcess, Proxy
 from engine_worlds import (
     DESK,
     EVENTS,
@@ -27,12 +27,16 @@ from engine_worlds import (
     bodies,
     counting_step,
 )
-from waiting import until
+from quixstreams.state.metadata import CHANGELOG_CF_MESSAGE_HEADER
+from quixstreams.state.recovery import RecoveryPartition
+from waiting import WAIT_SEC, until
 
 from sluicegate.schemas.errors import IndeterminateCommit, LoginRefused
 from sluicegate.streams.contract.changelog import changelog_name
 from sluicegate.streams.contract.engine import Out, Record, Store
+from sluicegate.streams.contract.partitioner import partition_for
 from sluicegate.streams.contract.topics import APPLICATIONS, physical
+from sluicegate.streams.engines import quix_application
 from sluicegate.streams.engines.quix import QuixEngine
 from sluicegate.streams.kafka.messages import UNREADABLE_HEADERS
 
@@ -96,8 +100,8 @@ def test_a_killed_process_loses_and_doubles_nothing(kafka_site: KafkaSite, begin
 
 
 def test_a_suspended_process_that_wakes_spoils_nothing(kafka_site: KafkaSite, begin: Begin) -> None:
-    """One process hangs, another takes its partitions over; when the first one wakes, what it had begun is void."""
-    first, second = begin("0"), begin("1")
+    """One process hangs, another takes its partitions over; the first wakes, drops what it had begun, and goes on."""
+    first, second = (begin(instance, session_timeout_ms=3_000) for instance in "01")
     assert (first.said(), second.said()) == ("ready", "ready")
     kafka_site.produce_all(_inputs(0, 200))
     kafka_site.read(EVENTS, 100)
@@ -105,26 +109,25 @@ def test_a_suspended_process_that_wakes_spoils_nothing(kafka_site: KafkaSite, be
     kafka_site.produce_all(_inputs(200, 200))
     kafka_site.read(EVENTS, 400)
     first.signal(signal.SIGCONT)
-    assert first.ended() == 1
+    second.kill()
     kafka_site.produce_all(_inputs(400, 200))
     assert_exactly_once(kafka_site.read(EVENTS, 600), 600)
 
 
-@pytest.mark.parametrize("cut", [False, pytest.param(True, marks=pytest.mark.campaign)], ids=["delayed", "sent twice"])
-def test_a_delayed_end_of_a_transaction_ends_nothing_else(
-    kafka_site: KafkaSite, begin: Begin, proxy: Proxy, cut: bool
-) -> None:
-    """A commit without a clean answer ends the process, also where a second try succeeded; the late one is fenced."""
-    through = {**kafka_site.connection("desk"), "bootstrap.servers": proxy.address}
-    first = begin(connection=through, transaction_timeout_ms=3_000)
+def _through(site: KafkaSite, proxy: Proxy) -> dict[str, str]:
+    return {**site.connection("desk"), "bootstrap.servers": proxy.address}
+
+
+def test_a_commit_without_an_answer_ends_the_process(kafka_site: KafkaSite, begin: Begin, proxy: Proxy) -> None:
+    """Nobody knows what became of it. The next process finds out, and the late request ends nothing else."""
+    first = begin(connection=_through(kafka_site, proxy), transaction_timeout_ms=2_000)
     assert first.said() == "ready"
     kafka_site.produce_all(_inputs(0, 50))
     kafka_site.read(EVENTS, 50)
-    proxy.hold_next(END_TXN, cut=cut)
+    proxy.hold_all(END_TXN)
     kafka_site.produce_all(_inputs(50, 50))
     assert (first.said() or "").startswith(IndeterminateCommit.__name__)
     assert first.ended() == 1
-    assert proxy.holding.is_set()
     second = begin()
     kafka_site.read(EVENTS, 100)
     kafka_site.produce_all(_inputs(100, 400))
@@ -134,17 +137,64 @@ def test_a_delayed_end_of_a_transaction_ends_nothing_else(
     assert second.ended() == 0
 
 
-def test_offsets_without_an_answer_end_the_process(kafka_site: KafkaSite, begin: Begin, proxy: Proxy) -> None:
-    """The coordinator is killed in the middle of a commit: nobody answers, and the process does not wait for ever."""
-    through = {**kafka_site.connection("desk"), "bootstrap.servers": proxy.address}
-    first = begin(connection=through, transaction_timeout_ms=3_000)
-    assert first.said() == "ready"
-    proxy.hold_next(TXN_OFFSET_COMMIT)
+def test_a_transaction_that_fails_is_done_again(kafka_site: KafkaSite, begin: Begin, proxy: Proxy) -> None:
+    """All connections end, and then offsets get no answer while a transaction lasts. The same process goes on."""
+    process = begin(connection=_through(kafka_site, proxy), transaction_timeout_ms=2_000)
+    assert process.said() == "ready"
+    proxy.cut()
+    proxy.hold_all(TXN_OFFSET_COMMIT)
+    producers = proxy.counts[INIT_PRODUCER_ID]
     kafka_site.produce_all(_inputs(0, 100))
-    assert (first.said() or "").startswith(IndeterminateCommit.__name__)
-    assert first.ended() == 1
-    begin()
+    until(lambda: proxy.counts[INIT_PRODUCER_ID] > producers)
+    proxy.release()
     assert_exactly_once(kafka_site.read(EVENTS, 100), 100)
+    process.signal(signal.SIGTERM)
+    assert process.ended() == 0
+
+
+def test_a_standby_has_the_state_before_it_takes_over(kafka_site: KafkaSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A new instance copies all before it joins, then follows the others. Deleted entries stay deleted."""
+    monkeypatch.setattr(quix_application, "SHORT_CHANGELOG_RECORDS", 0)
+    monkeypatch.setattr(RecoveryPartition, "recover_from_changelog_message", lambda *_, **__: None)
+
+    def step(store: Store, record: Record, control: object) -> Sequence[Out]:
+        odd = int(store.get("seq") or 0) % 2
+        assert bool(store.get("odd")) == odd
+        store.delete("odd") if odd else store.set("odd", b"yes")
+        return counting_step(store, record, control)
+
+    first, second = (
+        QuixEngine(kafka_site.config(instance=name, session_timeout_ms=2_000), step, NoControl()) for name in "01"
+    )
+    with ExitStack() as stack:
+        with _running(first):
+            kafka_site.produce_all(_inputs(0, 7))
+            kafka_site.read(EVENTS, 7)
+            stack.enter_context(_running(second))
+            until(lambda: second.status.ready)
+            kafka_site.produce_all(_inputs(7, 7))
+            kafka_site.read(EVENTS, 14)
+            until(lambda: second._app and second._app.standby.copied_count == 2 * first._processed_count > 14)
+        kafka_site.produce_all(_inputs(14, 7))
+        assert_exactly_once(kafka_site.read(EVENTS, 21), 21)  # although the recovery of Quix stored nothing
+
+
+def test_a_recovery_waits_for_the_last_owners_commit(kafka_site: KafkaSite) -> None:
+    """On several brokers a commit reaches the changelog later than the offsets. What it wrote belongs to the state."""
+    late = kafka_site.producer(**{"transactional.id": f"{kafka_site.tenant}.late"})
+    late.init_transactions(WAIT_SEC)
+    late.begin_transaction()
+    headers = {CHANGELOG_CF_MESSAGE_HEADER: b"default"}
+    late.produce(
+        changelog_name(kafka_site.tenant, DESK), b"\xfe7", b"\0\0\0\1kseq", partition_for(b"k", 3), headers=headers
+    )
+    late.flush(WAIT_SEC)
+    kafka_site.produce_all([(REQUESTS, b"k", b"")])
+    engine = QuixEngine(kafka_site.config(), counting_step, NoControl())
+    with _running(engine):
+        until(lambda: engine._app and engine._app._assigned_once)
+        late.commit_transaction(WAIT_SEC)
+        assert [body["seq"] for body in bodies(kafka_site.read(EVENTS, 1))[b"k"]] == [8]
 
 
 def test_the_younger_of_two_processes_with_one_name_goes_on(kafka_site: KafkaSite, begin: Begin) -> None:

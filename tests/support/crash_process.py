@@ -8,7 +8,7 @@
 - ``reviewer``: decides what is held as the output's own words say, says of sampled jobs what their ids say, and signs
   promotions off, under the name of its instance;
 - ``patient``: the gate on the engine as it is, which rests a moment inside each commit (so that a kill meets it there);
-- ``at_least_once``: the gate with outputs written outside of any transaction, before offsets and state;
+- ``at_least_once``: the gate with outputs committed by themselves, before offsets and state;
 - ``offsets_apart``: the gate with offsets committed by the consumer, before the transaction of the outputs.
 
 The gates rest where a crash would hurt a wrong engine most, and say so in a file while they rest.
@@ -30,6 +30,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from confluent_kafka import Producer
 from crash_load import PEOPLE, said_of
 
 from sluicegate.clients.desk.request import DEFAULT_DESK, VERDICTS, Request
@@ -100,9 +101,9 @@ def make_patient(rest: Rest) -> None:
     from sluicegate.streams.engines import quix_application
 
     class Patient(quix_application._Producer):
-        def commit_transaction(self, timeout: float | None = None) -> None:
+        def _write(self, producer: Producer) -> None:
+            super()._write(producer)
             rest()
-            super().commit_transaction(timeout)
 
     quix_application._Producer = Patient  # type: ignore[misc]  # the test's engine takes the place of the sound one
 
@@ -112,42 +113,26 @@ def make_offsets_apart(rest: Rest) -> None:
     from sluicegate.streams.engines import quix_application
 
     class Apart(quix_application._Producer):
-        def send_offsets_to_transaction(self, positions: Any, *arguments: Any) -> None:
-            self._app._consumer.commit(offsets=positions, asynchronous=False)
+        def _write(self, producer: Producer) -> None:
+            self._write_records(producer)
+            self._app._consumer.commit(offsets=self._positions, asynchronous=False)
             rest()
 
     quix_application._Producer = Apart  # type: ignore[misc]  # as above
 
 
 def make_at_least_once(rest: Rest) -> None:
-    """No transactions: outputs are there as soon as they are produced, state and offsets come later."""
-    from quixstreams import Application
-    from quixstreams.checkpointing import Checkpoint
-    from quixstreams.kafka import Producer
-
+    """Outputs are committed by themselves; state and offsets come later."""
     from sluicegate.streams.engines import quix_application
 
     class Plain(quix_application._Producer):
-        def __init__(self, app: Any, wait_sec: float) -> None:
-            self._app, self._wait_sec, self._disturbed, self._dead = app, wait_sec, False, False
-            self.held, config = [], app.config
-            Producer.__init__(self, config.broker_address, extra_config=config.producer_extra_config)
+        def commit_transaction(self, timeout: float | None = None) -> None:
+            changes, self._changes = self._changes, []
+            self.transactor.transact(self._write_records)
+            rest()
+            self.held, self._changes = [], changes
+            super().commit_transaction(timeout)
 
-    begin, commit = Application.__init__, Checkpoint.commit
-
-    def plain(self: Application, *arguments: Any, **keywords: Any) -> None:
-        extra = keywords["producer_extra_config"]
-        for name in ("transactional.id", "transaction.timeout.ms"):
-            extra.pop(name, None)
-        begin(self, *arguments, **{**keywords, "processing_guarantee": "at-least-once"})
-
-    def apart(self: Checkpoint, *arguments: Any, **keywords: Any) -> None:
-        self._producer.flush()
-        rest()
-        commit(self, *arguments, **keywords)
-
-    Application.__init__ = plain  # type: ignore[method-assign]  # as above
-    Checkpoint.commit = apart  # type: ignore[method-assign]  # as above
     quix_application._Producer = Plain  # type: ignore[misc]  # as above
 
 
@@ -286,3 +271,7 @@ def main() -> None:
         sys.exit(run_reviewer(settings, options.instance))
     VARIANTS[options.kind](Rest(resting_file(settings, options.instance)))
     sys.exit(run_processor("gate", settings, options.instance))
+
+
+if __name__ == "__main__":
+    main()

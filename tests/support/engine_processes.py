@@ -9,6 +9,7 @@ import signal
 import socket
 import struct
 import threading
+from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -21,6 +22,8 @@ TXN_OFFSET_COMMIT: Final = 28
 """Kafka's API key of the request that adds offsets to a transaction."""
 END_TXN: Final = 26
 """Kafka's API key of the request that ends a transaction."""
+INIT_PRODUCER_ID: Final = 22
+"""Kafka's API key of the first request of a new producer."""
 _HEAD: Final = struct.Struct(">ih")
 
 
@@ -71,7 +74,10 @@ class Proxy:
         self._said = host.encode() + struct.pack(">i", int(port))
         self._written = host.encode() + struct.pack(">i", self._listener.getsockname()[1])
         self._armed: int | None = None
-        self._cuts = False
+        self._cuts = self._holds_all = False
+        self._clients: list[socket.socket] = []
+        self.counts = Counter[int]()
+        """The requests so far, by API key."""
         self.holding = threading.Event()
         self.passed = threading.Event()
         self._released = threading.Event()
@@ -83,6 +89,17 @@ class Proxy:
         """Holds the next such request until `release`; ``cut`` also ends the client's connection, as networks do."""
         self._cuts = cut
         self._armed = api_key
+
+    def hold_all(self, api_key: int) -> None:
+        """Holds every such request until `release`, also those that the client repeats."""
+        self._holds_all = True
+        self._armed = api_key
+
+    def cut(self) -> None:
+        """Ends every connection, as a broker does that stops."""
+        for client in list(self._clients):
+            with contextlib.suppress(OSError):
+                client.shutdown(socket.SHUT_RDWR)
 
     def release(self) -> None:
         """Sends the held request on, whether or not its client still waits, and waits for the broker's answer."""
@@ -106,6 +123,7 @@ class Proxy:
         with contextlib.suppress(OSError):
             while True:
                 client, _ = self._listener.accept()
+                self._clients.append(client)
                 broker = socket.create_connection(self._upstream)
                 for pump in (self._requests, self._answers):
                     threading.Thread(target=pump, args=(client, broker), daemon=True).start()
@@ -113,9 +131,10 @@ class Proxy:
     def _requests(self, client: socket.socket, broker: socket.socket) -> None:
         with contextlib.suppress(OSError):
             for frame in _frames(client):
-                held = _HEAD.unpack_from(frame)[1] == self._armed
-                if held:
-                    self._armed = None
+                api_key = _HEAD.unpack_from(frame)[1]
+                self.counts[api_key] += 1
+                if api_key == self._armed:
+                    self._armed = api_key if self._holds_all else None
                     if self._cuts:
                         client.shutdown(socket.SHUT_RDWR)
                     self.holding.set()

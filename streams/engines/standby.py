@@ -1,0 +1,117 @@
+"""Copies a changelog into the local state files, so that an instance has a partition's state before it needs it.
+
+Quix recovers only after a partition was assigned, record by record, and meanwhile nobody works on it. This reads in
+batches: before an instance joins its group, and afterwards for the partitions of the others. It writes only committed
+changes, each batch together with its offset. Quix reads what is still missing, so a copy that fails costs only time.
+"""
+
+from __future__ import annotations
+
+import logging
+import shutil
+import threading
+import time
+from collections.abc import Callable, Collection, Mapping
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Final
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, TopicPartition
+from quixstreams.state.base import PartitionTransactionCache
+from quixstreams.state.rocksdb import RocksDBStore, RocksDBStorePartition
+from rocksdict import WriteBatch
+
+from sluicegate.streams.contract.engine import AWAY_SEC_MAX
+from sluicegate.streams.kafka.connection import LOGGER
+
+log = logging.getLogger(__name__)
+
+BATCH_RECORDS: Final = 5_000
+POLL_SEC: Final = 0.1
+UNUSED_SEC_MAX: Final = 12 * 3_600
+"""Kafka forgets after a day that an entry was deleted (`delete.retention.ms`). Older files would bring it back."""
+
+
+def drop_outdated(state_dir: Path) -> None:
+    """Delete the state of each partition that was not written for `UNUSED_SEC_MAX`. None of it may be open."""
+    for folder in [file.parent for file in state_dir.rglob("CURRENT")]:  # each RocksDB has this file
+        if time.time() - max(file.stat().st_mtime for file in folder.iterdir()) > UNUSED_SEC_MAX:
+            log.info("the state of partition %s is too old to catch up; it is read from Kafka again", folder.name)
+            (folder / "CURRENT").unlink()  # first, so that a crash cannot leave a part that looks whole
+            shutil.rmtree(folder)
+
+
+class Standby:
+    """The copier of one store. ``reading`` holds librdkafka's settings; ``changelog`` is a Kafka name."""
+
+    def __init__(self, store: RocksDBStore, changelog: str, reading: Mapping[str, str]) -> None:
+        self._store, self._changelog, self._reading = store, changelog, reading
+        self._stopping, self._released = threading.Event(), threading.Event()
+        self._released.set()
+        self.copied_count = 0
+
+    def catch_up(self, partitions: Collection[int], stopped: Callable[[], bool]) -> None:
+        """Copy these partitions to their ends, unless ``stopped`` says so or Kafka is silent for `AWAY_SEC_MAX`."""
+        if partitions:
+            self._copy(partitions, stopped, once=True)
+
+    def follow(self, partitions: Collection[int]) -> None:
+        """Keep copying these partitions in a thread, until `release`."""
+        if partitions:
+            self._stopping.clear()
+            self._released.clear()
+            given = (partitions, self._stopping.is_set)
+            threading.Thread(target=self._copy, args=given, name="standby", daemon=True).start()
+
+    def release(self) -> None:
+        """Stop following, and wait until the files are closed. RocksDB lets nobody else open them before."""
+        self._stopping.set()
+        self._released.wait(AWAY_SEC_MAX)
+
+    def _copy(self, partitions: Collection[int], stopped: Callable[[], bool], *, once: bool = False) -> None:
+        options = {
+            "isolation.level": "read_committed",
+            "enable.auto.commit": False,
+            "enable.partition.eof": once,
+            "auto.offset.reset": "error",
+            "fetch.queue.backoff.ms": 10,  # by default it rests for a second whenever it is ahead of us
+            **({"fetch.wait.max.ms": 10} if once else {"fetch.min.bytes": 100_000}),  # a standby is in no hurry
+        }
+        with closing(Consumer({**self._reading, **options}, logger=LOGGER)) as consumer, ExitStack() as stack:
+            stack.callback(self._released.set)
+            try:
+                files = {at: stack.enter_context(closing(self._store.create_new_partition(at))) for at in partitions}
+                consumer.assign([TopicPartition(self._changelog, at, _next(each)) for at, each in files.items()])
+                left, heard_at = set(partitions), time.monotonic()
+                while left and not stopped() and not (once and time.monotonic() - heard_at > AWAY_SEC_MAX):
+                    if messages := consumer.consume(BATCH_RECORDS, POLL_SEC):
+                        left -= self._write(files, messages)
+                        heard_at = time.monotonic()
+            except Exception:  # RocksDB raises plain exceptions
+                log.exception("the standby state is not kept up to date; the next recovery takes longer")
+
+    def _write(self, files: Mapping[int, RocksDBStorePartition], messages: list[Message]) -> set[int]:
+        """Store the changes; returns the partitions whose end was reached."""
+        ended: set[int] = set()
+        changes: dict[int, list[Message]] = {at: [] for at in files}
+        for message in messages:
+            if (error := message.error()) is None:
+                changes[message.partition() or 0].append(message)
+            elif error.code() == KafkaError._PARTITION_EOF:
+                ended.add(message.partition() or 0)
+            else:
+                raise KafkaException(error)
+        for at, found in changes.items():
+            batch = WriteBatch(raw_mode=True)
+            for key, value in {message.key() or b"": message.value() for message in found}.items():
+                batch.delete(key) if value is None else batch.put(key, value)
+            if found:
+                files[at].write(PartitionTransactionCache(), found[-1].offset(), batch)
+                self.copied_count += len(found)
+        return ended
+
+
+def _next(files: RocksDBStorePartition) -> int:
+    """The offset of the first change that is missing."""
+    last = files.get_changelog_offset()
+    return int(OFFSET_BEGINNING) if last is None else last + 1
