@@ -105,7 +105,7 @@ def _returned(visit: Visit, accounts: Accounts, oidc: OidcEntry) -> Response:
     told = accounts.provider.redeem(oidc, visit.asked("code"), *_nonce_and_verifier(visit, attempt))
     person = accounts.report(oidc, told, visit.now_ms)
     if person is None:
-        raise BadInput(f"you are in no group that may review; ask for one, and name your id `{told.subject}`")
+        raise BadInput(f"you are in no group that may review; ask to be added to one (your id is {told.subject})")
     session, cookie = visit.world.sessions.begin(person, AT_PROVIDER, visit.now_ms)
     accounts.begin(session, oidc, told, visit.now_ms)
     return visit.with_cookie(visit.go(attempt.onward), SESSION, cookie, SESSION_SEC_MAX)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import ssl
 import time
 from collections.abc import Iterator
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 @contextmanager
 def accounts_of(settings: Settings, control: ControlReader[ControlState], world: World) -> Iterator[Accounts]:
     """The page's logins at a provider, for a ``with`` block. Raises BadInput for a file that cannot be used."""
+    logging.getLogger("httpx2").setLevel(logging.WARNING)  # it would log every question to the provider
     signer, codec = service_signer(settings, WEB), Codec(registry_for(settings.registry_url))
     try:
         trusted = ssl.create_default_context(cadata=_optional(settings, OIDC_CA) or None)

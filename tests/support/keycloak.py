@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import httpx2
+import psutil
 from waiting import until
 
 HOME: Final = Path(sys.prefix) / "tools" / "keycloak"
@@ -24,9 +25,15 @@ def certificate(folder: Path) -> tuple[Path, Path]:
     """A certificate for this machine that is its own authority, and its key."""
     cert, key = folder / "cert.pem", folder / "key.pem"
     make = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -addext"
-    names = "subjectAltName=DNS:localhost,IP:127.0.0.1,IP:127.0.0.2"
+    names = "subjectAltName=DNS:localhost,IP:127.0.0.1,IP:127.0.7.1"
     subprocess.run([*make.split(), names, "-out", cert, "-keyout", key], check=True, capture_output=True)
     return cert, key
+
+
+def free_port_on(host: str) -> int:
+    """A port that nothing uses on this address now."""
+    with socket.create_server((host, 0)) as probe:
+        return int(probe.getsockname()[1])
 
 
 class Keycloak:
@@ -58,12 +65,11 @@ def starting_keycloak(folder: Path, cert: Path, key: Path) -> Iterator[Keycloak]
     It has an address of its own: so it is another site for a browser, and no other test takes its port meanwhile.
     """
     assert HOME.exists(), "Keycloak is not installed; run `make tools`"
-    with socket.create_server(("127.0.0.2", 0)) as probe:
-        port = probe.getsockname()[1]
-    url, log = f"https://127.0.0.2:{port}", folder / "keycloak.log"
+    port = free_port_on("127.0.7.1")
+    url, log = f"https://127.0.7.1:{port}", folder / "keycloak.log"
     options = {
         "KC_HOSTNAME": url,
-        "KC_HTTP_HOST": "127.0.0.2",
+        "KC_HTTP_HOST": "127.0.7.1",
         "KC_HTTPS_PORT": str(port),
         "KC_HTTPS_CERTIFICATE_FILE": str(cert),
         "KC_HTTPS_CERTIFICATE_KEY_FILE": str(key),
@@ -81,4 +87,7 @@ def starting_keycloak(folder: Path, cert: Path, key: Path) -> Iterator[Keycloak]
         try:
             yield Keycloak(http, process, log)
         finally:
-            process.kill()
+            script = psutil.Process(process.pid)
+            for each in (script, *script.children(recursive=True)):  # Java is a child of the script
+                with suppress(psutil.NoSuchProcess):
+                    each.kill()

@@ -18,7 +18,7 @@ from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, Unavailable
 
 T = TypeVar("T", bound=msgspec.Struct)
-ANSWER_SEC_MAX: Final = 5.0
+ANSWER_SEC_MAX: Final = 10.0
 ANSWER_BYTES_MAX: Final = 1_048_576
 ADDRESSES_SEC: Final = 60.0
 """How long the provider's addresses are kept, so that strangers cannot flood it through the login page."""
