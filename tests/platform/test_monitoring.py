@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import httpx2
+import psutil
 import pytest
 import yaml
 from fixtures_door import HELD, Site, own_policies
@@ -149,13 +150,17 @@ def test_each_alert_fires_when_it_should_and_has_a_runbook() -> None:
 
 
 def test_a_job_is_one_trace_below_the_span_of_its_agent(site: Site) -> None:
-    """Also across two waits for a person. No span holds the payload, the output or what the reviewer wrote."""
+    """Also across a restart, which counts nothing again. No span holds payload, output or a reviewer's words."""
     with (
         python(site, PORT, "-c", WORKER),
         Agent(site.settings, "bot") as agent,
         TRACER.start_as_current_span("call") as span,
     ):
         agent.submit("job.worker.pay", {"note": "private", "key": HELD}, job_id="traced")
+        site.request("traced")
+        projector = psutil.Process(site.tenant.ready["processes"]["projector.0"]["pid"])
+        projector.terminate()
+        until(lambda: not projector.is_running() and status(PORT + 8, "ready") == 200)
         site.approve("traced")
         (held,) = until(lambda: [each for each in site.ken.requests() if each.kind == "output"])
         site.ken.destroy(held.request_id, "private")
@@ -173,6 +178,7 @@ def test_a_job_is_one_trace_below_the_span_of_its_agent(site: Site) -> None:
     assert not re.search(f"private|looks right|{HELD}", str(SPANS))
     (line,) = until(lambda: logged(site, "projector.0", "traced"))
     assert int(line["trace_id"], 16) == span.get_span_context().trace_id
+    assert re.search(r'decisions_total\{.*"REQUIRE_APPROVAL".*\} 0.0', metrics(PORT + 8))
     assert re.search(r'outputs_total\{.*"QUARANTINE".*\} 1.0', metrics(PORT + 8))
 
 
