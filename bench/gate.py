@@ -65,6 +65,8 @@ class Round(NamedTuple):
 
     rate: float
     cpu_us: float
+    busiest_rate: float
+    """Intents of all processes for each second of processor time of the busiest."""
 
 
 def measure(
@@ -142,10 +144,10 @@ def one_round(
             used = cpu_sec(supervisor)
             held.release()
             watcher.wait(INTENTS, held.ends)
-            used = cpu_sec(supervisor) - used
+            used = [now - then for now, then in zip(cpu_sec(supervisor), used, strict=True)]
         appended = watcher.appended(DECISIONS, starts, journaled * count)
         rate = per_second(appended, journaled * count) / journaled
-        return Round(rate, max(used, TICK_SEC) / count * 1_000_000)
+        return Round(rate, max(sum(used), TICK_SEC) / count * 1_000_000, count / max(*used, TICK_SEC))
     finally:
         watcher.close()
 

@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from bench import desk, door, figures, gate, jobs, latency, projection, review, trust, verify
+from bench import desk, door, figures, gate, jobs, latency, projection, review, scale, trust, verify
 from bench.figures import Findings
 from bench.stage import Stage
 
@@ -70,6 +70,9 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "install": lambda _, found, size: jobs.measure_install(found, size.against),
     "gate": lambda stage, found, size: gate.measure(
         stage, found, rounds=size.rounds, count_max=size.intents, settings=size.gates
+    ),
+    "scale": lambda stage, found, size: scale.measure(
+        stage, found, rounds=min(size.rounds, 2), count=size.intents // 2
     ),
     "latency": lambda stage, found, size: latency.measure(
         stage, found, rounds=size.rounds, rates=size.rates, seconds=size.seconds

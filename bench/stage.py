@@ -122,10 +122,10 @@ def running(
         yield supervisor
 
 
-def cpu_sec(supervisor: Supervisor) -> float:
-    """Seconds of processor time that its processes have taken so far, user and system."""
+def cpu_sec(supervisor: Supervisor) -> list[float]:
+    """Seconds of processor time that each of its processes has taken so far, user and system."""
     times = [psutil.Process(pid).cpu_times() for pid in supervisor.pids().values()]
-    return sum(float(each.user + each.system) for each in times)
+    return [float(each.user + each.system) for each in times]
 
 
 class Held:
