@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from called import Cli
-from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from fixtures_kafka import RunningBroker, TenantFactory
 from waiting import until
 
@@ -20,7 +20,7 @@ from sluicegate.infra.plan.check import gaps
 from sluicegate.infra.plan.wanted import tenant_plan
 from sluicegate.infra.quotas import quotas
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.streams.keys.logins import SUPER_USERS, load_logins, save_logins
+from sluicegate.streams.keys.logins import SUPER_USERS, kafka_config, load_logins, save_logins
 from sluicegate.streams.settings import Settings
 
 FIRST = shipped_policies().parent / "first-agent"
@@ -50,6 +50,14 @@ def test_every_login_has_the_quotas_of_the_plan(theirs: Settings) -> None:
     found = {login: limits for login, limits in quotas(theirs).items() if login.startswith(own)}
     assert found == tenant_plan(theirs, ["bot"]).logins
     assert found.keys() == {login for login in load_logins(theirs.logins_path) if login.startswith(own)}
+
+
+def test_a_tenant_does_not_see_the_topics_of_another(theirs: Settings, tenant: TenantFactory) -> None:
+    """Not even their names, and not with the login that sees most."""
+    other = tenant(services=["monitor"])
+    assert f"{other.tenant}.agent.incidents" in admin.admin_client(other).list_topics(timeout=30).topics
+    seen = AdminClient(kafka_config(theirs, "auditor")).list_topics(timeout=30).topics
+    assert seen.keys() == tenant_plan(theirs, []).topics.keys()
 
 
 def _set_rights(theirs: Settings, rights: Iterable[Right]) -> None:
