@@ -119,6 +119,41 @@ bench: $(STAMP) ## the figures of docs/figures.md; BENCH="jobs gate" measures on
 campaign: $(DEV_STAMP) browser node tools ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
 	$(BIN)/python -m pytest tests --campaign $(TEST_FLAGS)
 
+.PHONY: opentofu release released-schemas
+tools: node opentofu
+
+opentofu:
+	@test -x $(TOOLS)/opentofu/bin/tofu || micromamba create -q -y -p $(abspath $(TOOLS))/opentofu -c conda-forge opentofu=1.11.5 || \
+		{ echo 'the test of the Terraform plan needs OpenTofu; install micromamba, or link $(TOOLS)/opentofu/bin/tofu' >&2; exit 1; }
+
+VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
+DIST ?= dist/$(VERSION)
+BUILT := build/release
+# Not in .venv: it brings nineteen packages, and jsonschema would load several of them in every test.
+SBOM := $(BIN)/uv tool run --quiet --python $(BIN)/python --from cyclonedx-bom==9.0.0 cyclonedx-py
+
+released-schemas: $(STAMP) ## record the schemas of this version, before it is released
+	rm -rf schemas/released/$(VERSION)
+	$(BIN)/python -m sluicegate.schemas.export schemas/released/$(VERSION)
+
+# From the last commit, so that no stray file is shipped. The SBOM describes the wheel as installed with the lock.
+release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of the last commit, in dist; publishes nothing
+	@git diff --quiet HEAD || echo 'warning: changes that are not committed are left out' >&2
+	rm -rf $(BUILT) && mkdir -p $(BUILT)/source $(DIST)
+	git archive HEAD | tar -x -C $(BUILT)/source
+	SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) $(BIN)/python -m build --quiet --no-isolation -o $(BUILT)/out $(BUILT)/source
+	$(BIN)/uv venv --quiet --python $(BIN)/python $(BUILT)/venv
+	$(BIN)/uv pip install --quiet --python $(BUILT)/venv --no-deps --no-index --no-cache --find-links $(BUILT)/out sluicegate
+	cd $(BUILT)/source && $(abspath $(BIN))/uv pip install --quiet --python ../venv -r pyproject.toml --extra all -c requirements.lock
+	$(BUILT)/venv/bin/python -m sluicegate.schemas.export $(BUILT)/schemas
+	@diff -rq $(BUILT)/schemas $(BUILT)/source/schemas/released/$(VERSION) || \
+		{ echo 'the schemas of $(VERSION) are not recorded; run `make released-schemas` and commit' >&2; exit 1; }
+	cd $(BUILT) && env -i venv/bin/sluicegate kafka asyncapi > out/sluicegate-$(VERSION).asyncapi.json
+	$(SBOM) environment $(BUILT)/venv --pyproject $(BUILT)/source/pyproject.toml --output-reproducible \
+		-o $(BUILT)/out/sluicegate-$(VERSION).cdx.json
+	cd $(BUILT)/out && sha256sum sluicegate-* > SHA256SUMS
+	cp $(BUILT)/out/* $(DIST) && rm -rf $(BUILT)
+
 LOCKED := clickhouse dev embedded engine kafka web
 
 lock: $(STAMP) ## compile requirements.lock from pyproject.toml anew (LOCK_FLAGS=--upgrade raises versions)

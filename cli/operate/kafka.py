@@ -78,6 +78,18 @@ def check(policies: FolderOption = "", as_json: JsonOption = False) -> None:
     out.next("sluicegate up")
 
 
+@app.command()
+def asyncapi() -> None:
+    """Print this tenant's topics and events as an AsyncAPI 3 document, in JSON."""
+    import json
+    from importlib.metadata import version
+
+    from sluicegate.streams.contract.asyncapi import asyncapi as document
+
+    found = settings()
+    typer.echo(json.dumps(document(found.tenant, found.partitions, version("sluicegate")), indent=2))
+
+
 def _planned(policies: str) -> tuple[Settings, Plan]:
     from sluicegate.cli.policy.prepare import planned, read_bundle
 

@@ -9,9 +9,10 @@ from typing import Any
 
 from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.events import EVENT_TYPES
-from sluicegate.streams.contract.registry import FileRegistry
+from sluicegate.streams.contract.registry import FileRegistry, file_id
 
 PINNED = Path(__file__).parents[1] / "corpus" / "schema-ids.txt"
+RELEASED = Path(__file__).parents[2] / "schemas" / "released"
 
 
 def without_texts(schema: Any) -> Any:
@@ -31,3 +32,13 @@ def test_ids_and_shapes_are_pinned() -> None:
         shape = json.dumps(without_texts(schema_json(name)), sort_keys=True, separators=(",", ":"))
         lines.append(f"{name} {registry.id_of(name)} {hashlib.sha256(shape.encode()).hexdigest()}")
     assert lines == PINNED.read_text("utf-8").splitlines()
+
+
+def test_released_schemas_stay_as_they_were() -> None:
+    """A record names its schema by a hash, so even a field with a default would make old records unreadable."""
+    files, registry = sorted(RELEASED.glob("*/*.avsc")), FileRegistry()
+    assert RELEASED / "0.1.0" / "Decision.avsc" in files
+    for file in files:
+        released = json.loads(file.read_text("utf-8"))
+        assert without_texts(schema_json(file.stem)) == without_texts(released), f"{file}: add an event instead"
+        assert registry.id_of(file.stem) == file_id(released)

@@ -1,0 +1,63 @@
+"""The topic table as an AsyncAPI 3 document, for catalogues and code generators. Pure."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from sluicegate.schemas.avro import schema_json
+from sluicegate.streams.contract.topics import TIMER_OWNERS, TOPICS, TopicSpec, physical
+
+
+def asyncapi(tenant: str, partitions: int, version: str) -> dict[str, Any]:
+    """The document as JSON values. It names no server, and leaves out the changelogs, which are not an interface."""
+    events = sorted({name for spec in TOPICS for name in spec.types})
+    return {
+        "asyncapi": "3.0.0",
+        "info": {
+            "title": "Sluicegate",
+            "version": version,
+            "description": "Read with `isolation.level=read_committed`, and write with the murmur2 partitioner. "
+            "The tags of an operation are the roles that may use it. What agents, workers, reviewers and operators "
+            "write counts only with a signature in its headers; the clients of Sluicegate add it.",
+            "license": {"name": "Apache-2.0"},
+        },
+        "defaultContentType": "application/avro",
+        "channels": {spec.name: _channel(spec, tenant, partitions) for spec in TOPICS},
+        "operations": {
+            f"{action}.{spec.name}": {
+                "action": action,
+                "channel": {"$ref": f"#/channels/{spec.name}"},
+                "tags": [{"name": role} for role in sorted(roles)],
+            }
+            for spec in TOPICS
+            for action, roles in (("send", spec.writers), ("receive", spec.readers))
+        },
+        "components": {"messages": {name: _message(name) for name in events}},
+    }
+
+
+def _channel(spec: TopicSpec, tenant: str, partitions: int) -> dict[str, Any]:
+    config = spec.config()
+    numbers = {name: int(config[name]) for name in ("retention.ms", "retention.bytes", "max.message.bytes")}
+    binding = {
+        "partitions": 1 if spec.single else partitions,
+        "topicConfiguration": {**config, **numbers, "cleanup.policy": [config["cleanup.policy"]]},
+        "bindingVersion": "0.5.0",
+    }
+    members = {"pool": {"description": "A pool of workers."}, "owner": {"enum": list(TIMER_OWNERS)}}
+    return {
+        "address": physical(tenant, f"{spec.name}.{{{spec.per}}}" if spec.per else spec.name),
+        "description": f"Key of a record: {spec.key}.",
+        "messages": {name: {"$ref": f"#/components/messages/{name}"} for name in spec.types},
+        "bindings": {"kafka": binding},
+        **({"parameters": {spec.per: members[spec.per]}} if spec.per else {}),
+    }
+
+
+def _message(name: str) -> dict[str, Any]:
+    binding = {"schemaIdLocation": "payload", "schemaIdPayloadEncoding": "confluent", "bindingVersion": "0.5.0"}
+    return {
+        "name": name,
+        "payload": {"schemaFormat": "application/vnd.apache.avro+json;version=1.9.0", "schema": schema_json(name)},
+        "bindings": {"kafka": {"key": {"type": "string"}, **binding}},
+    }

@@ -1,0 +1,36 @@
+"""`sluicegate kafka asyncapi` against the JSON Schema that the AsyncAPI Initiative publishes."""
+
+from __future__ import annotations
+
+import json
+from functools import reduce
+
+import pytest
+from called import Cli
+from house import ROOT
+from jsonschema import Draft7Validator
+
+from sluicegate.schemas.events import EVENT_TYPES
+from sluicegate.streams.contract.topics import TOPICS
+
+OFFICIAL = ROOT / "tests/node/node_modules/@asyncapi/specs/schemas/3.0.0-without-$id.json"
+
+
+def test_the_document_is_valid_and_whole(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every topic and event is in it, every reference leads somewhere, and the schema looks into Avro and bindings."""
+    monkeypatch.setenv("SLUICEGATE_TENANT", "acme")
+    document = Cli(capsys)("kafka", "asyncapi").json()
+    validator = Draft7Validator(json.loads(OFFICIAL.read_text("utf-8")))
+    validator.validate(document)
+    channels, messages = document["channels"], document["components"]["messages"]
+    assert messages.keys() == EVENT_TYPES.keys()
+    assert channels["job.grants"]["address"] == "acme.job.grants.{pool}"
+    for spec in TOPICS:
+        channel = reduce(
+            dict.__getitem__, document["operations"][f"send.{spec.name}"]["channel"]["$ref"].split("/")[1:], document
+        )
+        paths = [each["$ref"].split("/")[1:] for each in channel["messages"].values()]
+        assert tuple(reduce(dict.__getitem__, path, document)["name"] for path in paths) == spec.types
+    channels["job.intents"]["bindings"]["kafka"]["partitions"] = 0
+    messages["Intent"]["payload"]["schema"]["fields"] = "none"
+    assert {error.path[0] for error in validator.iter_errors(document)} == {"channels", "components"}
