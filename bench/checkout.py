@@ -61,6 +61,10 @@ class Program:
                 continue
         raise Unavailable(f"`{self._process.args!r}` gave no answer; see what it printed above")
 
+    def finish(self) -> None:
+        """Close its input, and wait until it has ended by itself."""
+        self._process.communicate(timeout=STOP_SEC_MAX)
+
 
 class Checkout:
     """A folder after `make install`, or a commit, which is installed once into the user's cache."""

@@ -21,7 +21,7 @@ import msgspec
 
 from sluicegate.processors.turn.control import Control, snapshot_terms
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import BadInput, LoginRefused, SluicegateError
+from sluicegate.schemas.errors import BadInput, LoginRefused, NewerVersion, SluicegateError
 from sluicegate.schemas.events import Acknowledged
 from sluicegate.schemas.payload import NONE
 from sluicegate.schemas.sealing import Keyring, NoKeyring
@@ -163,7 +163,7 @@ def exit_code_of(name: str, settings: Settings, instance: str, work: Callable[[]
     try:
         with probed(name, settings, instance):
             work()
-    except (BadInput, LoginRefused) as error:
+    except (BadInput, NewerVersion, LoginRefused) as error:
         log.error("%s", error)  # noqa: TRY400  # its text says what to do; a traceback would bury it
         return UNUSABLE
     except SluicegateError as error:
@@ -252,7 +252,7 @@ class StepControl:
             config,
             until_revoked(fold, settings.enrolment),
             ControlState(),
-            complete=lambda state: state.active is not None,
+            complete=lambda state: state.understood() and state.active is not None,
             acknowledge=self._acknowledge if name == "gate" else None,
         )
         self._known: tuple[ControlState, Control] | None = None

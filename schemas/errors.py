@@ -42,6 +42,10 @@ class StaleControl(SluicegateError):
     """The state of the control topic could not be confirmed in time. The process must stop deciding and end."""
 
 
+class NewerVersion(StaleControl):
+    """A newer version of Sluicegate wrote what this process must not ignore. Restarting it does not help."""
+
+
 class InvariantBroken(SluicegateError):
     """State or log violate an invariant. The process ends before it writes anything."""
 

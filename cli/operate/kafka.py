@@ -94,4 +94,5 @@ def _planned(policies: str) -> tuple[Settings, Plan]:
     from sluicegate.cli.policy.prepare import planned, read_bundle
 
     found = settings()
+    found.refuse_if_enrolled("plan or check Kafka")
     return planned(found, read_bundle(found, policies_folder(found, policies)))

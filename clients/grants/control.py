@@ -46,7 +46,7 @@ def own_control(settings: Settings, user: str, instance: str, codec: Codec) -> C
         age_ms_max=settings.control_age_ms_max,
     )
     fold = until_revoked(ControlFold(codec, settings.tenant, operators), settings.enrolment)
-    reader = ControlReader(config, fold, ControlState())
+    reader = ControlReader(config, fold, ControlState(), complete=ControlState.understood)
     reader.start()
     return reader
 

@@ -70,7 +70,7 @@ def gaps(settings: Settings, plan: Plan | None = None) -> list[Gap]:
     unseen = {each.topic for each in differences if each.setting == "topic"}
     hint = f" that `{connection['sasl.username']}` may see"
     found = [Gap(f"{each}{hint * (each.topic in unseen)}", fatal=True) for each in differences]
-    if plan is not None:
+    if plan is not None and settings.enrolment is None:  # an enrolled host has no other passwords
         topics = [name for name in wanted_topics(settings) if name not in unseen]
         with ThreadPoolExecutor(_LOGINS_AT_ONCE) as pool:
             for more in pool.map(lambda login: _of_login(settings, plan, login, topics), plan.logins):

@@ -18,7 +18,7 @@ import msgspec
 
 from sluicegate.processors.turn.control import Control
 from sluicegate.schemas.codec import Codec, decoder_of
-from sluicegate.schemas.errors import InvariantBroken, RecordTooLarge, Unavailable, Undecodable
+from sluicegate.schemas.errors import InvariantBroken, NewerVersion, RecordTooLarge, Unavailable, Undecodable
 from sluicegate.schemas.events import Cause, DeadLetter, Event, Noted, Refused, Resolution, TimerRequest
 from sluicegate.schemas.ids import BY_POLICY, derived_id
 from sluicegate.schemas.payload import SALT_BYTES, seal
@@ -52,6 +52,8 @@ class Card(msgspec.Struct, kw_only=True):
 
     seq: int = 0
     at_ms: int = 0
+    judge: int = 0
+    """`JUDGE` of the last turn. An older step would drop the fields that it does not know, and misread others."""
     retired_from: int = 0
     retired_to: int = 0
     queues: dict[str, tuple[int, int]] = msgspec.field(default_factory=dict)
@@ -125,6 +127,12 @@ class Turn:
         self._store = store
         raw = store.get(CARD)
         self.card: Any = processor.card() if raw is None else decoder_of(processor.card).decode(raw)
+        if self.card.judge > JUDGE:
+            raise NewerVersion(
+                f"version {self.card.judge} of the steps wrote this state, and this `{processor.name}` has version "
+                f"{JUDGE}; upgrade it"
+            )
+        self.card.judge = JUDGE
         self.at_ms = max(self.card.at_ms, record.timestamp_ms)
         self.card.at_ms = self.at_ms
         self.cause = Cause(topic=record.topic, partition=record.partition, offset=record.offset)
@@ -326,7 +334,7 @@ class ProcessorStep:
             return self._run(store, record, control, key, lambda turn: _misrouted(turn, fault))
         try:
             return self._run(store, record, control, key, lambda turn: self.processor.handle(turn, event))
-        except (InvariantBroken, Unavailable):
+        except (InvariantBroken, NewerVersion, Unavailable):
             raise  # the process ends and reads the input again
         except (TooLarge, RecordTooLarge) as error:
             return self._give_up(store, record, control, key, event, "oversize", str(error))

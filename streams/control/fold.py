@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.schemas.codec import Codec, from_json
+from sluicegate.schemas.codec import MAGIC, Codec, from_json
 from sluicegate.schemas.events import (
     Command,
     LoginChecked,
@@ -46,7 +46,16 @@ from sluicegate.streams.control.scopes import (
     scope_fault,
     with_stop,
 )
-from sluicegate.streams.control.state import SNAPSHOTS, ControlState, Folded, LevelSet, Proposal, Snapshot, level_name
+from sluicegate.streams.control.state import (
+    IGNORE,
+    SNAPSHOTS,
+    ControlState,
+    Folded,
+    LevelSet,
+    Proposal,
+    Snapshot,
+    level_name,
+)
 from sluicegate.streams.control.terms import (
     PROPOSAL_MS_MAX,
     Person,
@@ -56,7 +65,7 @@ from sluicegate.streams.control.terms import (
     sign_off_fault,
     still_open,
 )
-from sluicegate.streams.keys.identity import STALE_AFTER_MS, Ed25519Verifier, Keys, Verifier, check
+from sluicegate.streams.keys.identity import KEY_ID, STALE_AFTER_MS, Ed25519Verifier, Keys, Verifier, check
 from sluicegate.streams.keys.members import with_members
 
 OVERSIGHT: Final = "oversight/"
@@ -140,9 +149,17 @@ class ControlFold:
             return self._member(state, record, event)
         if isinstance(event, LoginChecked):
             return self._login(state, record, event)
+        if event is None and self._is_newer(state, record):
+            state = msgspec.structs.replace(state, unknown_at=record.offset)
         if not isinstance(event, Command):
             return _refused(state, "", "malformed")
         return self._obeyed(state, record, event)
+
+    def _is_newer(self, state: ControlState, record: Record) -> bool:
+        """Whether unreadable bytes may be a command. Only an operator's count, who could pause everything anyway."""
+        by = dict(record.headers).get(KEY_ID, b"").decode(errors="replace")
+        likely = record.value.startswith(bytes([MAGIC])) and by.startswith("operator/")
+        return likely and self._checked(record, by, self._commanding(state, record)) is None
 
     def _obeyed(self, state: ControlState, record: Record, event: Command) -> ControlState:
         terms = self._active_terms(state)
@@ -368,6 +385,7 @@ def _scoped(state: ControlState, record: Record, event: Command) -> ControlState
         changes["glasses"] = tuple(glass for glass in state.glasses if glass.scope not in ended)
     elif event.kind == "resume":
         changes["pauses"] = tuple(scope for scope in state.pauses if scope != event.scope)
+        changes["unknown_at"] = None if event.reason == IGNORE else state.unknown_at
     elif event.kind == "set_level":
         kind, _, agent_id = event.scope.partition(":")
         if kind != "agent" or event.level is None or not 0 <= event.level <= LEVEL_MAX:

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.schemas.errors import NewerVersion
 from sluicegate.schemas.events import LoginChecked
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.control.epochs import Epoch
@@ -18,6 +19,8 @@ from sluicegate.streams.control.terms import SignOff
 from sluicegate.streams.keys.members import Member
 
 COMMANDS: Final = "control.commands"
+IGNORE: Final = "ignore-unknown-commands"
+"""The reason with which a `resume` lets processes go on in spite of earlier commands that they cannot read."""
 SNAPSHOTS: Final = "policy.snapshots"
 
 
@@ -109,6 +112,17 @@ class ControlState(msgspec.Struct, frozen=True):
     seen: dict[str, int] = {}
     last: Folded | None = None
     last_snapshot: Folded | None = None
+    unknown_at: int | None = None
+    """The offset of an operator's command that this version cannot read."""
+
+    def understood(self) -> bool:
+        """True, or raises NewerVersion: a command that cannot be read may forbid what this process is about to do."""
+        if self.unknown_at is not None:
+            raise NewerVersion(
+                f"this version does not know the command at offset {self.unknown_at} of `{COMMANDS}`; upgrade this "
+                f"process, or, if nothing depends on it, pause everything and resume it with `--reason {IGNORE}`"
+            )
+        return True
 
     @property
     def epoch(self) -> Epoch | None:
