@@ -148,7 +148,7 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 	$(BUILT)/venv/bin/python -m sluicegate.schemas.export $(BUILT)/schemas
 	@diff -rq $(BUILT)/schemas $(BUILT)/source/schemas/released/$(VERSION) || \
 		{ echo 'the schemas of $(VERSION) are not recorded; run `make released-schemas` and commit' >&2; exit 1; }
-	cd $(BUILT) && env -i venv/bin/sluicegate kafka asyncapi > out/sluicegate-$(VERSION).asyncapi.json
+	cd $(BUILT) && env -i venv/bin/sluicegate kafka asyncapi --json > out/sluicegate-$(VERSION).asyncapi.json
 	$(SBOM) environment $(BUILT)/venv --pyproject $(BUILT)/source/pyproject.toml --output-reproducible \
 		-o $(BUILT)/out/sluicegate-$(VERSION).cdx.json
 	cd $(BUILT)/out && sha256sum sluicegate-* > SHA256SUMS

@@ -35,6 +35,7 @@ AGAINST: Final = {
     "relay": "a plain confluent-kafka transactional relay of the same records",
 }
 
+GATES: Final = (1, 2, 4)
 TICK_SEC: Final = 0.01
 """How finely the system counts processor time."""
 TRIED: Final = 1_000
@@ -96,6 +97,25 @@ def measure(
         _tell(
             findings, f"special setup, unencrypted: gate alone{loaded}, {many}, commits every {interval_ms} ms", found
         )
+
+
+def measure_scale(stage: Stage, findings: Findings, *, rounds: int, count: int) -> None:
+    """Rounds of ``count`` intents for each number of gates in turn.
+
+    Cores are simulated by measured processor time. The gates really share one group and one backlog, on the cores that
+    there are. With a core each, they would be done when the busiest is, so its processor time gives the rate. That
+    leaves out their waiting for Kafka, so the rate by the clock stands beside it.
+    """
+    outs, tenants = outs_of_an_intent(), {gates: stage.tenant(f"scale{gates}", 50) for gates in GATES}
+    found = [
+        {gates: one_round(stage, tenants[gates], "gate", gates, outs, f"r{number}", count) for gates in GATES}
+        for number in range(rounds)
+    ]
+    for how, field in (("by processor time, a core each", "busiest_rate"), ("by the clock, on these cores", "rate")):
+        rates = {gates: [getattr(each[gates], field) for each in found] for gates in GATES}
+        for gates in GATES[1:]:
+            name = f"special setup, unencrypted: {gates} gates alone, {how}"
+            findings.figures.append(figure(name, "jobs granted/s", rates[gates], "one gate", rates[1]))
 
 
 def _step_us(count: int) -> tuple[float, float]:

@@ -12,6 +12,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -20,6 +21,12 @@ import psutil
 
 from bench.checkout import ROOT, Checkout, Program, install
 from bench.figures import Findings, Text, figure
+from bench.material import NO_LIMIT
+from bench.stage import ROUND_SEC_MAX
+from bench.user import THREADS
+from sluicegate.clients.agent import Agent
+from sluicegate.clients.jobs.outcomes import Judged
+from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys.logins import ADMIN
 from sluicegate.streams.settings import Settings
@@ -27,6 +34,7 @@ from sluicegate.streams.settings import Settings
 USER: Final = ("python", "-P", str(ROOT / "bench" / "user.py"))
 BUSY: Final = 0.8
 """From this share of its time on, a process or the machine counts as the limit."""
+_QUIET_SEC: Final = 2.0
 BROKER: Final = "broker"
 WORKER: Final = "worker and handlers"
 ROWS: Final = {
@@ -186,3 +194,56 @@ def limits(flows: Sequence[Flow]) -> list[str]:
     else:
         lines.append("the limit is waiting: no process and no core is busy")
     return lines
+
+
+def measure_bytes(findings: Findings, *, jobs: int, requests: int) -> None:
+    """Bytes of a job and of an open request, with payloads of about 20. One agent may have all requests open."""
+    here = Checkout(str(ROOT))
+    with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as name:
+        folder, limits = Path(name), ("open_requests_max", "in_flight_max", "intents_per_min_max")
+        (folder / "sluicegate.yaml").write_text("".join(f"{limit}: {NO_LIMIT}\n" for limit in limits))
+        with here.running(folder, "sluicegate", "up", "--json") as up:
+            processes = {name: psutil.Process(each["pid"]) for name, each in up.greeting["processes"].items()}
+            empty = _settled(folder)
+            with here.running(folder, *USER, "worker"), here.running(folder, *USER, "agent") as agent:
+                agent.ask(f"flood {jobs}")
+            worked, lean = _settled(folder), _memory(processes)
+            _open(Settings(run_dir=folder / ".sluicegate"), requests)
+            opened, full = _settled(folder), _memory(processes)
+    findings.texts += [
+        _each("bytes of a job on Kafka's disk, one replica, before compaction", worked - empty, jobs),
+        _each("the same of an open request", opened - worked, requests),
+        _each(f"bytes of memory for an open request, from the growth over {requests}", full - lean, requests),
+    ]
+
+
+def _open(settings: Settings, count: int) -> None:
+    with Agent(settings, "deployer") as agent, ThreadPoolExecutor(THREADS) as threads:
+        for pending in threads.map(lambda number: agent.submit("job.deploy.staging", {"build": number}), range(count)):
+            judged = pending.decision(ROUND_SEC_MAX)
+            if not isinstance(judged, Judged) or judged.decision != "REQUIRE_APPROVAL":
+                raise InvariantBroken(f"a job opened no request, so nothing is measured: {judged}")
+
+
+def _settled(folder: Path) -> Counter[str]:
+    """The bytes of each topic, once nobody writes any more."""
+    before, deadline = Counter[str](), time.monotonic() + ROUND_SEC_MAX
+    while time.monotonic() < deadline:
+        found = Counter[str]()
+        for path in (folder / ".sluicegate" / "kafka").rglob("[a-z]*/0*.log"):
+            topic = path.parent.name.rpartition("-")[0].partition("--")[0]
+            found[topic.replace("changelog__", "state of ")] += path.stat().st_size
+        if found == before:
+            return found
+        before = found
+        time.sleep(_QUIET_SEC)
+    raise Unavailable(f"the log still grows after {ROUND_SEC_MAX:g} s; measure on a quieter machine")
+
+
+def _memory(processes: Mapping[str, psutil.Process]) -> Counter[str]:
+    return Counter({name: process.memory_info().rss for name, process in processes.items()})
+
+
+def _each(name: str, sizes: Counter[str], count: int) -> Text:
+    parts = ", ".join(f"{part} {size // count}" for part, size in sizes.most_common() if size >= count)
+    return Text(name, [f"{sizes.total() // count}: {parts}"])

@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from bench import desk, door, figures, gate, jobs, latency, projection, review, scale, trust, verify
+from bench import desk, door, figures, gate, jobs, latency, projection, review, trust, verify
 from bench.figures import Findings
 from bench.stage import Stage
 
@@ -71,9 +71,10 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "gate": lambda stage, found, size: gate.measure(
         stage, found, rounds=size.rounds, count_max=size.intents, settings=size.gates
     ),
-    "scale": lambda stage, found, size: scale.measure(
+    "scale": lambda stage, found, size: gate.measure_scale(
         stage, found, rounds=min(size.rounds, 2), count=size.intents // 2
     ),
+    "bytes": lambda _, found, size: jobs.measure_bytes(found, jobs=size.jobs // 2, requests=size.intents // 4),
     "latency": lambda stage, found, size: latency.measure(
         stage, found, rounds=size.rounds, rates=size.rates, seconds=size.seconds
     ),

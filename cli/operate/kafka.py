@@ -79,15 +79,18 @@ def check(policies: FolderOption = "", as_json: JsonOption = False) -> None:
 
 
 @app.command()
-def asyncapi() -> None:
-    """Print this tenant's topics and events as an AsyncAPI 3 document, in JSON."""
-    import json
+def asyncapi(as_json: JsonOption = False) -> None:
+    """Print this tenant's topics and events as an AsyncAPI 3 document, in YAML."""
     from importlib.metadata import version
+
+    import yaml
 
     from sluicegate.streams.contract.asyncapi import asyncapi as document
 
-    found = settings()
-    typer.echo(json.dumps(document(found.tenant, found.partitions, version("sluicegate")), indent=2))
+    out, found = Output(as_json), settings()
+    made = document(found.tenant, found.partitions, version("sluicegate"))
+    out.result(made)
+    out.say(yaml.safe_dump(made, sort_keys=False))
 
 
 def _planned(policies: str) -> tuple[Settings, Plan]:

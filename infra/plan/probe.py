@@ -6,6 +6,7 @@ Kafka answers for topics and groups (KIP-430), whatever rules lead to the answer
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -19,6 +20,13 @@ from sluicegate.streams.kafka.connection import LOGGER, await_broker
 ANSWER_SEC_MAX: Final = 30.0
 _PROBE: Final = "check+rights"
 """Ends the group and the transactional id that are tried. No instance has this name, so none is fenced."""
+_MOVING: Final = (
+    KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+    KafkaError.COORDINATOR_NOT_AVAILABLE,
+    KafkaError.NOT_COORDINATOR,
+)
+"""What a new or restarted broker answers for a moment; librdkafka does not ask again."""
+_AGAIN_SEC: Final = 0.1
 _HARMLESS: Final = frozenset({"DESCRIBE", "DESCRIBE_CONFIGS"})
 
 
@@ -88,13 +96,19 @@ def _lacks_elsewhere(client: AdminClient, connection: Mapping[str, str], rights:
 
 
 def _on_group(client: AdminClient, name: str) -> set[str]:
-    asked = client.describe_consumer_groups([name], include_authorized_operations=True, request_timeout=ANSWER_SEC_MAX)
-    try:
-        return _operations(asked[name])
-    except KafkaException as error:
-        if error.args[0].code() == KafkaError.GROUP_AUTHORIZATION_FAILED:
-            return set()
-        raise
+    deadline = time.monotonic() + ANSWER_SEC_MAX
+    while True:
+        asked = client.describe_consumer_groups(
+            [name], include_authorized_operations=True, request_timeout=ANSWER_SEC_MAX
+        )
+        try:
+            return _operations(asked[name])
+        except KafkaException as error:
+            if error.args[0].code() == KafkaError.GROUP_AUTHORIZATION_FAILED:
+                return set()
+            if error.args[0].code() not in _MOVING or time.monotonic() > deadline:
+                raise
+        time.sleep(_AGAIN_SEC)
 
 
 def _may_transact(connection: Mapping[str, str], name: str) -> bool:

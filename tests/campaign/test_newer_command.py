@@ -40,8 +40,8 @@ def test_the_gate_ends_and_the_job_waits(
     logins = kafka_dir / "logins.json"
     given = Settings(tenant="newer", bootstrap=broker.bootstrap, logins_file=logins, run_dir=tmp_path, sealing="none")
     settings = prepare(given, shipped_policies().parent / "first-agent").settings
-    for name, value in settings_environment(settings).items():
-        monkeypatch.setenv(name, value)
+    for name, text in settings_environment(settings).items():
+        monkeypatch.setenv(name, text)
     value, signer = b"\0\0\0\0\1", operator_signer(settings, OPERATOR)
     headers = sign(signer, f"newer.{COMMANDS}", "id", int(time.time() * 1000), b"everything", value)
     with Agent(settings, "my-agent") as agent, closing(Publisher(settings, OPERATOR)) as publisher:

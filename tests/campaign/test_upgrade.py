@@ -89,7 +89,7 @@ def new_processes(*names: str) -> Iterator[None]:
     with ExitStack() as stack:
         started = {}
         for name in names:
-            words = [ROOT / ".venv/bin/sluicegate", "run", name, "--instance", "new"]
+            words = [f"{ROOT}/.venv/bin/sluicegate", "run", name, "--instance", "new"]
             log = stack.enter_context(Path(f"{name}.new.log").open("w"))
             started[name] = stack.enter_context(subprocess.Popen(words, stderr=log))
             stack.callback(started[name].kill)

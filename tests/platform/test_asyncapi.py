@@ -6,6 +6,7 @@ import json
 from functools import reduce
 
 import pytest
+import yaml
 from called import Cli
 from house import ROOT
 from jsonschema import Draft7Validator
@@ -19,7 +20,8 @@ OFFICIAL = ROOT / "tests/node/node_modules/@asyncapi/specs/schemas/3.0.0-without
 def test_the_document_is_valid_and_whole(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Every topic and event is in it, every reference leads somewhere, and the schema looks into Avro and bindings."""
     monkeypatch.setenv("SLUICEGATE_TENANT", "acme")
-    document = Cli(capsys)("kafka", "asyncapi").json()
+    document = Cli(capsys)("kafka", "asyncapi", "--json").json()
+    assert yaml.safe_load(Cli(capsys)("kafka", "asyncapi").out) == document
     validator = Draft7Validator(json.loads(OFFICIAL.read_text("utf-8")))
     validator.validate(document)
     channels, messages = document["channels"], document["components"]["messages"]
