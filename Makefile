@@ -105,6 +105,13 @@ $(TOOLS)/promtool: | $(STAMP)
 		dpkg -x prometheus_*.deb . && rm prometheus_*.deb) && ln -sf prometheus-deb/usr/bin/prom* .; fi || \
 		{ echo 'the tests of monitoring need `prometheus` and `promtool`; install them' >&2; exit 1; }
 
+tools: $(TOOLS)/vault/bin/vault
+
+$(TOOLS)/vault/bin/vault:
+	@if command -v vault >/dev/null; then mkdir -p $(@D) && ln -sf "$$(command -v vault)" $@; else \
+		micromamba create --quiet --yes --prefix $(abspath $(TOOLS))/vault -c conda-forge vault=1.21.4 || \
+		{ echo 'the tests of the KMS need vault; install it, or micromamba' >&2; exit 1; }; fi
+
 test-platform: $(DEV_STAMP) browser tools ## the tests with other hosts and with the programs that operators use
 	$(TESTS) tests/platform $(TEST_FLAGS)
 
@@ -154,7 +161,7 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 	cd $(BUILT)/out && sha256sum sluicegate-* > SHA256SUMS
 	cp $(BUILT)/out/* $(DIST) && rm -rf $(BUILT)
 
-LOCKED := clickhouse dev embedded engine kafka web
+LOCKED := clickhouse dev embedded engine kafka kms web
 
 lock: $(STAMP) ## compile requirements.lock from pyproject.toml anew (LOCK_FLAGS=--upgrade raises versions)
 	$(BIN)/uv pip compile pyproject.toml $(LOCKED:%=--extra %) --universal --python-version 3.11 --generate-hashes \

@@ -24,16 +24,19 @@ from bench.stage import ROUND_SEC_MAX, Held, Stage, now_ms, running
 from sluicegate.clients.grants.attempts import Finished, WorkerEvents
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.infra.supervisor import settings_environment
-from sluicegate.processors.run import step_keyring
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.schemas.events import Grant, Result
+from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.contract.topics import DEFAULT_POOL, physical
 from sluicegate.streams.kafka.client import Tail, signed_headers
+from sluicegate.streams.keys.client import key_client
 from sluicegate.streams.keys.folder import load_master, pool_signer
 from sluicegate.streams.keys.identity import HmacKey, agent_secret
 from sluicegate.streams.keys.logins import READER
+from sluicegate.streams.keys.request import Key
+from sluicegate.streams.keys.seeds import auditor_keyring
 from sluicegate.streams.settings import Settings
 
 E = TypeVar("E")
@@ -56,10 +59,11 @@ class Run(msgspec.Struct, frozen=True):
 def measure(stage: Stage, findings: Findings, *, count: int) -> None:
     """Verify a short log, let it grow to ``count`` jobs, and verify it on one core and on two."""
     settings = stage.tenant("verify", Settings.model_fields["commit_interval_ms"].default, sealing=AES_256_GCM)
-    grow(stage.codec, settings, range(count // GROWTH))
-    short = run(settings, cores=2)
-    grow(stage.codec, settings, range(count // GROWTH, count))
-    one, two = run(settings, cores=1), run(settings, cores=2)
+    with running(settings, "keys"):
+        grow(stage.codec, settings, range(count // GROWTH))
+        short = run(settings, cores=2)
+        grow(stage.codec, settings, range(count // GROWTH, count))
+        one, two = run(settings, cores=1), run(settings, cores=2)
     name = f"verify, {two.events:,} events, two cores"
     findings.figures += [
         figure(name, "events/s", [two.events / two.sec], "one core", [one.events / one.sec], aim=2),
@@ -99,7 +103,7 @@ def run(settings: Settings, *, cores: int) -> Run:
 
 def grow(codec: Codec, settings: Settings, numbers: range) -> None:
     """Add the jobs with these numbers to the log, each from its intent to its result."""
-    worker = WorkerEvents(codec, "bench", step_keyring(settings), settings.tenant)
+    worker = WorkerEvents(codec, "bench", auditor_keyring(settings), settings.tenant)
     worker.signed_by(pool_signer(settings, DEFAULT_POOL), now_ms)
     tail = Tail(settings, READER, (f"job.grants.{DEFAULT_POOL}", "job.results"), start="end")
     with contextlib.closing(tail), running(settings, "gate"), running(settings, "outputs"):
@@ -115,7 +119,10 @@ def grow(codec: Codec, settings: Settings, numbers: range) -> None:
 
 
 def _intents(codec: Codec, settings: Settings, numbers: range) -> Iterator[Message]:
-    names, master, keys = agents(), load_master(settings), step_keyring(settings, creates=True)
+    names, master, keys = agents(), load_master(settings), auditor_keyring(settings)
+    for name in names:  # only the agent itself may have its keys made
+        own = key_client(settings, HmacKey(f"agent/{name}", agent_secret(master, name)))
+        own.ask(Key, key_id=job_key(settings.tenant, name, now_ms(), "").text, create=True)
     for number in numbers:
         name, job_id = names[0 if number % 2 else number // 2 % len(names)], f"verify-{number:07d}"
         signer, payload = HmacKey(f"agent/{name}", agent_secret(master, name)), {"customer": f"c-{number:07d}"}

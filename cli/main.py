@@ -20,7 +20,7 @@ from sluicegate.cli.light import INTERRUPTED, LIGHT, run_light, version_line
 from sluicegate.cli.log.archive import archive
 from sluicegate.cli.log.dead_letters import dead_letters
 from sluicegate.cli.log.tail import tail
-from sluicegate.cli.operate import agents, control, draft, enrol, kafka
+from sluicegate.cli.operate import agents, control, draft, enrol, kafka, keys
 from sluicegate.cli.operate.erase import erase
 from sluicegate.cli.operate.run import run as run_processor
 from sluicegate.cli.operate.up import up
@@ -98,6 +98,9 @@ app.add_typer(clickhouse.app, name="clickhouse", rich_help_panel=CHECK)
 app.command(rich_help_panel=CHECK)(verify)
 app.command(rich_help_panel=CHECK)(archive)
 app.command(rich_help_panel=CHECK)(erase)
+app.command(rich_help_panel=CHECK)(keys.backup)
+app.command(rich_help_panel=CHECK)(keys.restore)
+app.add_typer(keys.app, name="keys", rich_help_panel=CHECK)
 app.command("dead-letters", rich_help_panel=CHECK)(dead_letters)
 
 for group, command in (("output", offline.review), ("autonomy", offline.score)):  # older spellings, which keep working

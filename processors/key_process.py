@@ -6,18 +6,23 @@ has recorded that they viewed it. If that is not known yet, the service first re
 
 from __future__ import annotations
 
+import logging
 import threading
+import time
 from collections import OrderedDict
 from collections.abc import Callable, Collection
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
+from sluicegate.processors.key_ledger import KeyEvent, Ledger
 from sluicegate.processors.key_service import KeyAnswers, KeyService
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.events import ApprovalRequest, RequestAnswered, ViewAccepted
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.events import ApprovalRequest, KeysErased, KeysMade, RequestAnswered, ViewAccepted
+from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.kafka.client import Tail
+from sluicegate.streams.kafka.client import Publisher, Tail, event_headers
+from sluicegate.streams.keys.folder import load_master
 from sluicegate.streams.keys.identity import Keys
 from sluicegate.streams.keys.store import KeyStore, key_store_path
 from sluicegate.streams.keys.tls import server_context
@@ -26,11 +31,15 @@ from sluicegate.streams.process.network import Network
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
+log = logging.getLogger(__name__)
+
 POLL_SEC: Final = 0.1
 CATCH_UP_SEC_MAX: Final = 5.0
 REQUESTS_MAX: Final = 100_000
 """Requests whose keys are known, and views, the latest of each."""
 USER: Final = "keys"
+KEY_EVENTS: Final = "key.events"
+KMS_AGAIN_SEC: Final = 2.0
 
 
 class Requests:
@@ -109,23 +118,92 @@ class Requests:
         self._tail.close()
 
 
+class KafkaKeyLog:
+    """The `KeyLog` of a tenant. For one thread at a time."""
+
+    def __init__(self, settings: Settings, codec: Codec) -> None:
+        self._settings, self._codec = settings, codec
+        self._tail = Tail(settings, USER, (KEY_EVENTS,), start="beginning")
+        self._publisher: Publisher | None = None
+        self._unread: list[KeyEvent] = []
+
+    def read(self) -> list[KeyEvent]:
+        """As `KeyLog.read`."""
+        end, deadline = self._tail.span(KEY_EVENTS, 0)[1], time.monotonic() + CATCH_UP_SEC_MAX
+        while self._tail.positions()[KEY_EVENTS, 0] < end:
+            if time.monotonic() > deadline:
+                raise Unavailable(f"could not read `{KEY_EVENTS}` from Kafka in time; try again")
+            events = [self._codec.decode_or_none(record.value) for record in self._tail.poll(POLL_SEC)]
+            self._unread += [event for event in events if isinstance(event, (KeysMade, KeysErased))]
+        found, self._unread = self._unread, []
+        return found
+
+    def write(self, event: KeyEvent) -> None:
+        """As `KeyLog.write`."""
+        publisher, self._publisher = self._publisher or Publisher(self._settings, USER), None
+        headers = event_headers(event, f"sluicegate/{self._settings.tenant}/{USER}", event.proof)
+        publisher.publish(KEY_EVENTS, event.agent_id.encode(), self._codec.encode(event), headers)
+        self._publisher = publisher  # one that has failed is not used again
+
+    def was_used(self) -> bool:
+        """Whether the log may hold something encrypted. That of an older version has intents, but no key events."""
+        topics = (KEY_EVENTS,) if self._settings.sealing == NONE else (KEY_EVENTS, "job.intents")
+        places = [
+            (topic, at) for topic in topics for at in range(self._settings.partitions if topic != KEY_EVENTS else 1)
+        ]
+        return any(self._tail.span(*place)[1] for place in places)
+
+    def close(self) -> None:
+        """Close the connections."""
+        self._tail.close()
+
+
 def serve(
     settings: Settings,
     codec: Codec,
     published: Keys,
     stop: threading.Event,
-    on_start: Callable[[Requests], None],
+    announce: Callable[[Callable[[], dict[str, int]]], None],
 ) -> None:
-    """Answer until told to stop; ``published`` finds the keys of those who ask.
+    """Answer until told to stop. ``published`` finds the keys of those who ask; ``announce`` gets the health report.
 
-    Raises what ended it: BadInput without a key store, NotPermitted, Unavailable.
+    Raises what ended it: BadInput if the key store of a used log is gone, NotPermitted, Unavailable.
     """
     network = Network(settings.keys_host, server_context(settings, "keys")) if settings.keys_host else None
-    with closing(KeyStore(key_store_path(settings))) as store:
-        store.check()
+    with closing(KafkaKeyLog(settings, codec)) as events, closing(_store(settings, events)) as store:
+        if not _unlocked(store, settings.keys_kms, stop):
+            return
+        ledger = Ledger(store, events, settings.tenant, load_master(settings))
+        ledger.compare()
         with closing(Requests(settings, codec)) as requests:
-            answers = KeyAnswers(store, settings.tenant, published, requests.viewed, requests.carried)
+            answers = KeyAnswers(ledger, settings.tenant, published, requests.viewed, requests.carried)
             with KeyService(answers, settings.run_dir, settings.keys_port, network) as service:
                 service.start()
-                on_start(requests)
+                announce(lambda: {"ready": requests.caught_up, "missing_units": ledger.status().missing_units})
                 requests.run(stop)
+
+
+def _store(settings: Settings, events: KafkaKeyLog) -> KeyStore:
+    """The key store; a new one only for a new log."""
+    path = key_store_path(settings)
+    if not (path.exists() and path.stat().st_size) and events.was_used():
+        raise BadInput(
+            f"there is no key store `{path}`, but the log has used one; mount its volume, or run "
+            "`sluicegate restore FILE --key-store-only`; if it is lost for good, see docs/keys.md"
+        )
+    store = KeyStore(path, make=True)
+    store.check()
+    return store
+
+
+def _unlocked(store: KeyStore, kms: str, stop: threading.Event) -> bool:
+    """Wait until the KMS, if there is one, has opened the store. False if told to stop before."""
+    while True:
+        try:
+            store.wrap(kms)
+        except Unavailable as error:
+            log.warning("not ready: %s", error)
+        else:
+            return True
+        if stop.wait(KMS_AGAIN_SEC):
+            return False

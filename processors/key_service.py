@@ -2,13 +2,13 @@
 
 Agents get the keys of their own jobs, and can create the key of the current month. Worker pools get the keys of jobs.
 Reviewers get the keys for the texts of an approval request, and the key of a held output only after the desk has
-recorded that they viewed it. A request is valid once and for 60 s. An erasure applies to every later request.
+recorded that they viewed it. The steps and the auditor get seeds, and only `outputs` and the auditor those of held
+outputs. Operators erase, and get no key. A request is valid once and for 60 s.
 """
 
 from __future__ import annotations
 
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Collection
 from functools import cache
@@ -19,7 +19,9 @@ from typing import Final
 import msgspec
 from prometheus_client import Counter, Histogram
 
-from sluicegate.schemas.errors import KeyErased, SealingError, SluicegateError
+from sluicegate.processors.key_ledger import Ledger, now_ms
+from sluicegate.schemas.errors import BadInput, KeyErased, NoSuchKey, SealingError, SluicegateError
+from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.key_ids import KeyId, month_of, parse_key_id, request_digits
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.identity import AHEAD_MAX_MS, STALE_AFTER_MS, Keys, principal_of
@@ -28,26 +30,36 @@ from sluicegate.streams.keys.request import (
     ENDPOINT_FILE,
     PATH,
     WINDOW_MS,
+    Erased,
     Key,
     KeyQuestion,
     KeyRefused,
+    Seed,
+    StoreCopy,
+    StoreStatus,
     parse_asked,
     question_message,
 )
-from sluicegate.streams.keys.store import KeyStore
 from sluicegate.streams.process.metrics import METRICS
 from sluicegate.streams.process.network import Network, Service, ServiceHandler
 
 CONNECTION_SEC_MAX: Final = 10
 QUESTIONS_MAX: Final = 100_000
 """Questions that one asker may have within the time in which a nonce is remembered (two minutes)."""
-ASKERS: Final = ("agent", "person", "pool")
+VERBS: Final[dict[str, tuple[str, ...]]] = {
+    **dict.fromkeys(("agent", "person", "pool"), ("key",)),
+    **dict.fromkeys(("gate", "outputs", "workflows"), ("seed",)),
+    "auditor": ("seed", "backup"),
+    "operator": ("erase",),
+}
+"""What each kind of principal may ask for, besides `status`."""
 
 Viewed = Callable[[str, str], bool]
 """Whether the desk has committed that this person (second) viewed this request (first)."""
 Carried = Callable[[str], Collection[str]]
 """The key ids of the envelopes that a request carries; none for a request that nobody opened."""
 
+_ANSWERED: Final = (HTTPStatus.OK, HTTPStatus.GONE, HTTPStatus.NOT_FOUND)
 _STATUS: Final = {
     "malformed": HTTPStatus.BAD_REQUEST,
     "not_yours": HTTPStatus.FORBIDDEN,
@@ -57,56 +69,69 @@ _STATUS: Final = {
 }
 
 
-def now_ms() -> int:
-    """This machine's clock, in ms since the epoch."""
-    return time.time_ns() // 1_000_000
-
-
 class KeyAnswers:
     """What the service answers, without HTTP. Safe to share between threads."""
 
     def __init__(
         self,
-        store: KeyStore,
+        ledger: Ledger,
         tenant: str,
         verifiers: Keys,
         viewed: Viewed,
         carried: Carried,
         clock: Callable[[], int] = now_ms,
     ) -> None:
-        """``verifiers`` finds the key of ``agent/ID``, ``person/ID`` or ``pool/NAME``."""
-        self._store, self._tenant, self._verifiers = store, tenant, verifiers
+        """``verifiers`` finds the key of who asks, such as ``agent/ID``."""
+        self._ledger, self._tenant, self._verifiers = ledger, tenant, verifiers
         self._viewed, self._carried, self._clock = viewed, carried, clock
         self._began_ms = clock()
         self._nonces = Nonces()
 
-    def key(self, body: bytes, proved: Callable[[str], None]) -> bytes:
-        """The key that a signed question asks for. ``proved`` is told who asks, once that is sure.
+    def answer(self, body: bytes, proved: Callable[[str], None]) -> msgspec.Struct:
+        """What a signed question asks for. ``proved`` is told who asks, once that is sure.
 
-        Raises KeyRefused, saying why; KeyErased; SealingError for a unit that nobody made; Unavailable for the store.
+        Raises KeyRefused, saying why; KeyErased; NoSuchKey; BadInput; Unavailable if the store cannot say.
         """
         asked, question = parse_asked(body)
         kind, name = principal_of(asked.by)
-        verifier = self._verifiers(asked.by) if kind in ASKERS and name else None
+        verifier = self._verifiers(asked.by) if kind in VERBS and name else None
         if verifier is None:
             raise KeyRefused("unknown_key", f"`{asked.by[:80]}` is not in the active policy; add it and publish")
         if not verifier.verify(question_message(asked.by, asked.question), asked.signature):
             raise KeyRefused("bad_signature", f"this request is not signed by `{asked.by}`")
         self._check_fresh(asked.by, question)
         proved(asked.by)
+        if question.verb == "status":
+            self._ledger.compare()
+            status = self._ledger.status()
+            return status if kind == "operator" else StoreStatus(0, 0, [])  # it names agents
+        if question.verb not in VERBS[kind]:
+            raise KeyRefused("not_yours", f"`{asked.by}` may not ask for `{question.verb}`")
+        if question.verb == "backup":
+            return StoreCopy(self._ledger.backup())
+        if question.verb != "erase":
+            return self._key(kind, name, question)
+        if question.erasure is None:
+            raise KeyRefused("malformed", "the request does not say what to erase")
+        return Erased(self._ledger.erase(question.erasure, asked.by))
+
+    def _key(self, kind: str, name: str, question: KeyQuestion) -> Key | Seed:
         try:
             key_id = parse_key_id(question.key_id)
         except SealingError as error:
             raise KeyRefused("malformed", str(error)) from None
         if key_id.tenant != self._tenant:
             raise KeyRefused("not_yours", f"`{question.key_id}` belongs to another tenant than `{self._tenant}`")
+        if question.verb == "seed":
+            self._check_service(kind, key_id, question)
+            return self._ledger.seed(key_id, question.create)
         if kind == "agent":
             self._check_agent(name, key_id, question)
         elif kind == "pool":
             _check_pool(name, key_id, question)
         else:
             self._check_person(name, key_id, question)
-        return self._store.leaf(question.key_id, question.create)
+        return Key(self._ledger.seed(key_id, question.create).key(key_id))
 
     def _check_fresh(self, by: str, question: KeyQuestion) -> None:
         now = self._clock()
@@ -130,6 +155,14 @@ class KeyAnswers:
         now = self._clock()
         if question.create and not month_of(now - STALE_AFTER_MS) <= key_id.month <= month_of(now + AHEAD_MAX_MS):
             raise KeyRefused("not_current", f"a new key must be for the current month, not for {key_id.month}")
+
+    def _check_service(self, kind: str, key_id: KeyId, question: KeyQuestion) -> None:
+        if key_id.request and kind not in ("outputs", "auditor"):
+            raise KeyRefused("not_yours", f"`{kind}` gets no keys of held outputs")
+        if question.create and (kind != "workflows" or not key_id.agent_id.startswith(WORKFLOW)):
+            raise KeyRefused("not_yours", f"`{kind}` may not make keys of `{key_id.agent_id}`")
+        if question.create and key_id.month > month_of(self._clock() + AHEAD_MAX_MS):
+            raise KeyRefused("not_current", f"the month {key_id.month} has not begun here; check the clocks")
 
     def _check_person(self, name: str, key_id: KeyId, question: KeyQuestion) -> None:
         request_id = question.request_id
@@ -194,10 +227,10 @@ def _handler(answers: KeyAnswers) -> type[ServiceHandler]:
 
         def do_POST(self) -> None:  # noqa: N802  # the base class names it so
             with took.time():
-                status, found = _reply(self.path, lambda: answers.key(self._body(), self.proved))
+                status, found = _reply(self.path, lambda: answers.answer(self._body(), self.proved))
             answered.labels(int(status)).inc()
             headers = {"Content-Type": "application/json", "Cache-Control": "no-store"}
-            if status != HTTPStatus.OK:  # the question may not have been read
+            if status not in _ANSWERED or self.path != PATH:  # the question may not have been read
                 headers["Connection"] = "close"
             self.answer(status, msgspec.json.encode(found), headers)
 
@@ -211,16 +244,18 @@ def _handler(answers: KeyAnswers) -> type[ServiceHandler]:
     return KeyHandler
 
 
-def _reply(path: str, answer: Callable[[], bytes]) -> tuple[HTTPStatus, object]:
+def _reply(path: str, answer: Callable[[], msgspec.Struct]) -> tuple[HTTPStatus, object]:
     if path != PATH:
         return HTTPStatus.NOT_FOUND, {"code": "nothing_here", "error": f"unknown address; use `POST {PATH}`"}
     try:
-        return HTTPStatus.OK, Key(answer())
+        return HTTPStatus.OK, answer()
     except KeyRefused as error:
         return _STATUS.get(error.code, HTTPStatus.UNAUTHORIZED), {"code": error.code, "error": str(error)}
     except KeyErased as error:
         return HTTPStatus.GONE, {"code": "erased", "error": str(error)}
-    except SealingError as error:
+    except NoSuchKey as error:
         return HTTPStatus.NOT_FOUND, {"code": "unknown_unit", "error": str(error)}
+    except (BadInput, SealingError) as error:
+        return HTTPStatus.BAD_REQUEST, {"code": "bad_input", "error": str(error)}
     except SluicegateError as error:
         return HTTPStatus.SERVICE_UNAVAILABLE, {"code": "unavailable", "error": str(error)}

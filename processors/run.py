@@ -24,7 +24,6 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, LoginRefused, NewerVersion, SluicegateError
 from sluicegate.schemas.events import Acknowledged
 from sluicegate.schemas.payload import NONE
-from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.contract.engine import EngineStatus, Out, Record
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.topics import APPLICATIONS
@@ -34,6 +33,7 @@ from sluicegate.streams.control.members import until_revoked
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.control.state import COMMANDS, ControlState
 from sluicegate.streams.kafka.connection import session_timeout_ms
+from sluicegate.streams.keys.client import key_client
 from sluicegate.streams.keys.folder import (
     check_trust,
     load_audit_master,
@@ -46,7 +46,7 @@ from sluicegate.streams.keys.folder import (
 )
 from sluicegate.streams.keys.identity import Verifier
 from sluicegate.streams.keys.logins import kafka_config
-from sluicegate.streams.keys.store import KeyStore, StoreKeyring, key_store_path
+from sluicegate.streams.keys.seeds import STEP_ANSWER_SEC_MAX, KeyProbe, SeedKeyring, seeds_from
 from sluicegate.streams.process.watchdog import Watchdog
 
 if TYPE_CHECKING:
@@ -146,9 +146,7 @@ def _run(name: str, settings: Settings, instance: str, ddl: Sequence[str], stack
         from sluicegate.processors import key_process
 
         stop, control = stopped_by_signals(), _control(name, settings, instance, stack)
-        key_process.serve(
-            settings, control.codec, control.key, stop, lambda requests: announce(lambda: {"ready": requests.caught_up})
-        )
+        key_process.serve(settings, control.codec, control.key, stop, announce)
     else:
         known = "gate, outputs, desk, workflows, watch, oversight, notify, keys, projector"
         raise BadInput(f"unknown processor `{name}`; use one of {known}")
@@ -210,18 +208,6 @@ SUBMITS: Final = "workflows"
 """Who submits jobs of its own, and so begins units of keys."""
 
 
-def step_keyring(settings: Settings, *, creates: bool = False) -> Keyring:
-    """What a step opens envelopes with: the key store of this run folder, where payloads are sealed.
-
-    Raises BadInput when it is missing or open to others.
-    """
-    if settings.sealing == NONE:
-        return NoKeyring()
-    store = KeyStore(key_store_path(settings))
-    store.check()
-    return StoreKeyring(store, creates=creates)
-
-
 def _epoch_keys(settings: Settings) -> Callable[[int], bytes | None]:
     """The keys of the epochs of sampled audit. Raises BadInput without the master key, without which all is drawn."""
     master = load_audit_master(settings)
@@ -236,7 +222,12 @@ class StepControl:
         check_trust(settings)
         self._master = load_master(settings) if name in KNOWS_AGENTS else None
         self._signer = service_signer(settings, name) if name in SIGNERS else None
-        self._keys = step_keyring(settings, creates=name == SUBMITS) if name in SEALING else None
+        self._keys: SeedKeyring | None = None
+        self.key_probe = KeyProbe(None)
+        if name in SEALING and settings.sealing != NONE:
+            client = key_client(settings, service_signer(settings, name), STEP_ANSWER_SEC_MAX)
+            self._keys = SeedKeyring(seeds_from(client), settings.tenant, creates=name == SUBMITS)
+            self.key_probe = KeyProbe(client)
         self._epoch_keys = _epoch_keys(settings) if name in DRAWS else None
         self._operators = trusted_operators(settings)
         self._others = {**trusted_monitors(settings), **trusted_services(settings)}
@@ -261,6 +252,7 @@ class StepControl:
         self.reader.start()
 
     def stop(self) -> None:
+        self.key_probe.close()
         self.reader.stop()
 
     def current(self) -> Control:
@@ -272,6 +264,8 @@ class StepControl:
 
     def _compiled(self, state: ControlState) -> Control:
         if self._known is None or self._known[0] is not state:
+            if self._keys is not None:
+                self._keys.forget()  # the command may be an erasure
             keys = {**self._operators, **self._others}
             self._known = (
                 state,
@@ -331,7 +325,7 @@ def _run_step(
     def status() -> EngineStatus:
         found = engine.status
         fresh = control.reader.age_ms <= CONTROL_AGE_MS_MAX
-        return found if fresh else msgspec.structs.replace(found, ready=False)
+        return found if fresh and control.key_probe.answers else msgspec.structs.replace(found, ready=False)
 
     WATCHDOG.turn_sec = lambda: engine.turn_sec
     announce(status)

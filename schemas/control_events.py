@@ -1,10 +1,12 @@
-"""Events of control, of timers, and of inputs that could not be processed."""
+"""Events of control, of timers, of keys, and of inputs that could not be processed."""
 
 from typing import Annotated
 
 from sluicegate.schemas.records import Cause, CommandId, CommandKind, Event, PolicySnapshot, Reason, Sealed
 
 TimerKey = Annotated[str, "key of the owner's state that the timer belongs to"]
+KeyMonth = Annotated[str, "the month of the keys, `yyyy-mm` in UTC"]
+KeyProof = Annotated[str, "HMAC-SHA256 in hex over the other fields; without it the key service ignores the event"]
 TimerId = Annotated[str, "id of the timer, unique for owner and key"]
 
 
@@ -102,6 +104,28 @@ class LoginChecked(Event, kw_only=True):
     aliases: Annotated[list[str], "their user name and e-mail address; they cannot approve jobs done for these"] = []
     groups: Annotated[list[str], "those of their groups that `reviewers.yaml` maps, sorted"] = []
     checked_at_ms: Annotated[int, "when the page asked the provider, ms since the epoch"]
+
+
+class KeysMade(Event, kw_only=True):
+    """The key service made the keys of an agent for a month. It gives out none of them before this is in the log."""
+
+    agent_id: Annotated[str, "the agent whose jobs the keys encrypt"]
+    month: KeyMonth
+    made_at_ms: Annotated[int, "when, ms since the epoch; tells these keys from others for the same agent and month"]
+    proof: KeyProof = ""
+
+
+class KeysErased(Event, kw_only=True):
+    """The key service erased keys. It erases them again in a key store that comes from a backup."""
+
+    agent_id: Annotated[str, "the agent whose jobs the keys encrypted"]
+    month: KeyMonth
+    key_class: Annotated[str | None, "`quarantine` for the keys of held outputs only; null for all"] = None
+    job_digits: Annotated[str | None, "the job, as in a key id; null for all jobs of the month"] = None
+    reason: Reason
+    by: Annotated[str, "who asked for it"]
+    erased_at_ms: Annotated[int, "when, ms since the epoch"]
+    proof: KeyProof = ""
 
 
 class SnapshotPublished(Event, kw_only=True):

@@ -30,12 +30,20 @@ class KeyErased(SealingError):
         self.at_ms = at_ms
 
 
+class NoSuchKey(SealingError):
+    """A key that was never made."""
+
+
 class BadInput(SluicegateError):
     """Invalid input from a user. The message says where and what to do."""
 
 
 class Unavailable(SluicegateError):
     """A service does not answer. The message says which one and how to start it."""
+
+
+class KeysUnavailable(Unavailable):
+    """A key cannot be had now. That says nothing about the envelope: a step keeps its input and asks again."""
 
 
 class StaleControl(SluicegateError):

@@ -89,6 +89,8 @@ class Settings(BaseSettings):
     """Port of the key service; 0 takes a free one."""
     keys_url: str = Field(default="", pattern=_SERVICE_URL)
     """Where the key service is, `https://host:port`; empty for the one that runs in `run_dir`."""
+    keys_kms: str = Field(default="", pattern=r"^(aws:\S+|vault:\S+/[^\s/]+)?$")
+    """The KMS key that encrypts the key store, `aws:KEY` or `vault:MOUNT/KEY`; empty leaves the store as it is."""
     audit_host: str = ""
     """Address on which the projector answers audit queries of other hosts, with TLS; empty for this machine only."""
     audit_url: str = Field(default="", pattern=_SERVICE_URL)

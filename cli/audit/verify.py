@@ -35,6 +35,7 @@ def verify(
     ] = None,
     checkpoint: Annotated[Path | None, Option(metavar="FILE", help="Verify what is new since this file.")] = None,
     whole: Annotated[bool, Option("--whole", help="With --checkpoint: verify the whole log again.")] = False,
+    key_store: Annotated[Path | None, Option(metavar="FILE", help="With --log: a copy of the key store.")] = None,
     as_json: JsonOption = False,
 ) -> None:
     """Check the whole log by recomputing every decision.
@@ -44,6 +45,8 @@ def verify(
     are read, and ClickHouse is not compared. Exit code 1: something does not match.
     """
     _check_options(log, copy, checkpoint, room=bool(room))
+    if key_store is not None and log is None:
+        raise BadInput("--key-store goes with --log; for the live log the key service is asked")
     out = Output(as_json)
     found = settings()
     rows: RoomReport | None = None
@@ -68,7 +71,7 @@ def verify(
                     raise
                 out.note(f"ClickHouse was not compared: {visible(str(error))}")
     else:
-        report = verify_copy(found, log)
+        report = verify_copy(found, log, key_store)
     out.result({**_answer(report, rows), "kafka": kafka})
     _say(out, report, rows)
     if not report.clean:
@@ -122,13 +125,13 @@ def verify_live(found: Settings) -> Report:
     return verify_whole(found, Output(as_json=True))[0]
 
 
-def verify_copy(found: Settings, path: Path) -> Report:
+def verify_copy(found: Settings, path: Path, key_store: Path | None = None) -> Report:
     """Verify a copy of a log in a file, with the keys of the run folder. Raises BadInput for another file."""
     from sluicegate.cli.audit.verify_log import timed, verifier_of
     from sluicegate.streams.log.copy import read_head, read_records
 
     head, records = read_head(path), read_records(path)
-    return timed(lambda: verifier_of(found, *head).run(records))
+    return timed(lambda: verifier_of(found, *head, key_store).run(records))
 
 
 def _compared(out: Output, found: Settings, log: Log[StoredRecords], report: Report) -> RoomReport:

@@ -11,7 +11,6 @@ import msgspec
 
 from sluicegate.cli.printing.output import Output
 from sluicegate.clients.auditor import Auditor
-from sluicegate.processors.run import step_keyring
 from sluicegate.processors.verify.checkpoint import Checkpoint, compare_chains, opened, sealed
 from sluicegate.processors.verify.report import Report
 from sluicegate.processors.verify.rows import RoomReport, RoomVerifier, Spans, columns_of
@@ -21,6 +20,8 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS
 from sluicegate.streams.keys import folder as keys
+from sluicegate.streams.keys.seeds import SeedKeyring, auditor_keyring
+from sluicegate.streams.keys.store import KeyStore
 from sluicegate.streams.log.reading import KEYED, Log, Place, log_topics, read_into, read_joined, spans
 from sluicegate.streams.log.scratch import StoredRecords
 from sluicegate.streams.settings import Settings
@@ -33,8 +34,13 @@ CATCH_UP_SEC: Final = 10.0
 """How long to wait for the projector; what it has not written by then is counted, not a fault."""
 
 
-def verifier_of(found: Settings, tenant: str, partitions: int, starts: dict[Place, int]) -> Verifier:
-    """A verifier with the keys of the run folder, for one run. Raises BadInput where they are missing."""
+def verifier_of(
+    found: Settings, tenant: str, partitions: int, starts: dict[Place, int], key_store: Path | None = None
+) -> Verifier:
+    """A verifier with the keys of the run folder, for one run. Raises BadInput where they are missing.
+
+    ``key_store`` is a copy of the key store, to use instead of the key service.
+    """
     operators = keys.trusted_operators(found)
     if not operators:
         raise BadInput(
@@ -49,7 +55,7 @@ def verifier_of(found: Settings, tenant: str, partitions: int, starts: dict[Plac
         starts,
         keys.trusted_monitors(found),
         keys.trusted_services(found),
-        step_keyring(found),
+        auditor_keyring(found) if key_store is None else SeedKeyring(KeyStore(key_store).seed, tenant),
         audit_master=keys.load_audit_master(found) if keys.has_audit_master(found) else None,
     )
 

@@ -10,8 +10,13 @@ from sluicegate.cli.operate.tokens import door_socket
 from sluicegate.clients.door.backend import Backend
 from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, announced, exit_code_of, stopped_by_signals
 from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.keys.client import key_client
+from sluicegate.streams.keys.folder import pool_signer
 from sluicegate.streams.keys.logins import DOOR
+from sluicegate.streams.keys.seeds import KeyProbe
 from sluicegate.streams.process.health import Health
 from sluicegate.web.door.app import make_app
 from sluicegate.web.door.connection import OPTIONS
@@ -41,9 +46,14 @@ def _run(settings: Settings, instance: str) -> None:
         tls = {"ssl_certfile": settings.door_tls_cert, "ssl_keyfile": settings.door_tls_key}
         check = stack.enter_context(serving(make_app(backend), listening, **OPTIONS, **tls))
         stack.callback(backend.release)
+        client = None if settings.sealing == NONE else key_client(settings, pool_signer(settings, AGENT_POOL))
+        keys = stack.enter_context(closing(KeyProbe(client)))
 
         def health() -> Health:
-            return Health(backend.ready and control.age_ms <= CONTROL_AGE_MS_MAX, {"waiting_calls": backend.waiting})
+            return Health(
+                backend.ready and keys.answers and control.age_ms <= CONTROL_AGE_MS_MAX,
+                {"waiting_calls": backend.waiting},
+            )
 
         stack.callback(announced(health))
         while not stop.is_set():

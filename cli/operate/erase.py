@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import closing
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from typer import Option
@@ -15,7 +14,7 @@ from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.streams.keys.logins import OPERATOR
 
 if TYPE_CHECKING:
-    from sluicegate.streams.keys.store import ErasedUnit, KeyStore
+    from sluicegate.streams.keys.request import ErasedUnit
 
 GONE: Final = (
     "payload, context, raw output and result, in every copy: the encrypted bytes remain, but nobody can read them"
@@ -40,11 +39,13 @@ def erase(
 ) -> None:
     """Make the data of a job or an agent unreadable for ever.
 
-    Hashes and decisions stay. Run it where the key store is. It deletes the keys first, then records it; if it fails in
+    Hashes and decisions stay. The key service deletes the keys first, then it is recorded; if it fails in
     between, run it again.
     """
     from sluicegate.clients.operator import Operator
-    from sluicegate.streams.keys.store import KeyStore, key_store_path
+    from sluicegate.streams.keys.client import key_client
+    from sluicegate.streams.keys.folder import operator_signer
+    from sluicegate.streams.keys.request import Erased, Erasure
 
     if not agent and not job:
         raise BadInput("give --agent or --job, to say whose data is erased")
@@ -52,11 +53,9 @@ def erase(
         raise BadInput("--reason is empty; say why the data is erased")
     out = Output(as_json)
     found = settings()
-    store = KeyStore(key_store_path(found))
     scope = f"job:{job}" if job else f"agent:{agent}"
     months = sorted(set(month or ()))
     meant = _meant(agent, job, months)
-    store.check()
     if not yes:
         off_terminal = "this cannot be undone; confirm it on a terminal, or give --yes"
         out.confirm("erase", f"erase the data of {meant}", "nothing was erased", off_terminal)
@@ -64,7 +63,8 @@ def erase(
         found, operator
     ) as speaking:  # opened first: without an operator who can record it, nothing is erased
         by = f"operator/{operator}"
-        units = _erased(store, found.tenant, agent, job, months, reason, by)
+        client = key_client(found, operator_signer(found, operator))
+        units = client.ask(Erased, verb="erase", erasure=Erasure(agent, job, months, reason)).units
         try:
             command_id = speaking.command(
                 "erase", scope, f"{reason} ({meant})" if months or (agent and job) else reason
@@ -80,15 +80,6 @@ def erase(
 def _meant(agent: str, job: str, months: list[str]) -> str:
     whose = f"job {visible(job)}" + (f" of {visible(agent)}" if agent else "") if job else f"all of {visible(agent)}"
     return f"{whose} in {', '.join([visible(each) for each in months])}" if months else whose
-
-
-def _erased(
-    store: KeyStore, tenant: str, agent: str, job: str, months: list[str], reason: str, by: str
-) -> tuple[ErasedUnit, ...]:
-    with closing(store):
-        if job:
-            return store.erase_job(tenant, agent or None, job, reason, by, months)
-        return store.erase_agent(tenant, agent, reason, by, months)
 
 
 def _tell(out: Output, meant: str, said: dict[str, Any], units: tuple[ErasedUnit, ...]) -> None:

@@ -88,13 +88,13 @@ def _of_log(out: Output, log: Path | None, policy: CompiledPolicy, since: str) -
 
 
 def keyring(out: Output) -> Keyring:
-    """The key store of this run folder; without one, sealed payloads are counted as skipped."""
+    """Keys from the key service; without the auditor's key, sealed payloads are counted as skipped."""
     from sluicegate.cli.printing.configuration import settings
-    from sluicegate.processors.run import step_keyring
     from sluicegate.schemas.sealing import NoKeyring
+    from sluicegate.streams.keys.seeds import auditor_keyring
 
     try:
-        return step_keyring(settings())
+        return auditor_keyring(settings())
     except BadInput as error:
         out.note(f"sealed payloads are skipped: {error}")
         return NoKeyring()

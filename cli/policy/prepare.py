@@ -6,7 +6,6 @@ It can run again at any time: what exists stays, what is missing is created.
 from __future__ import annotations
 
 import subprocess
-from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -18,7 +17,6 @@ from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_docume
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import OPERATOR, member_logins
-from sluicegate.streams.keys.store import KeyStore, key_store_path
 from sluicegate.streams.keys.tls import make_service_secrets
 
 if TYPE_CHECKING:
@@ -77,8 +75,6 @@ def prepare(settings: Settings, folder: Path, operator: str = OPERATOR, *, keep:
     bundle = read_bundle(settings, folder, make_keys=True)
     policy = compile_bundle(bundle)
     ready = _with_keys(settings, policy)
-    with closing(KeyStore(key_store_path(settings), make=True)) as store:
-        store.check()
     # Without an admin, the folder's pools and agents need not exist if another policy stays active.
     unknown = keep and not administered(settings)
     broker = start_broker(settings, ()) if unknown else start_broker(ready, _agents(policy))

@@ -45,6 +45,7 @@ from sluicegate.streams.contract.engine import Headers, Out, Record
 from sluicegate.streams.contract.topics import DEFAULT_TENANT, physical
 from sluicegate.streams.kafka.client import event_headers, signed_headers
 from sluicegate.streams.keys.identity import Signer
+from sluicegate.streams.keys.request import KeyRefused
 
 __all__ = ["Attempt", "Breach", "Call", "Finished", "Handler", "WorkerEvents", "finished"]
 
@@ -342,6 +343,8 @@ class WorkerEvents:
         grant, salt = done.grant, os.urandom(SALT_BYTES)
         try:
             sealed = self._keys.seal(done.content, salt, grant.payload.key_id, f"output/{grant.grant_id}")
+        except KeyRefused as error:  # about this worker, not about the output
+            raise Unavailable(str(error)) from None
         except SealingError as error:
             if grant.pool != AGENT_POOL or not isinstance(error, KeyErased):
                 lost = f"the output is lost because it cannot be encrypted: {error}"

@@ -14,6 +14,7 @@ from sluicegate.schemas.payload import job_hash, parse_strict
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.control.scopes import Revocation, Stop
 from sluicegate.streams.keys.members import Member
+from sluicegate.streams.keys.request import KeyRefused
 
 REVOKED: Final = "revoked"
 """The error code for a revoked grant: nothing ran."""
@@ -109,10 +110,10 @@ def judge_grant(
         content, salt = (keys or NoKeyring()).open(grant.payload)
     except KeyErased as error:
         return _repeated(grant) if grant.grant_id in seen else Refuse(REVOKED, f"payload erased: {error}")
+    except (Unavailable, KeyRefused) as error:  # a refusal is about this worker, not about the grant
+        return _unopened(grant, now_ms, seen, revoked, str(error))
     except SealingError as error:
         return Refuse("grant_unreadable", f"cannot decrypt the payload: {error}")
-    except Unavailable as error:
-        return _unopened(grant, now_ms, seen, revoked, str(error))
     found = _terms(grant, content, salt, seen)
     if isinstance(found, Refuse):
         return found

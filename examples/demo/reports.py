@@ -20,8 +20,8 @@ from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.processors.reports.audit import report_of_log
 from sluicegate.processors.reports.replay import NEEDED, impact_of_log
 from sluicegate.processors.reports.samples import NEEDED as AUDIT_NEEDED
-from sluicegate.processors.run import step_keyring
 from sluicegate.streams.keys.folder import trusted_operators
+from sluicegate.streams.keys.seeds import auditor_keyring
 from sluicegate.streams.log.copy import write_copy
 from sluicegate.streams.log.reading import read_log
 
@@ -56,7 +56,7 @@ def policy_impact(stage: Stage, folder: Path) -> None:
     for line in difference(active, candidate):
         print(f"  {line}")
     log = read_log(stage.settings, only=NEEDED)
-    report = impact_of_log(log.records, stage.codec, compile_bundle(candidate), keys=step_keyring(stage.settings))
+    report = impact_of_log(log.records, stage.codec, compile_bundle(candidate), keys=auditor_keyring(stage.settings))
     say_report(Output(as_json=False), report, recorded=False)
     if not any(change.job_id == "delete-bucket" for change in report.widened):
         stage.miss("the impact report names the denied deletion that the changed policy would let through")

@@ -10,8 +10,10 @@ import msgspec
 from sluicegate.processors.turn.turn import Turn
 from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError
 from sluicegate.schemas.events import Intent, Resolution, Sealed
+from sluicegate.schemas.key_ids import parse_key_id
 from sluicegate.schemas.paths import write_edits
 from sluicegate.schemas.payload import SALT_BYTES, job_hash, parse_strict
+from sluicegate.schemas.sealing import AES_256_GCM
 
 
 def edited(turn: Turn, intent: Intent, event: Resolution) -> Intent | str:
@@ -25,6 +27,8 @@ def edited(turn: Turn, intent: Intent, event: Resolution) -> Intent | str:
 def applied(turn: Turn, intent: Intent, event: Resolution, edits: Sealed) -> Intent | str:
     """Apply edits to the payload of an intent."""
     try:
+        if edits.algorithm == AES_256_GCM and parse_key_id(edits.key_id).request:  # a gate would wait for it for ever
+            return "the approved edits are encrypted with the key of a held output"
         values = parse_strict(turn.control.keys.open(edits)[0])
     except KeyErased:
         raise

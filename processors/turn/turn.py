@@ -335,7 +335,7 @@ class ProcessorStep:
         try:
             return self._run(store, record, control, key, lambda turn: self.processor.handle(turn, event))
         except (InvariantBroken, NewerVersion, Unavailable):
-            raise  # the process ends and reads the input again
+            raise  # the input is read again
         except (TooLarge, RecordTooLarge) as error:
             return self._give_up(store, record, control, key, event, "oversize", str(error))
         except Exception as error:  # noqa: BLE001  # a bug in a step: refuse, keep the input, name the bug

@@ -22,7 +22,7 @@ from sluicegate.processors.verify.payloads import Group, KeyState, Replayer, Tur
 from sluicegate.processors.verify.report import RECOMPUTED, Report, counted, differing
 from sluicegate.processors.verify.times import JournalTimes
 from sluicegate.schemas.codec import decoder_of
-from sluicegate.schemas.errors import Undecodable
+from sluicegate.schemas.errors import KeysUnavailable, Undecodable
 from sluicegate.schemas.events import EVENT_TYPES, Acknowledged, Event
 from sluicegate.streams.contract.engine import Out, Position, Record, position_of
 from sluicegate.streams.contract.partitioner import partition_for
@@ -199,7 +199,7 @@ class _Replay:
             return
         try:
             turned = log.replayer.run(step, store, source, control, group, self._unsure)
-        except ScratchFailed:
+        except (ScratchFailed, KeysUnavailable):
             raise
         except Exception as error:  # noqa: BLE001  # whatever fails is the finding
             self._report.fault("step_failed", where, f"computing it again failed with {type(error).__name__}: {error}")

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final
@@ -46,6 +47,12 @@ TRUTHS_MAX: Final = 6
 CHANGES_BYTES_MAX: Final = 4_000_000
 """After so many bytes were written to the state of a key, it moves from memory to a file."""
 RETRY_COUNT: Final = "retry_count"
+_NEVER_MADE: Final = re.compile(
+    rb"the key store `[^`]*` has no keys of agent `[^`]*` for [0-9-]{7}; they are made when the agent first submits "
+    rb"a job in that month"
+)
+"""What versions before 0.1.0 said of an envelope under a key that was never made. It names a path on the gate's host,
+so it is taken from the journal, if the envelope does not open now either."""
 Group = Sequence[tuple[Record, Any]]
 """The journal events of one input, with their records."""
 
@@ -89,6 +96,8 @@ class Noticing:
     def __init__(self, keys: Keyring) -> None:
         self._keys = keys
         self.erased: dict[str, int | None] = {}
+        self.group: Group = ()
+        """What the journal says of the turn that runs."""
 
     def leaf(self, key_id: str) -> bytes:
         """As `Keyring.leaf`."""
@@ -111,6 +120,11 @@ class Noticing:
             yield
         except KeyErased as error:
             self.erased[key_id] = error.at_ms
+            raise
+        except SealingError:
+            for record, _ in self.group:
+                if said := _NEVER_MADE.search(record.value):
+                    raise SealingError(said[0].decode(errors="replace")) from None
             raise
 
 
@@ -205,6 +219,7 @@ class Replayer:
         windows. The turn adds to it.
         """
         self._keys.erased.clear()
+        self._keys.group = group
         control = Replayed(control, lambda: self._draws.get(position_of(source)))
         first = self._run(step, store, source, control, RECOMPUTED)
         erased = dict(self._keys.erased)

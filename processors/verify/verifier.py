@@ -53,7 +53,7 @@ PROCESSORS: Final[tuple[Processor, ...]] = (gate.PROCESSOR, outputs.PROCESSOR, d
 WRITTEN_BY_STEPS: Final = tuple(
     spec.name for spec in TOPICS if spec.writers <= {processor.name for processor in PROCESSORS}
 )
-NOT_RECOMPUTED: Final = ("approval.notices",)
+NOT_RECOMPUTED: Final = ("approval.notices", "key.events")
 """Topics that a process writes, but no step. Only the class of their events is checked."""
 Attempt = tuple[str, str, str, int]
 """The ids of grant, agent and job, and the number of the attempt."""

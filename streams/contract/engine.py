@@ -99,6 +99,8 @@ class EngineStatus(msgspec.Struct, frozen=True):
     commit_count: int = 0
     committed_at_ms: int = 0
     lag_records: dict[str, int] = {}
+    held_partitions: int = 0
+    """Partitions whose next record waits for a key."""
 
 
 Step = Callable[[Store, Record, C], Sequence[Out]]

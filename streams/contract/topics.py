@@ -101,7 +101,7 @@ def _spec(
 
 
 TOPICS: Final[tuple[TopicSpec, ...]] = (
-    _spec("job.intents", "agent", "agent door workflows", "gate", "Intent Withdrawal Answer"),
+    _spec("job.intents", "agent", "agent door workflows", "gate keys", "Intent Withdrawal Answer"),
     _spec(
         "job.decisions",
         "agent",
@@ -182,6 +182,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "SnapshotPublished",
         single=True,
     ),
+    _spec("key.events", "agent", "keys", "keys", "KeysMade KeysErased", single=True),
     _spec(
         "dead.letters", "the cause's", "gate outputs desk workflows", "operator", "DeadLetter", retention_ms=90 * DAY_MS
     ),

@@ -206,6 +206,7 @@ class QuixEngine(Generic[C]):
             ready=True,
             processed_count=self._processed_count,
             commit_count=app.commit_count,
+            held_partitions=len(app.holding),
             committed_at_ms=app.committed_at_ms,
             lag_records={f"{self._logical[topic]}/{at}": lag for (topic, at), lag in app.lags(self._logical).items()},
         )

@@ -17,6 +17,7 @@ is pinned, and `tests/core/test_engine_private.py` fails with the text below whe
 - `quixstreams.app.Application._setup_signal_handlers`: lets the engine run in a thread that is not the main one
 - `quixstreams.app.Application._on_assign`: tells when the first partitions were assigned
 - `quixstreams.app.Application._on_lost`: drops the open work; Quix would commit it after others have done it
+- `quixstreams.app.Application._process_message`: holds a record whose key cannot be had, without storing its offset
 - `quixstreams.app.Application._on_revoke`: drops the records that were to be done again
 - `quixstreams.app.Application._assign_partitions`: moves past expired records; Quix would delete the partition's state
 """
@@ -40,6 +41,7 @@ from quixstreams.kafka import Producer as QuixProducer
 from quixstreams.processing import ProcessingContext
 from quixstreams.state.rocksdb import RocksDBStore
 
+from sluicegate.schemas.errors import KeysUnavailable
 from sluicegate.streams.contract.engine import AWAY_SEC_MAX, SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS, Out
 from sluicegate.streams.contract.topics import (
     DEFAULT_TENANT,
@@ -49,6 +51,7 @@ from sluicegate.streams.contract.topics import (
     physical,
     spec_of,
 )
+from sluicegate.streams.engines.holding import Holding
 from sluicegate.streams.engines.standby import Standby, drop_outdated
 from sluicegate.streams.kafka.client import AGAIN_SEC, partition_count, span_of
 from sluicegate.streams.kafka.connection import LOGGER
@@ -225,6 +228,7 @@ class StepApplication(QuixApplication):
             producer_extra_config=more,  # Quix reads the settings of topics with them
             state_dir=config.state_dir,
             loglevel=None,
+            on_processing_error=lambda *_: False,  # Quix would log a traceback for each try of a held record
             auto_create_topics=False,
             auto_recover_from_source_offset_out_of_range=False,
             processing_guarantee="exactly-once",
@@ -246,6 +250,8 @@ class StepApplication(QuixApplication):
         self._open_rows: list[Any] = []
         self._again: deque[Any] = deque()
         """Records of a transaction that failed, and those that were read after them."""
+        inputs = [physical(config.tenant, name) for name in config.application.inputs]
+        self.holding = Holding(self._consumer, inputs, self._again)
         self._failing_since = 0.0
 
     def begin_unaligned(self, tick: Callable[[], None]) -> None:
@@ -274,12 +280,19 @@ class StepApplication(QuixApplication):
         if not self._again or not self._open_rows:
             read = self._poll_row(0.0 if self._again else patience_sec, buffered)
             if read is not None:
-                self._again.append(read)
+                self.holding.add(read)
         self._drained = not self._again
         if self._drained:
             return None
         self._open_rows.append(self._again.popleft())
         return self._open_rows[-1]
+
+    def _process_message(self, dataframe_composed: Any) -> None:
+        self.holding.look()
+        try:
+            super()._process_message(dataframe_composed)  # type: ignore[no-untyped-call]
+        except KeysUnavailable as error:
+            self.holding.hold(self._open_rows.pop(), str(error))
 
     def _commit(self, force: bool = False, revoking: bool = False) -> None:
         """Commit if it is due. If nothing was written, forget the work and do its records again."""
@@ -394,6 +407,7 @@ class StepApplication(QuixApplication):
         self._processing_context.init_checkpoint()  # type: ignore[no-untyped-call]
         self._open_rows, self._failing_since = [], 0.0
         self._again.clear()
+        self.holding.drop()
 
     def _assign_partitions(self, topic_partitions: list[TopicPartition]) -> None:
         inputs = [at for at in topic_partitions if at.topic in self._topic_manager.non_changelog_topics]

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import msgspec
 
 from sluicegate.schemas.codec import from_json
-from sluicegate.schemas.errors import KeyErased, SealingError, SluicegateError, Unavailable
+from sluicegate.schemas.errors import BadInput, KeyErased, NoSuchKey, SluicegateError, Unavailable
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.request import ENDPOINT_FILE, PATH, KeyQuestion, KeyRefused, asked_by, new_nonce
 from sluicegate.streams.keys.tls import client_context, connection_to
@@ -69,7 +69,7 @@ class KeyClient:
     def ask(self, answer: type[T], bytes_max: int = ANSWER_BYTES_MAX, **fields: Any) -> T:
         """The answer to a `KeyQuestion` with these fields.
 
-        Raises KeyRefused, KeyErased, SealingError for a key that never existed, and Unavailable without an answer.
+        Raises KeyRefused, KeyErased, NoSuchKey, BadInput, and Unavailable if asking again may help.
         """
         endpoint = self._endpoint()  # first, because a service does not answer questions from before its start
         now_ms = time.time_ns() // 1_000_000
@@ -80,10 +80,11 @@ class KeyClient:
             connection.request("POST", PATH, asked_by(self._signer, question), {"Content-Type": "application/json"})
             response = connection.getresponse()
             content = response.read(bytes_max)
-            if response.status != http.HTTPStatus.OK:
-                connection.close()
-                raise _error(response.status, content)
-            found: T = from_json(content, answer)
+            found: T | SluicegateError = (
+                from_json(content, answer)
+                if response.status == http.HTTPStatus.OK
+                else _error(response.status, content)
+            )
         except ssl.SSLCertVerificationError as error:
             raise Unavailable(
                 f"`{endpoint}` does not have the certificate of this tenant's key service ({error.verify_message}); "
@@ -96,6 +97,8 @@ class KeyClient:
             raise Unavailable(f"the key service does not answer at `{endpoint}` ({error}); {_START}") from None
         with self._lock:
             self._idle.append((os.getpid(), endpoint, connection))
+        if isinstance(found, SluicegateError):
+            raise found
         return found
 
     def _kept(self, endpoint: str) -> http.client.HTTPConnection | None:
@@ -117,5 +120,7 @@ def _error(status: int, content: bytes) -> SluicegateError:
     if code == "erased":
         return KeyErased(text)
     if code == "unknown_unit":
-        return SealingError(text)
+        return NoSuchKey(text)
+    if code == "bad_input":
+        return BadInput(text)
     return Unavailable(text) if code in PASSING else KeyRefused(code, text)

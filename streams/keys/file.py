@@ -24,6 +24,8 @@ BUSY_SEC_MAX: Final = 10
 SOUGHT_MAX: Final = 200
 """Maximum number of erased seeds to search for in the file."""
 VERSION: Final = 1
+WRAPPED: Final = 2
+"""The format of a store whose seeds are encrypted. Versions that cannot decrypt them refuse to open it."""
 _PRAGMAS: Final = ("secure_delete = ON", "journal_mode = PERSIST", "synchronous = EXTRA", "temp_store = MEMORY")
 _SCHEMA: Final = (
     """CREATE TABLE units(id INTEGER PRIMARY KEY, tenant TEXT NOT NULL, agent TEXT NOT NULL, month TEXT NOT NULL,
@@ -109,9 +111,9 @@ class KeyFile:
         try:
             for pragma in _PRAGMAS:
                 connection.execute(f"PRAGMA {pragma}").fetchall()
-            if _version(connection) == 0:
+            if format_of(connection) == 0:
                 with self.writing(connection):
-                    if _version(connection) == 0:  # no other process was faster
+                    if format_of(connection) == 0:  # no other process was faster
                         for statement in _SCHEMA:
                             connection.execute(statement)
             self._check_version(connection)
@@ -122,10 +124,10 @@ class KeyFile:
         return connection
 
     def _check_version(self, connection: sqlite3.Connection) -> None:
-        version = _version(connection)
-        if version != VERSION:
+        version = format_of(connection)
+        if version not in (VERSION, WRAPPED):
             raise Unavailable(
-                f"`{self.path}` has format {version}, but this version reads {VERSION}; use the version that wrote it"
+                f"`{self.path}` has format {version}, but this version reads {WRAPPED}; use the version that wrote it"
             )
 
     def wipe_journal(self, connection: sqlite3.Connection) -> None:
@@ -143,7 +145,8 @@ class KeyFile:
             connection.execute("ROLLBACK")
 
 
-def _version(connection: sqlite3.Connection) -> int:
+def format_of(connection: sqlite3.Connection) -> int:
+    """The format of a store; 0 for an empty file."""
     return int(connection.execute("PRAGMA user_version").fetchone()[0])
 
 
@@ -164,8 +167,7 @@ def _check_file(path: Path, make: bool) -> None:
         mode = path.stat().st_mode
     except OSError as error:
         raise BadInput(
-            f"there is no key store `{path}` ({error.strerror}); run this on the machine "
-            "of the processors, after `sluicegate up`"
+            f"there is no key store `{path}` ({error.strerror}); restore it with `sluicegate restore`"
         ) from None
     if mode & 0o077:
         raise BadInput(

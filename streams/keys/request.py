@@ -7,20 +7,22 @@ their usual key, a pool of workers with ``keys/pool.<pool>.key``.
 
 from __future__ import annotations
 
+import hmac
 import secrets
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 import msgspec
 
 from sluicegate.schemas.codec import from_json
-from sluicegate.schemas.errors import SealingError
-from sluicegate.schemas.key_tree import SEED_BYTES
+from sluicegate.schemas.errors import InvariantBroken, KeyErased, SealingError
+from sluicegate.schemas.key_ids import KeyId
+from sluicegate.schemas.key_tree import SEED_BYTES, leaf
 from sluicegate.schemas.payload import framed
 from sluicegate.streams.keys.identity import Signer
 
 ENDPOINT_FILE: Final = "keys-endpoint"
 PATH: Final = "/key"
-BODY_BYTES_MAX: Final = 8_192
+BODY_BYTES_MAX: Final = 16_384
 NONCE_CHARS_MIN: Final = 16
 NONCE_CHARS_MAX: Final = 64
 WINDOW_MS: Final = 60_000
@@ -35,11 +37,28 @@ class KeyRefused(SealingError):
         self.code = code
 
 
-class KeyQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """Which key is needed. ``request_id`` is the approval request that a person is viewing."""
+Verb = Literal["key", "seed", "status", "erase", "backup"]
+
+
+class Erasure(msgspec.Struct, forbid_unknown_fields=True):
+    """What to erase: a job, all jobs of an agent, or one job of one agent; in these months, or in all."""
+
+    agent_id: str
+    job_id: str
+    months: list[str]
+    reason: str
+
+
+class KeyQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
+    """What is needed. ``request_id`` is the approval request that a person is viewing.
+
+    Defaults are not sent, so that an older service understands a question for a key.
+    """
 
     tenant: str
-    key_id: str
+    verb: Verb = "key"
+    key_id: str = ""
+    erasure: Erasure | None = None
     create: bool = False
     request_id: str | None = None
     issued_at_ms: int
@@ -50,6 +69,58 @@ class Key(msgspec.Struct):
     """The answer with one key."""
 
     key: Annotated[bytes, msgspec.Meta(min_length=SEED_BYTES, max_length=SEED_BYTES)]
+
+
+class Seed(msgspec.Struct, frozen=True):
+    """The node of a key tree above a job. It gives the key of every job whose digits begin with ``prefix``.
+
+    Without a ``seed`` all those keys were erased, at ``erased_at_ms``; ``erased`` says by whom and why.
+    """
+
+    prefix: str
+    seed: bytes | None
+    erased: str = ""
+    erased_at_ms: int | None = None
+
+    def key(self, key_id: KeyId) -> bytes:
+        """A key below this node, 32 bytes. Raises KeyErased."""
+        if self.seed is None:
+            raise KeyErased(f"key `{key_id.text}` was erased {self.erased}", self.erased_at_ms)
+        found = leaf({self.prefix: self.seed}, key_id.job)
+        if found is None:
+            raise InvariantBroken(f"key `{key_id.text}` is not below node `{self.prefix}`")
+        if not key_id.request:
+            return found
+        # The key of one quarantined output reveals nothing about other outputs.
+        return hmac.digest(found, framed(b"sluicegate.quarantine.v1", key_id.request.encode()), "sha256")
+
+
+class StoreStatus(msgspec.Struct):
+    """How many units (agent and month) the log names, how many of them the store lacks, and the first of those."""
+
+    units: int
+    missing_units: int
+    missing: list[tuple[str, str]]
+
+
+class ErasedUnit(msgspec.Struct, frozen=True):
+    """One unit of an erasure. ``before`` says that everything was already erased."""
+
+    agent_id: str
+    month: str
+    before: bool
+
+
+class Erased(msgspec.Struct):
+    """The answer to an `Erasure`."""
+
+    units: tuple[ErasedUnit, ...]
+
+
+class StoreCopy(msgspec.Struct):
+    """The whole file of the key store."""
+
+    content: bytes
 
 
 class Asked(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):

@@ -2,14 +2,13 @@
 
 ``keystore.db`` (0600) in the run folder has one seed for each erasure unit (tenant, agent, month) and class of keys, or
 the seeds that remain after an erasure (`schemas/key_tree.py`). Erased keys are removed from the disk, too (`file.py`).
-Many processes and threads may use the file; an erasure takes effect in all of them at their next call.
+Only the key service opens it. During an upgrade older processes do, too; a change takes effect at everyone's next call.
 """
 
 from __future__ import annotations
 
 import contextlib
 import datetime
-import hmac
 import secrets
 import sqlite3
 import threading
@@ -20,12 +19,14 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sluicegate.schemas.errors import BadInput, InvariantBroken, KeyErased, SealingError
+from sluicegate.schemas.errors import BadInput, InvariantBroken, NoSuchKey
+from sluicegate.schemas.events import KeysErased
 from sluicegate.schemas.key_ids import CLASSES, QUARANTINE, KeyId, checked_month, job_digits, parse_key_id
-from sluicegate.schemas.key_tree import ROOT, SEED_BYTES, leaf, prefixes, puncture
-from sluicegate.schemas.payload import framed
+from sluicegate.schemas.key_tree import ROOT, SEED_BYTES, prefixes, puncture
 from sluicegate.schemas.sealing import LeafKeyring
 from sluicegate.streams.keys.file import KeyFile
+from sluicegate.streams.keys.request import ErasedUnit, Seed
+from sluicegate.streams.keys.wrapping import Wrapping
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -35,20 +36,16 @@ PUNCTURES_MAX: Final = 2_000
 """Maximum number of single jobs erased in one unit; each leaves up to 150 seeds, so this is about 15 MB."""
 UNITS_MAX: Final = 1_000
 """Maximum number of units in one erasure."""
-LEAVES_MAX: Final = 10_000
-"""Maximum number of keys that a process keeps in memory."""
+NODES_MAX: Final = 10_000
+"""Maximum number of seeds that a process keeps in memory."""
 REASON_CHARS_MAX: Final = 1_000
 _NODES: Final = "SELECT prefix, seed FROM seeds WHERE unit = ? AND class = ? AND prefix IN (?,?,?,?,?,?,?,?,?,?,?)"
-_WHY: Final = """SELECT at_ms, by_whom, reason FROM erased WHERE unit = ? AND (job IS NULL OR job = ?)
+_ADD_UNIT: Final = "INSERT INTO units(tenant, agent, month, created_at_ms) VALUES(?,?,?,?) ON CONFLICT DO NOTHING"
+_RECORD: Final = "INSERT INTO erased(unit, class, job, reason, by_whom, at_ms) VALUES(?,?,?,?,?,?)"
+_ERASURES: Final = """SELECT agent, month, class, job, reason, by_whom, at_ms FROM erased JOIN units ON id = unit
+WHERE tenant = ? ORDER BY at_ms"""
+_WHY: Final = """SELECT at_ms, by_whom, reason, job FROM erased WHERE unit = ? AND (job IS NULL OR job = ?)
 AND (class IS NULL OR class = ?) ORDER BY at_ms LIMIT 1"""
-
-
-class ErasedUnit(msgspec.Struct, frozen=True):
-    """One unit of an erasure. ``before`` says that everything was already erased."""
-
-    agent_id: str
-    month: str
-    before: bool
 
 
 class _Unit(msgspec.Struct, frozen=True):
@@ -73,8 +70,9 @@ class KeyStore:
         self._file = KeyFile(path, make=make)
         self._lock = threading.Lock()
         self._known: tuple[sqlite3.Connection, int] | None = None
-        self._leaves: dict[str, bytes] = {}
-        self._nodes: dict[tuple[int, str], dict[str, bytes]] = {}
+        self._changes = 0
+        self._wrapping = Wrapping()
+        self._nodes: dict[tuple[int, str, str], Seed] = {}
         self._units: dict[tuple[str, str, str], int] = {}
 
     def close(self) -> None:
@@ -91,24 +89,84 @@ class KeyStore:
     def leaf(self, key_id: str, create: bool = False) -> bytes:
         """The key with this id, 32 bytes; with ``create`` a missing unit is made.
 
-        Raises KeyErased, which says when, by whom and why; SealingError for a missing unit.
+        Raises KeyErased, which says when, by whom and why; NoSuchKey for a missing unit.
         """
-        with self._lock, self._file.told():
-            connection = self._file.connection()
-            known = connection, connection.execute("PRAGMA data_version").fetchone()[0]
-            if known != self._known:
+        parsed = parse_key_id(key_id)
+        return self.seed(parsed, create).key(parsed)
+
+    def seed(self, key_id: KeyId, create: bool = False) -> Seed:
+        """The node of the key tree above a key. Raises NoSuchKey for a missing unit, unless ``create`` makes it."""
+        with self._open() as connection:
+            unit = self._unit(connection, key_id)
+            if unit is None and create:
+                self._make_unit(connection, key_id)
+                unit = self._unit(connection, key_id)
+            if unit is None:
+                raise never_made(key_id)
+            for prefix in prefixes(key_id.job):
+                if known := self._nodes.get((unit, key_id.key_class, prefix)):
+                    return known
+            nodes = self._read_nodes(connection, unit, key_id.key_class, key_id.job)
+            if not nodes:
+                return self._erased(connection, unit, key_id)
+            if len(self._nodes) >= NODES_MAX:
                 self._forget()
-                self._known = known
-                self._file.wipe_journal(
-                    connection
-                )  # the process that changed it may have been killed before it did this
-            found = self._leaves.get(key_id)
-            if found is None:
-                found = self._derived(connection, parse_key_id(key_id), create)
-                if len(self._leaves) >= LEAVES_MAX:
-                    self._forget()
-                self._leaves[key_id] = found
+            found = Seed(*nodes.popitem())
+            self._nodes[unit, key_id.key_class, found.prefix] = found
             return found
+
+    def changes(self) -> int:
+        """A number that grows when somebody else has changed the file."""
+        with self._open():
+            return self._changes
+
+    def units(self, tenant: str) -> dict[tuple[str, str], int]:
+        """Agent and month of each unit, and when it was made, in ms since the epoch."""
+        with self._open() as connection:
+            rows = connection.execute("SELECT agent, month, created_at_ms FROM units WHERE tenant = ?", (tenant,))
+            return {(agent_id, month): at_ms for agent_id, month, at_ms in rows}
+
+    def erasures(self, tenant: str) -> list[KeysErased]:
+        """What was erased, oldest first."""
+        names = ("agent_id", "month", "key_class", "job_digits", "reason", "by", "erased_at_ms")
+        with self._open() as connection:
+            return [
+                KeysErased(**dict(zip(names, row, strict=True))) for row in connection.execute(_ERASURES, (tenant,))
+            ]
+
+    def copy(self) -> bytes:
+        """The whole file, as it is between two transactions."""
+        with self._open() as connection:
+            return connection.serialize()
+
+    def wrap(self, kms: str) -> None:
+        """Encrypt the seeds under the newest version of this KMS key; if empty, under the store's own, if it has one.
+
+        Raises Unavailable if the KMS does not answer or refuses; then nothing has changed.
+        """
+        with self._open() as connection:
+            with self._file.writing(connection):
+                gone = self._wrapping.renew(connection, kms)
+            if gone:
+                self._file.look_for(connection, gone)
+
+    def erase_again(self, tenant: str, erasures: Sequence[KeysErased]) -> None:
+        """Repeat erasures from the log. One of a whole month also counts for a unit that this store never had."""
+        gone: list[bytes] = []
+        with self._open() as connection:
+            with self._file.writing(connection):
+                for each in erasures:
+                    connection.execute(_ADD_UNIT, (tenant, each.agent_id, each.month, 0))
+                    (unit,) = self._meant(connection, tenant, each.agent_id, [each.month])
+                    if each.job_digits is None:
+                        _emptied(connection, unit.id, gone)
+                    else:
+                        classes = CLASSES if each.key_class is None else (each.key_class,)
+                        self._punctured(connection, unit, classes, each.job_digits, gone)
+                    said = (each.reason, each.by, each.erased_at_ms)
+                    connection.execute(_RECORD, (unit.id, each.key_class, each.job_digits, *said))
+            self._forget()
+            self._file.look_for(connection, gone)
 
     def erase_job(
         self,
@@ -143,48 +201,32 @@ class KeyStore:
         has no keys there.
         """
         with self._erasure(tenant, agent_id, months, reason) as (connection, units, gone):
-            before = {}
-            for unit in units:
-                seeds = connection.execute("SELECT seed FROM seeds WHERE unit = ?", (unit.id,)).fetchall()
-                gone += [seed for (seed,) in seeds]
-                connection.execute("DELETE FROM seeds WHERE unit = ?", (unit.id,))
-                before[unit.id] = not seeds
+            before = {unit.id: not _emptied(connection, unit.id, gone) for unit in units}
             self._record(connection, [unit for unit in units if not before[unit.id]], None, None, reason, by)
         return _met(units, before)
 
     # --- reading
 
-    def _derived(self, connection: sqlite3.Connection, key_id: KeyId, create: bool) -> bytes:
-        unit = self._unit(connection, key_id)
-        if unit is None and create:
-            self._make_unit(connection, key_id)
-            unit = self._unit(connection, key_id)
-        if unit is None:
-            raise SealingError(
-                f"the key store `{self._file.path}` has no keys of agent "
-                f"`{key_id.agent_id}` for {key_id.month}; they are "
-                "made when the agent first submits a job in that month"
-            )
-        known = self._nodes.setdefault((unit, key_id.key_class), {})
-        found = leaf(known, key_id.job)
-        if found is None:
-            nodes = self._read_nodes(connection, unit, key_id.key_class, key_id.job)
-            found = leaf(nodes, key_id.job)
-            if found is None:
-                raise self._erased(connection, unit, key_id)
-            known.update(nodes)
-        if not key_id.request:
-            return found
-        return _request_key(found, key_id.request)
+    @contextlib.contextmanager
+    def _open(self) -> Iterator[sqlite3.Connection]:
+        """The connection, for this thread alone. What is in memory agrees with the file."""
+        with self._lock, self._file.told():
+            connection = self._file.connection()
+            known = connection, connection.execute("PRAGMA data_version").fetchone()[0]
+            if known != self._known:
+                self._forget()
+                self._known, self._changes = known, self._changes + 1
+                self._file.wipe_journal(connection)  # who changed it may have been killed before doing this
+            yield connection
 
     def _forget(self) -> None:
         """Forget all keys in memory, because the file may have changed."""
-        self._leaves.clear()
         self._nodes.clear()
         self._units.clear()
 
     def _read_nodes(self, connection: sqlite3.Connection, unit: int, key_class: str, digits: str) -> dict[str, bytes]:
-        return dict(connection.execute(_NODES, (unit, key_class, *prefixes(digits))).fetchall())
+        rows = connection.execute(_NODES, (unit, key_class, *prefixes(digits))).fetchall()
+        return {prefix: self._wrapping.opened(connection, (unit, key_class, prefix), seed) for prefix, seed in rows}
 
     def _unit(self, connection: sqlite3.Connection, key_id: KeyId) -> int | None:
         names = (key_id.tenant, key_id.agent_id, key_id.month)
@@ -196,36 +238,31 @@ class KeyStore:
                 found = self._units[names] = int(row[0])
         return found
 
-    def _erased(self, connection: sqlite3.Connection, unit: int, key_id: KeyId) -> KeyErased | InvariantBroken:
+    def _erased(self, connection: sqlite3.Connection, unit: int, key_id: KeyId) -> Seed:
         row = connection.execute(_WHY, (unit, key_id.job, key_id.key_class)).fetchone()
         if row is None:
-            return InvariantBroken(
+            raise InvariantBroken(
                 f"the key store `{self._file.path}` no longer has key `{key_id.text}`; restore it from a backup"
             )
         at = datetime.datetime.fromtimestamp(row[0] / 1000, datetime.UTC).isoformat(timespec="seconds")
-        return KeyErased(f"key `{key_id.text}` was erased at {at} by `{row[1]}`: {row[2]}", row[0])
+        return Seed(row[3] or ROOT, None, f"at {at} by `{row[1]}`: {row[2]}", row[0])
 
     # --- writing
 
     def _make_unit(self, connection: sqlite3.Connection, key_id: KeyId) -> None:
         with self._file.writing(connection):
-            added = connection.execute(
-                "INSERT INTO units(tenant, agent, month, created_at_ms) VALUES(?,?,?,?) ON CONFLICT DO NOTHING",
-                (key_id.tenant, key_id.agent_id, key_id.month, time.time_ns() // 1_000_000),
-            )
-            if added.rowcount == 1:  # else another process was faster
-                seeds = [(added.lastrowid, each, ROOT, secrets.token_bytes(SEED_BYTES)) for each in CLASSES]
-                connection.executemany("INSERT INTO seeds(unit, class, prefix, seed) VALUES(?,?,?,?)", seeds)
+            names = (key_id.tenant, key_id.agent_id, key_id.month)
+            added = connection.execute(_ADD_UNIT, (*names, time.time_ns() // 1_000_000))
+            if added.rowcount == 1 and added.lastrowid:  # else another process was faster
+                seeds = {(added.lastrowid, each, ROOT): secrets.token_bytes(SEED_BYTES) for each in CLASSES}
+                self._wrapping.insert(connection, seeds)
 
     @contextlib.contextmanager
     def _erasure(
         self, tenant: str, agent_id: str | None, months: Collection[str], reason: str
     ) -> Iterator[tuple[sqlite3.Connection, list[_Unit], list[bytes]]]:
         """A transaction over the chosen units. The body lists erased seeds; the file is then searched for them."""
-        if not reason.strip() or len(reason) > REASON_CHARS_MAX:
-            raise BadInput(f"give a reason of 1 to {REASON_CHARS_MAX} characters")
-        for month in months:
-            checked_month(month)
+        check_erasure(reason, months)
         gone: list[bytes] = []
         with self._lock, self._file.told():
             connection = self._file.connection()
@@ -264,11 +301,10 @@ class KeyStore:
             cut = puncture(nodes, digits)
             if cut is not None:
                 found = True
-                gone.append(nodes[cut.gone])
                 at = (unit.id, key_class)
+                gone += [stored for _, stored in connection.execute(_NODES, (*at, *prefixes(digits)))]
                 connection.execute("DELETE FROM seeds WHERE unit = ? AND class = ? AND prefix = ?", (*at, cut.gone))
-                rows = [(*at, prefix, seed) for prefix, seed in cut.stay.items()]
-                connection.executemany("INSERT INTO seeds(unit, class, prefix, seed) VALUES(?,?,?,?)", rows)
+                self._wrapping.insert(connection, {(*at, prefix): seed for prefix, seed in cut.stay.items()})
         if found:
             count = "SELECT count(*) FROM erased WHERE unit = ? AND job IS NOT NULL"
             if connection.execute(count, (unit.id,)).fetchone()[0] >= PUNCTURES_MAX:
@@ -289,12 +325,29 @@ class KeyStore:
     ) -> None:
         at_ms = time.time_ns() // 1_000_000
         rows = [(unit.id, key_class, job, reason, by, at_ms) for unit in units]
-        connection.executemany("INSERT INTO erased(unit, class, job, reason, by_whom, at_ms) VALUES(?,?,?,?,?,?)", rows)
+        connection.executemany(_RECORD, rows)
 
 
-def _request_key(held: bytes, request: str) -> bytes:
-    """The key of one quarantined output, derived from the key of the job; it reveals nothing about other outputs."""
-    return hmac.digest(held, framed(b"sluicegate.quarantine.v1", request.encode()), "sha256")
+def check_erasure(reason: str, months: Collection[str]) -> None:
+    """Raises BadInput for a reason that is empty or too long, and SealingError for what is no month."""
+    if not reason.strip() or len(reason) > REASON_CHARS_MAX:
+        raise BadInput(f"give a reason of 1 to {REASON_CHARS_MAX} characters")
+    for month in months:
+        checked_month(month)
+
+
+def never_made(key_id: KeyId) -> NoSuchKey:
+    """The error for a key whose unit does not exist."""
+    return NoSuchKey(
+        f"the key store has no keys of agent `{key_id.agent_id}` for {key_id.month}; they are made when the agent "
+        "first submits a job in that month"
+    )
+
+
+def _emptied(connection: sqlite3.Connection, unit: int, gone: list[bytes]) -> bool:
+    """Erase all keys of a unit; returns whether it had any."""
+    gone += [seed for (seed,) in connection.execute("SELECT seed FROM seeds WHERE unit = ?", (unit,))]
+    return connection.execute("DELETE FROM seeds WHERE unit = ?", (unit,)).rowcount > 0
 
 
 def _met(units: Sequence[_Unit], before: Mapping[int, bool]) -> tuple[ErasedUnit, ...]:
@@ -302,7 +355,7 @@ def _met(units: Sequence[_Unit], before: Mapping[int, bool]) -> tuple[ErasedUnit
 
 
 class StoreKeyring(LeafKeyring):
-    """A keyring over the key store on this machine, for processors and the owner of the run folder."""
+    """A keyring over a key store, for tests and simulations that run no key service."""
 
     def __init__(self, store: KeyStore, *, creates: bool = False) -> None:
         """With ``creates`` encryption makes the keys of a new month; decryption never does."""

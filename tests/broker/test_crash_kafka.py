@@ -29,12 +29,12 @@ from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.jobs.intents import INTENTS
 from sluicegate.clients.runs import RUNS
 from sluicegate.infra.supervisor import Supervisor
-from sluicegate.processors.run import step_keyring
 from sluicegate.processors.verify.report import Report
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.topics import COPIES
 from sluicegate.streams.keys.folder import load_audit_master
+from sluicegate.streams.keys.store import KeyStore, StoreKeyring, key_store_path
 from sluicegate.streams.log.copy import write_copy
 from sluicegate.streams.log.reading import read_log, spans
 from sluicegate.streams.settings import Settings
@@ -83,7 +83,8 @@ def found_in(world: World, folder: Path) -> Found:
     copy = folder / "copy.jsonl"
     log = read_log(world.settings)
     write_copy(copy, log.tenant, log.partitions, log.starts, log.records)
-    report = verify_copy(world.settings, copy)
+    store = None if world.settings.sealing == "none" else key_store_path(world.settings)  # its service has ended
+    report = verify_copy(world.settings, copy, store)
     effects = effects_of(world.effects_dir())
     records = [record for record in log.records if record.topic not in COPIES]
     # What review has let out a run carries on, to whoever decides about it and to who began it.
@@ -93,7 +94,7 @@ def found_in(world: World, folder: Path) -> Found:
     submitted, numbers = {**world.load.submitted, **dict.fromkeys(jobs, True)}, {**world.load.numbers, **jobs}
     found = findings(records, submitted, effects, to_the_end=not world.alone)
     if not world.alone:
-        keys = step_keyring(world.settings)
+        keys = None if store is None else StoreKeyring(KeyStore(store))
         counts, broken = review_findings(others, numbers, world.load.intents, keys)
         gates = list(entries(world.settings, "gate"))
         found.broken |= broken | state_findings(world.settings, gates)

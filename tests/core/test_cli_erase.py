@@ -7,15 +7,17 @@ import time
 from pathlib import Path
 
 import pytest
+from key_log import ledger_of
 
 from sluicegate.cli.audit.verify import _say
-from sluicegate.cli.operate.erase import GONE, STAYS, _erased, _tell, erase
+from sluicegate.cli.operate.erase import GONE, STAYS, _tell, erase
 from sluicegate.cli.printing.output import Output
 from sluicegate.processors.verify.report import Report
 from sluicegate.schemas.errors import BadInput, KeyErased, Unavailable
 from sluicegate.schemas.key_ids import job_key, month_of
 from sluicegate.streams.keys.folder import new_operator
-from sluicegate.streams.keys.store import ErasedUnit, KeyStore
+from sluicegate.streams.keys.request import ErasedUnit, Erasure
+from sluicegate.streams.keys.store import KeyStore
 from sluicegate.streams.settings import Settings
 
 NOW_MS = time.time_ns() // 1_000_000
@@ -53,9 +55,9 @@ def test_a_machine_must_say_yes(store: KeyStore) -> None:
     assert store.leaf(KEY)
 
 
-def test_it_runs_where_the_store_stands(settings: Settings) -> None:
-    """On another host there is nothing to erase, and no empty store is left behind."""
-    with pytest.raises(BadInput, match="no key store"):
+def test_it_leaves_no_empty_store(settings: Settings) -> None:
+    """In a folder without keys it fails, and makes nothing."""
+    with pytest.raises(BadInput, match="no key file"):
         erase(job="j", reason="asked to", yes=True)
     assert not settings.run_dir.exists()
 
@@ -75,7 +77,7 @@ def test_what_is_meant_is_erased(store: KeyStore, agent: str, job: str) -> None:
     """All of an agent, one job of it, or that job whoever's it is."""
     other = job_key("default", "ops", NOW_MS, "k").text
     store.leaf(other, create=True)
-    units = _erased(store, "default", agent, job, [], "asked to", "operator/omar")
+    units = ledger_of(store, []).erase(Erasure(agent, job, [], "asked to"), "operator/omar")
     assert ErasedUnit("support", month_of(NOW_MS), before=False) in units
     with pytest.raises(KeyErased, match="by `operator/omar`: asked to"):
         store.leaf(KEY)

@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from key_log import ledger_of
 
 from sluicegate.clients.jobs import keys as key_client
 from sluicegate.clients.jobs.keys import ServiceKeyring
@@ -29,6 +30,7 @@ from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, Hma
 from sluicegate.streams.keys.request import (
     BODY_BYTES_MAX,
     WINDOW_MS,
+    Erasure,
     KeyQuestion,
     KeyRefused,
     asked_by,
@@ -41,8 +43,13 @@ TENANT, SALT = "default", bytes(SALT_BYTES)
 SUPPORT, OPS = HmacKey("agent/support", b"s" * 32), Ed25519Signer("agent/ops", b"o" * 32)
 ROSA, KEN = Ed25519Signer("person/rosa", b"r" * 32), Ed25519Signer("person/ken", b"k" * 32)
 POOL, MONITOR = Ed25519Signer("pool/default", b"p" * 32), Ed25519Signer("monitor/mo", b"m" * 32)
+SERVICES = {
+    name: HmacKey(f"{name}/{name}", name.encode() * 8)
+    for name in "gate outputs workflows auditor operator desk".split()
+}
 VERIFIERS: dict[str, Verifier] = {
     SUPPORT.key_id: SUPPORT,
+    **{signer.key_id: signer for signer in SERVICES.values()},
     **{signer.key_id: Ed25519Verifier(signer.public()) for signer in (OPS, ROSA, KEN, POOL, MONITOR)},
 }
 
@@ -68,7 +75,7 @@ class World:
         self.carried: dict[str, set[str]] = {}
         self.ahead_ms = 0
         self.answers = KeyAnswers(
-            self.store,
+            ledger_of(self.store, []),
             TENANT,
             VERIFIERS.get,
             lambda request_id, person_id: (request_id, person_id) in self.viewed,
@@ -169,6 +176,25 @@ def test_a_quarantined_output_needs_a_committed_view_of_this_person_and_request(
     assert world.code(ROSA, held_of("j", "q"), request_id="q") == "not_viewed"
     sealed = StoreKeyring(world.store).seal(b"{}", SALT, held_of("j", "r"))
     assert world.keyring(ROSA, request_id="r").open(sealed) == (b"{}", SALT)
+
+
+def test_each_role_gets_what_its_work_needs_and_no_more(world: World) -> None:
+    """Seeds, seeds of held outputs, new keys, the whole store, and erasing."""
+    world.store.leaf(key_of("j"), create=True)
+
+    def allowed(key_id: str = "", **fields: Any) -> set[str]:
+        everybody: dict[str, Signer] = {**SERVICES, "agent": SUPPORT, "person": ROSA, "pool": POOL}
+        return {
+            name for name, key in everybody.items() if world.post(asked_by(key, question(key_id, **fields)))[0] == 200
+        }
+
+    assert allowed(key_of("j"), verb="seed") == {"gate", "outputs", "workflows", "auditor"}
+    assert allowed(held_of("j", "r"), verb="seed") == {"outputs", "auditor"}
+    assert allowed(key_of("j", "workflow/refund"), verb="seed", create=True) == {"workflows"}
+    assert allowed(key_of("j", "ops"), verb="seed", create=True) == set()
+    assert allowed(key_of("j")) == {"agent", "pool"}
+    assert allowed(verb="backup") == {"auditor"}
+    assert allowed(verb="erase", erasure=Erasure("support", "j", [], "asked to")) == {"operator"}
 
 
 def test_who_is_not_enrolled_gets_nothing(world: World) -> None:
@@ -348,10 +374,12 @@ from pathlib import Path
 from sluicegate.processors.key_service import KeyAnswers, KeyService
 from sluicegate.streams.keys.identity import HmacKey
 from sluicegate.streams.keys.store import KeyStore
+sys.path.append(sys.argv[2])
+from key_log import ledger_of
 run = Path(sys.argv[1])
 keys = {"agent/support": HmacKey("agent/support", b"s" * 32)}
 store = KeyStore(run / "keystore.db", make=True)
-service = KeyService(KeyAnswers(store, "default", keys.get, lambda *_: False, lambda _: ()), run)
+service = KeyService(KeyAnswers(ledger_of(store, []), "default", keys.get, lambda *_: False, lambda _: ()), run)
 service.start()
 print(service.endpoint, flush=True)
 sys.stdin.read()
@@ -360,9 +388,9 @@ service.stop()
 
 
 def test_an_erasure_beside_a_running_service_holds_for_the_next_question(tmp_path: Path) -> None:
-    """The service is a process of its own and remembers keys; the erasing verb writes to the file from another one."""
+    """The service is a process of its own and remembers keys; an older `erase` writes to the file from another one."""
     run_dir = tmp_path / "run"
-    command = [sys.executable, "-c", SERVICE, str(run_dir)]
+    command = [sys.executable, "-c", SERVICE, str(run_dir), str(Path(__file__).parents[1] / "support")]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as service:
         assert service.stdin is not None
         assert service.stdout is not None

@@ -19,7 +19,8 @@ from sluicegate.schemas.errors import BadInput, InvariantBroken, KeyErased, Seal
 from sluicegate.schemas.key_ids import job_digits, job_key, quarantine_key
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.streams.keys import store as key_store
-from sluicegate.streams.keys.store import ErasedUnit, KeyStore, StoreKeyring
+from sluicegate.streams.keys.request import ErasedUnit
+from sluicegate.streams.keys.store import KeyStore, StoreKeyring
 
 OCTOBER_MS, NOVEMBER_MS = 1_792_000_000_000, 1_795_000_000_000
 WHY = ("asked to by the customer", "operator/omar")

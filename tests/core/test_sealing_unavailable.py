@@ -22,10 +22,11 @@ from sluicegate.clients.worker import Worker
 from sluicegate.schemas.errors import KeyErased, SluicegateError, Unavailable
 from sluicegate.schemas.events import Ended, Output, Progressed, Sealed
 from sluicegate.schemas.key_ids import job_key
-from sluicegate.schemas.sealing import AES_256_GCM, NoKeyring
+from sluicegate.schemas.sealing import AES_256_GCM, LeafKeyring, NoKeyring
 from sluicegate.streams.keys import file as key_file
 from sluicegate.streams.keys.client import KeyClient, endpoint_of
 from sluicegate.streams.keys.identity import HmacKey
+from sluicegate.streams.keys.request import KeyRefused
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
 from sluicegate.streams.settings import Settings
 
@@ -107,9 +108,24 @@ def ended_under(reason: SluicegateError) -> tuple[Worker, Keys, Written]:
     return worker, keys, turn(worker, Grants(), control)
 
 
-def test_an_output_waits_for_its_key() -> None:
+REFUSED = KeyRefused("unknown_key", "the key service does not know this worker")
+
+
+def test_a_worker_that_the_key_service_refuses_blames_no_grant() -> None:
+    """The grant waits: the service may not know a new pool yet."""
+
+    class Refusing(LeafKeyring):
+        def leaf(self, key_id: str) -> bytes:
+            raise REFUSED
+
+    found = judge_grant(grant(payload=SEALED), 0, (), None, tenant="default", pool="default", keys=Refusing())
+    assert isinstance(found, Wait)
+
+
+@pytest.mark.parametrize("reason", [Unavailable("no keys now"), REFUSED])
+def test_an_output_waits_for_its_key(reason: SluicegateError) -> None:
     """The attempt goes on giving signs of life, and its output is written once it can be sealed."""
-    worker, keys, written = ended_under(Unavailable("no keys now"))
+    worker, keys, written = ended_under(reason)
     assert [type(event) for event in written.events] == [Progressed]
     keys.reason = None
     turn(worker, Grants(), Control(), written)

@@ -252,7 +252,7 @@ class Load:
         self._agents: deque[str] = deque(agent_names())
         self._keys: Keyring = NoKeyring()
         if settings.sealing != NONE:
-            self._keys = StoreKeyring(KeyStore(key_store_path(settings)), creates=True)
+            self._keys = StoreKeyring(KeyStore(key_store_path(settings), make=True), creates=True)
         self._signers = {name: agent_signer(settings, name) for name in self._agents}
         self._producers = {name: self._producer(name) for name in self._agents}
 

@@ -1,0 +1,94 @@
+"""A key in a key management service: AWS KMS, or the transit engine of Vault. Needs the extra `kms`.
+
+Each library finds its address and login where it always does, such as `AWS_DEFAULT_REGION` or `VAULT_ADDR`.
+"""
+
+from __future__ import annotations
+
+import base64
+import os
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from typing import Any, Final, Protocol
+
+from sluicegate.schemas.errors import BadInput, Unavailable
+
+ANSWER_SEC_MAX: Final = 5
+_CONTEXT: Final = {"purpose": "sluicegate key store"}
+
+
+class Kms(Protocol):
+    """One key that never leaves its service. Raises Unavailable for any failure, BadInput without the library."""
+
+    def encrypt(self, plain: bytes) -> bytes:
+        """Encrypt a few bytes with the newest version of the key."""
+        ...
+
+    def decrypt(self, encrypted: bytes) -> bytes:
+        """Decrypt what any version of the key has encrypted."""
+        ...
+
+
+def kms_of(name: str) -> Kms:
+    """The key that the setting `keys_kms` names."""
+    kind, _, key = name.partition(":")
+    return _Aws(key) if kind == "aws" else _Vault(key)
+
+
+class _Aws:
+    def __init__(self, key: str) -> None:
+        self._key = key
+
+    def encrypt(self, plain: bytes) -> bytes:
+        with self._client() as client:
+            return bytes(client.encrypt(KeyId=self._key, Plaintext=plain, EncryptionContext=_CONTEXT)["CiphertextBlob"])
+
+    def decrypt(self, encrypted: bytes) -> bytes:
+        with self._client() as client:  # no key is named, because an alias may point to a newer one by now
+            return bytes(client.decrypt(CiphertextBlob=encrypted, EncryptionContext=_CONTEXT)["Plaintext"])
+
+    @contextmanager
+    def _client(self) -> Iterator[Any]:
+        with _explained(f"aws:{self._key}"):
+            import boto3
+            from botocore.config import Config
+
+            limits = Config(connect_timeout=ANSWER_SEC_MAX, read_timeout=ANSWER_SEC_MAX, retries={"max_attempts": 0})
+            with closing(boto3.Session().client("kms", config=limits)) as client:
+                yield client
+
+
+class _Vault:
+    def __init__(self, path: str) -> None:
+        self._mount, _, self._key = path.rpartition("/")
+
+    def encrypt(self, plain: bytes) -> bytes:
+        with self._transit() as transit:
+            answer = transit.encrypt_data(self._key, base64.b64encode(plain).decode(), mount_point=self._mount)
+            return str(answer["data"]["ciphertext"]).encode()
+
+    def decrypt(self, encrypted: bytes) -> bytes:
+        with self._transit() as transit:
+            answer = transit.decrypt_data(self._key, encrypted.decode(), mount_point=self._mount)
+            return base64.b64decode(answer["data"]["plaintext"])
+
+    @contextmanager
+    def _transit(self) -> Iterator[Any]:
+        with _explained(f"vault:{self._mount}/{self._key}"):
+            import hvac
+
+            client = hvac.Client(timeout=ANSWER_SEC_MAX, namespace=os.environ.get("VAULT_NAMESPACE"))
+            with closing(client.adapter):
+                yield client.secrets.transit
+
+
+@contextmanager
+def _explained(name: str) -> Iterator[None]:
+    try:
+        yield
+    except ImportError:
+        raise BadInput(f"KMS key `{name}` needs a client library; run `pip install 'sluicegate[kms]'`") from None
+    except Exception as error:  # noqa: BLE001  # the libraries and their HTTP clients share no base class
+        raise Unavailable(
+            f"KMS key `{name}` cannot be used ({error}); check the address, and the right to encrypt and decrypt"
+        ) from None

@@ -1,0 +1,138 @@
+"""The keyring of the steps and of `verify`, which need the key of every job.
+
+A question for each job would cost more than judging it. So they ask for the node of the key tree above the job, and
+derive the keys below it themselves.
+"""
+
+from __future__ import annotations
+
+import logging
+import secrets
+import threading
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from sluicegate.schemas.errors import KeysUnavailable, NoSuchKey, SluicegateError
+from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.key_ids import KeyId, parse_key_id
+from sluicegate.schemas.key_tree import SEED_BYTES, prefixes
+from sluicegate.schemas.payload import NONE
+from sluicegate.schemas.records import Sealed
+from sluicegate.schemas.sealing import Keyring, LeafKeyring, NoKeyring, open_with
+from sluicegate.streams.keys.client import KeyClient, key_client
+from sluicegate.streams.keys.folder import service_signer
+from sluicegate.streams.keys.logins import READER
+from sluicegate.streams.keys.request import Seed, StoreStatus
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+log = logging.getLogger(__name__)
+
+KEPT_SEC_MAX: Final = 60.0
+KEPT_MAX: Final = 20_000
+"""The most seeds that a keyring keeps in memory, and the most keys."""
+STEP_ANSWER_SEC_MAX: Final = 2.0
+"""How long a step waits for an answer. Short, because its transaction is open meanwhile."""
+PROBE_SEC: Final = 2.0
+PROBE_AGAIN_SEC: Final = 0.2
+Seeds = Callable[[KeyId, bool], Seed]
+"""Finds the seed above a key; the second argument allows making it. Raises NoSuchKey, or why it cannot say."""
+
+
+class SeedKeyring(LeafKeyring):
+    """Keys from seeds. For one thread at a time.
+
+    Raises KeyErased or NoSuchKey if that is known. Anything else, a refusal too, is KeysUnavailable.
+    """
+
+    def __init__(self, seeds: Seeds, tenant: str, *, creates: bool = False) -> None:
+        """With ``creates`` encryption makes the keys of a new month for a workflow."""
+        self._source, self._tenant, self._creates = seeds, tenant, creates
+        self.forget()
+
+    def forget(self) -> None:
+        """Drop all keys from memory, so that an erasure takes effect."""
+        self._seeds: dict[tuple[str, str, str, str], Seed] = {}
+        self._leaves: dict[str, bytes] = {}
+        self._kept_until = time.monotonic() + KEPT_SEC_MAX
+
+    def leaf(self, key_id: str, create: bool = False) -> bytes:
+        """As `Keyring.leaf`."""
+        if time.monotonic() >= self._kept_until or len(self._seeds) >= KEPT_MAX:
+            self.forget()
+        if key_id not in self._leaves:
+            if len(self._leaves) >= KEPT_MAX:
+                self._leaves.clear()
+            parsed = parse_key_id(key_id)
+            self._leaves[key_id] = self._seed(parsed, create and parsed.agent_id.startswith(WORKFLOW)).key(parsed)
+        return self._leaves[key_id]
+
+    def leaf_to_seal(self, key_id: str) -> bytes:
+        """As `leaf`; may make the key."""
+        return self.leaf(key_id, self._creates)
+
+    def open(self, sealed: Sealed) -> tuple[bytes, bytes]:
+        """As `Keyring.open`. A key that was never made fails as a wrong key does.
+
+        It may be made later, and then a replay must still get the same error.
+        """
+        try:
+            return super().open(sealed)
+        except NoSuchKey:
+            return open_with(secrets.token_bytes(SEED_BYTES), sealed)
+
+    def _seed(self, key_id: KeyId, create: bool) -> Seed:
+        if key_id.tenant != self._tenant:
+            raise NoSuchKey(f"`{key_id.text}` is not a key of tenant `{self._tenant}`")
+        tree = (key_id.agent_id, key_id.month, key_id.key_class)
+        for prefix in prefixes(key_id.job):
+            if known := self._seeds.get((*tree, prefix)):
+                return known
+        try:
+            found = self._source(key_id, create)
+        except NoSuchKey:
+            raise
+        except SluicegateError as error:
+            raise KeysUnavailable(str(error)) from None
+        self._seeds[*tree, found.prefix] = found
+        return found
+
+
+def seeds_from(client: KeyClient) -> Seeds:
+    """Seeds from the key service."""
+    return lambda key_id, create: client.ask(Seed, verb="seed", key_id=key_id.text, create=create)
+
+
+def auditor_keyring(settings: Settings) -> Keyring:
+    """Opens everything, and can neither make nor erase a key. Raises BadInput without the auditor's key file."""
+    if settings.sealing == NONE:
+        return NoKeyring()
+    return SeedKeyring(seeds_from(key_client(settings, service_signer(settings, READER))), settings.tenant)
+
+
+class KeyProbe:
+    """Asks the key service in a thread until `close`. ``answers`` says whether it serves this process."""
+
+    def __init__(self, client: KeyClient | None) -> None:
+        """None is for a process that needs no keys."""
+        self.answers, self._stop = client is None, threading.Event()
+        if client is not None:
+            threading.Thread(target=self._run, args=(client,), name="key-probe", daemon=True).start()
+
+    def _run(self, client: KeyClient) -> None:
+        said = ""
+        while not self._stop.is_set():
+            try:
+                client.ask(StoreStatus, verb="status")
+                self.answers, said = True, ""
+            except SluicegateError as error:
+                if str(error) != said:
+                    log.warning("not ready: %s", error)
+                self.answers, said = False, str(error)
+            self._stop.wait(PROBE_SEC if self.answers else PROBE_AGAIN_SEC)
+
+    def close(self) -> None:
+        """Ask no more."""
+        self._stop.set()

@@ -1,0 +1,81 @@
+"""Encrypts the seeds in the key store, so that the file and its backups are useless without the KMS.
+
+One data key encrypts all seeds (AES-256-GCM). The store holds it encrypted by the KMS. So the KMS is asked when the key
+service starts, and never for a job.
+"""
+
+from __future__ import annotations
+
+import secrets
+import sqlite3
+from collections.abc import Mapping
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.sealing import NONCE_BYTES
+from sluicegate.streams.keys.file import WRAPPED, format_of
+from sluicegate.streams.keys.kms import kms_of
+
+Place = tuple[int, str, str]
+"""Where a seed belongs: unit, class of keys, and prefix. It decrypts nowhere else."""
+
+
+class Wrapping:
+    """Reads and writes the seeds of one store, encrypted or not. For one thread at a time.
+
+    Raises Unavailable if the KMS is needed and does not give the data key.
+    """
+
+    def __init__(self) -> None:
+        self._decrypted: dict[bytes, bytes] = {}
+
+    def opened(self, connection: sqlite3.Connection, place: Place, stored: bytes) -> bytes:
+        """A seed, from the bytes in the store."""
+        _, key = self._data_key(connection)
+        try:
+            return AESGCM(key).decrypt(stored[:NONCE_BYTES], stored[NONCE_BYTES:], _bound(place)) if key else stored
+        except (InvalidTag, ValueError):
+            raise sqlite3.DatabaseError("a seed cannot be decrypted") from None
+
+    def insert(self, connection: sqlite3.Connection, seeds: Mapping[Place, bytes]) -> None:
+        """Add seeds, in the caller's transaction."""
+        _, key = self._data_key(connection)
+        for place, seed in seeds.items():
+            nonce = secrets.token_bytes(NONCE_BYTES)
+            stored = nonce + AESGCM(key).encrypt(nonce, seed, _bound(place)) if key else seed
+            connection.execute("INSERT INTO seeds(unit, class, prefix, seed) VALUES(?,?,?,?)", (*place, stored))
+
+    def renew(self, connection: sqlite3.Connection, kms: str) -> list[bytes]:
+        """Encrypt all seeds with a new data key, in the caller's transaction; the bytes that must leave the file.
+
+        An empty ``kms`` means the KMS key that the store names. Without one, nothing changes.
+        """
+        kms = kms or self._data_key(connection)[0]
+        if not kms:
+            return []
+        stored = {row[:3]: row[3] for row in connection.execute("SELECT unit, class, prefix, seed FROM seeds")}
+        seeds = {place: self.opened(connection, place, each) for place, each in stored.items()}
+        key = AESGCM.generate_key(256)
+        connection.execute("CREATE TABLE IF NOT EXISTS data_key(id INTEGER PRIMARY KEY, kms TEXT, encrypted BLOB)")
+        connection.execute("REPLACE INTO data_key VALUES(1,?,?)", (kms, kms_of(kms).encrypt(key)))
+        connection.execute(f"PRAGMA user_version = {WRAPPED}")
+        if self._data_key(connection)[1] != key:  # a login that may only encrypt would lock the store for ever
+            raise Unavailable(f"KMS key `{kms}` does not decrypt what it has encrypted; use another key")
+        connection.execute("DELETE FROM seeds")
+        self.insert(connection, seeds)
+        return list(stored.values())
+
+    def _data_key(self, connection: sqlite3.Connection) -> tuple[str, bytes]:
+        """The name of the KMS key, and the data key; both empty for a store that is not encrypted."""
+        if format_of(connection) != WRAPPED:
+            return "", b""
+        kms, encrypted = connection.execute("SELECT kms, encrypted FROM data_key").fetchone()
+        if encrypted not in self._decrypted:
+            self._decrypted = {encrypted: kms_of(kms).decrypt(encrypted)}
+        return kms, self._decrypted[encrypted]
+
+
+def _bound(place: Place) -> bytes:
+    return "/".join(map(str, place)).encode()

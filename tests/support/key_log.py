@@ -1,0 +1,27 @@
+"""The topic `key.events` in memory."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from sluicegate.processors.key_ledger import KeyEvent, Ledger, now_ms
+from sluicegate.streams.keys.store import KeyStore
+
+
+class MemoryKeyLog:
+    """One reader of a list that others may share."""
+
+    def __init__(self, events: list[KeyEvent]) -> None:
+        self._events, self._next = events, 0
+
+    def read(self) -> list[KeyEvent]:
+        found, self._next = self._events[self._next :], len(self._events)
+        return found
+
+    def write(self, event: KeyEvent) -> None:
+        self._events.append(event)
+
+
+def ledger_of(store: KeyStore, events: list[KeyEvent], clock: Callable[[], int] = now_ms) -> Ledger:
+    """What a key service has that starts with this store and this log."""
+    return Ledger(store, MemoryKeyLog(events), "default", b"m" * 32, clock)
