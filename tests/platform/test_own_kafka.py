@@ -25,7 +25,7 @@ from sluicegate.infra import admin
 from sluicegate.infra.jars import kafka_jars
 from sluicegate.infra.java import find_java
 from sluicegate.infra.plan.check import make_passwords
-from sluicegate.infra.plan.render import as_commands
+from sluicegate.infra.plan.render import as_commands, as_removal
 from sluicegate.infra.plan.wanted import Plan, tenant_plan
 from sluicegate.infra.quotas import quotas
 from sluicegate.streams.kafka.connection import await_broker
@@ -78,10 +78,10 @@ def _output(folder: Path, *words: str | Path, **variables: str) -> str:
 def test_kafkas_tools_make_what_up_would_make(
     apply: Apply, broker: RunningBroker, kafka_dir: Path, tmp_path: Path
 ) -> None:
-    """One topic and the gate's login, which has every kind of right; read back as the admin."""
+    """One topic and an enrolled gate's login, which has every kind of right. The script of `revoke` removes them."""
     ours = Settings(tenant="scripted", bootstrap=broker.bootstrap, run_dir=tmp_path, replication=1)
     theirs = ours.model_copy(update={"run_dir": kafka_dir})
-    whole, topic, login = tenant_plan(ours, []), "scripted.job.intents", "scripted.gate"
+    whole, topic, login = tenant_plan(ours, [], ["gate@g1"]), "scripted.job.intents", "scripted.gate@g1"
     plan = Plan({topic: whole.topics[topic]}, *whole.only([login])[1:])
     make_passwords(ours, plan)
     apply(as_commands(plan), ours.logins_path)
@@ -89,7 +89,9 @@ def test_kafkas_tools_make_what_up_would_make(
     until(lambda: set(map(admin._right, admin._bindings(client, [login]))) == set(plan.rights))
     assert {each.topic for each in admin.drift(theirs, client)} == whole.topics.keys() - {topic}
     assert quotas(theirs)[login] == plan.logins[login]
-    await_broker(kafka_config(ours, "gate"))
+    await_broker(kafka_config(ours, "gate@g1"))
+    apply(as_removal(plan), ours.logins_path)
+    until(lambda: not admin._bindings(client, [login]))
 
 
 @pytest.mark.campaign
