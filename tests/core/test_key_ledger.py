@@ -12,6 +12,7 @@ from key_log import MemoryKeyLog, ledger_of
 from waiting import until
 from world import World, agent_key, policy_files
 
+from sluicegate.cli.main import run
 from sluicegate.cli.operate.keys import restore
 from sluicegate.processors.gate.edits import applied
 from sluicegate.processors.key_ledger import KeyEvent, Ledger, now_ms
@@ -241,3 +242,10 @@ def test_edits_under_the_key_of_a_held_output_hold_no_gate() -> None:
     key_id = quarantine_key(job_key("default", "deployer", NOW_MS, "j"), "r").text
     unused: Any = None
     assert "held output" in str(applied(unused, unused, unused, seal_with(bytes(32), b"{}", bytes(16), key_id)))
+
+
+def test_a_new_store_replaces_no_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`keys new-store` makes one that the key service accepts, once."""
+    monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(tmp_path))
+    assert [run(["keys", "new-store"]) for _ in range(2)] == [0, 2]
+    assert (tmp_path / "keystore.db").stat().st_size

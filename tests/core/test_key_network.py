@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from test_key_service import SUPPORT, World, key_of, world
 
+from sluicegate.cli.main import run
 from sluicegate.processors.key_service import KeyService
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.keys import tls
@@ -79,13 +80,15 @@ def test_another_host_is_never_asked_in_clear_or_unchecked(tmp_path: Path) -> No
         elsewhere(tmp_path, 1, b"")
 
 
-def test_a_certificate_is_renewed_without_a_gap(world: World, tmp_path: Path) -> None:
+def test_a_certificate_is_renewed_without_a_gap(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Between the two steps clients accept the old and the new one; afterwards only the new one."""
     home = prepared(tmp_path / "home")
     with serving(world, home) as old:
-        tls.add_certificate(home, "keys")
+        monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(home.run_dir))
+        assert run(["keys", "certificate", "keys", "--switch"]) == 2
+        assert run(["keys", "certificate", "keys"]) == 0
         both = accepted(home)
-        tls.switch_certificate(home, "keys")
+        assert run(["keys", "certificate", "keys", "--switch"]) == 0
         with serving(world, home) as new:
             assert asked(elsewhere(tmp_path, old, both)) == asked(elsewhere(tmp_path, new, both))
         with pytest.raises(Unavailable, match="does not have the certificate"):
