@@ -123,7 +123,16 @@ check: $(DEV_STAMP) ## lint, format and types
 bench: $(STAMP) ## the figures of docs/figures.md; BENCH="jobs gate" measures only these
 	$(BIN)/python -m bench.main $(BENCH)
 
-campaign: $(DEV_STAMP) browser node tools ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
+.PHONY: faketime failures
+faketime:
+	@ls /usr/lib/*/faketime/libfaketimeMT.so.1 >/dev/null 2>&1 && command -v ip >/dev/null || \
+		{ apt-get update -qq && apt-get install -y -qq --no-install-recommends libfaketime iproute2 >/dev/null; } || \
+		{ echo 'the campaign of failures needs two packages: apt-get install libfaketime iproute2' >&2; exit 1; }
+
+failures: $(DEV_STAMP) faketime ## 30 failures of three brokers under load, as root (FAILURES="--rounds 2 hang" chooses)
+	$(BIN)/python tests/support/failure_rounds.py $(FAILURES)
+
+campaign: $(DEV_STAMP) faketime browser node tools ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
 	$(BIN)/python -m pytest tests --campaign $(TEST_FLAGS)
 
 .PHONY: opentofu release released-schemas

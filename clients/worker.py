@@ -47,7 +47,7 @@ from sluicegate.clients.handler.stopping import Answer
 from sluicegate.clients.jobs.keys import POOL_ANSWER_SEC_MAX, keyring_of
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, IndeterminateCommit, SluicegateError, StaleControl, Unavailable
-from sluicegate.streams.contract.engine import ControlSource, Out
+from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, ControlSource, Out
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.control.reader import ControlReader
@@ -63,8 +63,6 @@ SEEN_MAX: Final = 100_000
 """How many grant ids a worker remembers."""
 POLL_SEC: Final = 0.05
 BUSY_POLL_SEC: Final = 0.005  # while handlers run, because new grants wait for it
-ABORTING_SEC_MAX: Final = 30.0
-"""How long transactions may abort without a success in between."""
 AGAIN_SEC: Final = 1.0
 """How long a worker waits before it connects again. Connecting itself waits up to 30 s for Kafka."""
 PASSING: Final = (NothingWritten, StaleControl, Unavailable)

@@ -20,6 +20,8 @@ TRANSACTION_TIMEOUT_MS: Final = 10_000
 """Kafka aborts a transaction that is open for longer. Readers wait for that if its writer's host is lost."""
 AWAY_SEC_MAX: Final = 25.0
 """How long a process waits for a Kafka that it cannot use. Kafka needs about 10 s to replace a broker that died."""
+ABORTING_SEC_MAX: Final = 60.0
+"""How long transactions may fail in a row. Kafka itself waits 30 s for a broker that hangs before it ends one."""
 SESSION_TIMEOUT_MS: Final = 6_000
 """A process that Kafka does not hear from for this long loses its partitions to the other processes."""
 CLUSTER_SESSION_TIMEOUT_MS: Final = 18_000

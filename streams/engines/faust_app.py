@@ -161,13 +161,14 @@ def make_app(config: FaustConfig) -> faust.App:
         broker_client_id=f"{config.group}.{config.instance}",
         broker_session_timeout=SESSION_TIMEOUT_SEC,
         broker_heartbeat_interval=HEARTBEAT_SEC,
+        broker_request_timeout=SEND_SEC_MAX / 2,  # by default it waits 90 s for a broker that hangs
         broker_commit_interval=COMMIT_INTERVAL_SEC,
         consumer_group_instance_id=f"{config.group}.{config.instance}",
         consumer_auto_offset_reset="earliest",
         processing_guarantee="at_least_once",
         producer_acks=-1,
         producer_partitioner=murmur2_partitioner,
-        producer_request_timeout=SEND_SEC_MAX,
+        producer_request_timeout=SEND_SEC_MAX / 6,  # leaves time to try another broker
         store="memory://",
         datadir=str(config.state_dir),
         stream_wait_empty=False,  # else a stop waits for ever for records that a failed turn did not acknowledge

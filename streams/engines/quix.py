@@ -203,7 +203,7 @@ class QuixEngine(Generic[C]):
             self._status_due = 0.0
             return
         self._status = EngineStatus(
-            ready=True,
+            ready=app.failing_sec <= STILL_SEC_MAX,
             processed_count=self._processed_count,
             commit_count=app.commit_count,
             held_partitions=len(app.holding),

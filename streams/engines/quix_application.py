@@ -42,7 +42,7 @@ from quixstreams.processing import ProcessingContext
 from quixstreams.state.rocksdb import RocksDBStore
 
 from sluicegate.schemas.errors import KeysUnavailable
-from sluicegate.streams.contract.engine import AWAY_SEC_MAX, SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS, Out
+from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS, Out
 from sluicegate.streams.contract.topics import (
     DEFAULT_TENANT,
     FOR_EVER,
@@ -305,7 +305,7 @@ class StepApplication(QuixApplication):
             self._failing_since = 0.0
         except NothingWritten as error:
             self._failing_since = self._failing_since or time.monotonic()
-            if time.monotonic() - self._failing_since > AWAY_SEC_MAX:
+            if self.failing_sec > ABORTING_SEC_MAX:
                 raise
             log.warning("%d records are processed again: %s", len(self._open_rows), error)
             self._again.extendleft(reversed(self._open_rows))
@@ -354,6 +354,11 @@ class StepApplication(QuixApplication):
     def settled(self) -> bool:
         """Whether this instance has its partitions (perhaps none) and their state is recovered."""
         return self._assigned_once and not self._state_manager.recovery_required
+
+    @property
+    def failing_sec(self) -> float:
+        """For how long no transaction has succeeded; 0 if the last one did."""
+        return time.monotonic() - since if (since := self._failing_since) else 0.0
 
     def turn_began(self) -> None:
         """Note that the loop moves on."""

@@ -8,6 +8,7 @@
 - ``reviewer``: decides what is held as the output's own words say, says of sampled jobs what their ids say, and signs
   promotions off, under the name of its instance;
 - ``patient``: the gate on the engine as it is, which rests a moment inside each commit (so that a kill meets it there);
+- ``deadly``: the gate as it is, which suspends the process named in `victim_file` just before it asks for a commit;
 - ``at_least_once``: the gate with outputs committed by themselves, before offsets and state;
 - ``offsets_apart``: the gate with offsets committed by the consumer, before the transaction of the outputs.
 
@@ -25,7 +26,7 @@ import sys
 import threading
 import time
 import zlib
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -84,6 +85,17 @@ def resting_file(settings: Settings, instance: str) -> Path:
     return settings.run_dir / f"resting.{instance}"
 
 
+def victim_file(run_dir: Path) -> Path:
+    """Holds a process id until the deadly gate has suspended that process."""
+    return run_dir / "victim"
+
+
+def suspend(file: Path) -> None:
+    with suppress(FileNotFoundError, ValueError):
+        os.kill(int(file.read_text()), signal.SIGSTOP)
+        file.unlink()
+
+
 class Rest:
     """A moment between two things that belong together."""
 
@@ -96,7 +108,7 @@ class Rest:
         self._file.unlink(missing_ok=True)
 
 
-def make_patient(rest: Rest) -> None:
+def make_patient(rest: Callable[[], None]) -> None:
     """The engine as it is: offsets and outputs in one transaction, whose commit comes a moment later."""
     from sluicegate.streams.engines import quix_application
 
@@ -136,7 +148,11 @@ def make_at_least_once(rest: Rest) -> None:
     quix_application._Producer = Plain  # type: ignore[misc]  # as above
 
 
-VARIANTS: Final = {"patient": make_patient, "at_least_once": make_at_least_once, "offsets_apart": make_offsets_apart}
+VARIANTS: Final[dict[str, Callable[[Rest], None]]] = {
+    "patient": make_patient,
+    "at_least_once": make_at_least_once,
+    "offsets_apart": make_offsets_apart,
+}
 
 
 def run_worker(settings: Settings, instance: str) -> int:
@@ -261,7 +277,7 @@ def decide(reviewer: Reviewer, request_id: str, fate: str) -> None:
 def main() -> None:
     """Run the process that was asked for; it ends with its exit code."""
     parser = argparse.ArgumentParser()
-    parser.add_argument("kind", choices=("worker", "reviewer", *VARIANTS))
+    parser.add_argument("kind", choices=("worker", "reviewer", "deadly", *VARIANTS))
     parser.add_argument("--instance", required=True)
     options = parser.parse_args()
     settings = Settings()
@@ -269,7 +285,10 @@ def main() -> None:
         sys.exit(run_worker(settings, options.instance))
     if options.kind == "reviewer":
         sys.exit(run_reviewer(settings, options.instance))
-    VARIANTS[options.kind](Rest(resting_file(settings, options.instance)))
+    if options.kind == "deadly":
+        make_patient(lambda: suspend(victim_file(settings.run_dir)))
+    else:
+        VARIANTS[options.kind](Rest(resting_file(settings, options.instance)))
     sys.exit(run_processor("gate", settings, options.instance))
 
 

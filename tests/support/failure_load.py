@@ -1,0 +1,125 @@
+"""The steady load of the campaign of failures, as agents feel it, and a plain producer to compare with."""
+
+from __future__ import annotations
+
+import itertools
+import threading
+import time
+from collections import Counter
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from cluster import Cluster
+from confluent_kafka import KafkaError, Message, Producer
+from confluent_kafka.admin import NewTopic
+from waiting import until
+
+from sluicegate.cli.audit.verify import verify_live
+from sluicegate.clients.agent import Agent
+from sluicegate.clients.jobs.outcomes import Outcome
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import SluicegateError
+from sluicegate.schemas.events import Closed, Decision, Intent
+from sluicegate.streams.contract.partitioner import partition_for
+from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.kafka.connection import LOGGER
+from sluicegate.streams.log.reading import read_log
+from sluicegate.streams.settings import Settings
+
+AGENTS: Final = ("researcher", "deployer", "cleaner", "apprentice", "supporter")
+JOB_SEC_MAX: Final = 60.0
+PLAIN: Final = "plain"
+
+
+@dataclass
+class Job:
+    """When it was submitted; after how many seconds its agent had the decision and the result; what went wrong."""
+
+    job_id: str
+    began: float
+    decision_sec: float = 0.0
+    result_sec: float = 0.0
+    fault: str = ""
+
+
+class Load:
+    """Submits jobs to every partition at a fixed rate, whether or not earlier ones have ended. Nothing is retried."""
+
+    def __init__(self, cluster: Cluster, settings: Settings, jobs_per_sec: int) -> None:
+        self._jobs_per_sec = jobs_per_sec
+        self._settings = settings
+        names = {partition_for(name.encode(), settings.partitions): name for name in AGENTS}
+        assert len(names) == settings.partitions, names
+        self._agents = [Agent(settings, name) for name in names.values()]
+        admin = cluster.admin()
+        admin.create_topics([NewTopic(PLAIN, len(names))])[PLAIN].result(JOB_SEC_MAX)
+        self._plain = Producer({**cluster.connection, "enable.idempotence": True}, logger=LOGGER)
+        self.jobs: list[Job] = []
+        self._delivered: list[tuple[float, float]] = []
+        self._stop = threading.Event()
+        self._thread = threading.Thread(target=self._run, daemon=True)
+        self._thread.start()
+
+    def _run(self) -> None:
+        for partition, agent in itertools.cycle(enumerate(self._agents)):
+            if self._stop.wait(1 / self._jobs_per_sec):
+                return
+            job = Job(f"job-{len(self.jobs)}", time.monotonic())
+            self.jobs.append(job)
+            threading.Thread(target=_follow, args=(agent, job), daemon=True).start()
+            self._plain.produce(PLAIN, b"", partition=partition, on_delivery=partial(self._note, job.began))
+            self._plain.poll(0)
+
+    def _note(self, began: float, error: KafkaError | None, message: Message) -> None:
+        self._delivered.append((began, message.latency() or 0.0))
+
+    def await_flow(self) -> None:
+        """Wait until the jobs so far, and those of the next two seconds, have ended."""
+        count = len(self.jobs) + 2 * self._jobs_per_sec
+        until(lambda: sum(job.result_sec > 0 for job in self.jobs[:count]) == count, wait_sec=2 * JOB_SEC_MAX)
+        assert not any(job.fault for job in self.jobs), [job for job in self.jobs if job.fault][:3]
+
+    def silence(self, began: float, ended: float) -> tuple[float, float, float]:
+        """The longest waits that began in this time: for a decision, for a result, and of the plain producer."""
+        jobs = [job for job in self.jobs if began <= job.began <= ended]
+        plain = max((sec for at, sec in self._delivered if began <= at <= ended), default=0.0)
+        return max(job.decision_sec for job in jobs), max(job.result_sec for job in jobs), plain
+
+    def close(self) -> None:
+        """Submit no more, and wait for the rest."""
+        self._stop.set()
+        self._thread.join()
+        until(lambda: all(job.result_sec for job in self.jobs), wait_sec=3 * JOB_SEC_MAX)
+        self._plain.flush(JOB_SEC_MAX)
+        for agent in self._agents:
+            agent.close()
+
+    def faults(self, effects: Path) -> list[str]:
+        """All that was lost or done twice, by the agents, the handlers' own notes, the log and `verify`."""
+        codec = Codec(registry_for(""))
+        events = [codec.decode_or_none(record.value) for record in read_log(self._settings).records]
+        counts = Counter((type(e).__name__, e.job_id) for e in events if isinstance(e, Intent | Decision | Closed))
+        counts.update(("run", line.split()[0]) for file in effects.iterdir() for line in file.read_text().splitlines())
+        found = [f"{job.job_id}: {job.fault}" for job in self.jobs if job.fault]
+        for what, job in itertools.product(("Intent", "Decision", "run", "Closed"), self.jobs):
+            if counts[what, job.job_id] != 1:
+                found.append(f"{job.job_id}: {what} {counts[what, job.job_id]} times")
+        report = verify_live(self._settings)
+        if report.recomputed["Decision"] < len(self.jobs):
+            found.append(f"`verify` recomputed only {report.recomputed['Decision']} decisions")
+        return [*found, *map(str, report.faults)]
+
+
+def _follow(agent: Agent, job: Job) -> None:
+    try:
+        payload = {"report": job.job_id, "number": 0, "returns": "clean", "fate": ""}
+        pending = agent.submit("job.report.read", payload, job_id=job.job_id, confidence=0.9)
+        pending.decision(JOB_SEC_MAX)
+        job.decision_sec = time.monotonic() - job.began
+        ended = pending.result(JOB_SEC_MAX - job.decision_sec)
+        job.fault = "" if isinstance(ended, Outcome) and ended.succeeded else f"{pending.state}: {ended}"
+    except SluicegateError as error:
+        job.fault = f"{type(error).__name__}: {error}"
+    job.result_sec = time.monotonic() - job.began

@@ -1,0 +1,174 @@
+"""The campaign of failures on three brokers: ``python failure_rounds.py [--rounds N] [KIND ...]``.
+
+A failure lasts until jobs flow again in spite of it; only then it is mended. The exit code is 1 if a job was lost or
+done twice, a submit raised, `verify` found a fault, or an orderly stop of a broker ended a process. Times are printed
+and not judged, because they depend on the machine.
+"""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import os
+import signal
+import statistics
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from crash_process import effects_dir, victim_file
+from failure_world import SECOND, World, run
+from waiting import until
+
+APART: Final = "unshare --net --mount --pid --fork --kill-child --mount-proc"
+JUMP_SEC: Final = 20
+
+
+def rolling_restart(world: World) -> None:
+    for node in world.cluster.nodes:
+        node.restart()
+        world.cluster.await_whole()
+
+
+def stop(world: World) -> None:
+    world.leader().stop()
+    world.load.await_flow()
+
+
+def kill_leader(world: World) -> None:
+    world.leader().kill()
+    world.load.await_flow()
+
+
+def kill_coordinator(world: World) -> None:
+    """That of a gate's transactions, which dies with a commit that it has not answered."""
+    node, file = world.coordinator("__transaction_state", "gate.second"), victim_file(world.folder / "gate")
+    file.write_text(str(node.pid))
+    until(lambda: not file.exists())
+    node.kill()
+    world.load.await_flow()
+
+
+def kill_group_coordinator(world: World) -> None:
+    world.coordinator("__consumer_offsets", "gate").kill()
+    world.load.await_flow()
+
+
+def hang(world: World) -> None:
+    pid = world.leader().pid
+    os.kill(pid, signal.SIGSTOP)
+    world.load.await_flow()
+    os.kill(pid, signal.SIGCONT)
+
+
+def cut_broker(world: World) -> None:
+    _cut(world, world.leader().number)
+
+
+def cut_gate(world: World) -> None:
+    _cut(world, SECOND)
+
+
+def _cut(world: World, number: int) -> None:
+    """Packets vanish, and no connection is closed."""
+    run(f"ip link set host{number} nomaster")
+    world.load.await_flow()
+    run(f"ip link set host{number} master switch")
+
+
+def full_disk(world: World) -> None:
+    node = world.leader()
+    filler = node.folder / "data" / "filler"
+    with filler.open("wb", buffering=0) as file, suppress(OSError):
+        while True:
+            file.write(bytes(1 << 20))
+    until(lambda: not node.running, lambda: "Kafka did not stop on a full disk")
+    world.load.await_flow()
+    filler.unlink()
+
+
+def clock_jump(world: World) -> None:
+    """A broker's clock, which gives records their time, jumps ahead and back."""
+    for ahead_sec in (JUMP_SEC, 0):
+        world.set_clock(ahead_sec)
+        world.load.await_flow()
+        world.load.await_flow()
+
+
+ORDERLY: Final = (rolling_restart, stop)
+SUDDEN: Final = (kill_leader, kill_coordinator, kill_group_coordinator, hang, cut_broker, cut_gate, full_disk)
+KINDS: Final[dict[str, Callable[[World], None]]] = {kind.__name__: kind for kind in (*ORDERLY, *SUDDEN, clock_jump)}
+
+
+class Round(NamedTuple):
+    """One failure and its mending, and the processes that ended meanwhile."""
+
+    kind: str
+    began: float
+    ended: float
+    restarts: Counter[str]
+
+
+def say(line: str) -> None:
+    print(line, flush=True)  # noqa: T201  # this is its result
+
+
+def row(world: World, rounds: Sequence[Round]) -> str:
+    """Rounds of one kind as a row of the table: the median and the worst of each silence, in seconds."""
+    columns = zip(*[world.load.silence(each.began, each.ended) for each in rounds], strict=True)
+    times = " | ".join(f"{statistics.median(column):.1f} ({max(column):.1f})" for column in columns)
+    ended = ", ".join(name for each in rounds for name in each.restarts.elements()) or "none"
+    return f"| {rounds[0].kind} | {len(rounds)} | {times} | {ended} |"
+
+
+def campaign(folder: Path, kinds: Sequence[str], count: int, jobs_per_sec: int) -> list[str]:
+    """Run so many rounds, the kinds in turn; what was wrong."""
+    rounds: list[Round] = []
+    with ExitStack() as stack:
+        world = World(folder, stack, jobs_per_sec)
+        world.load.await_flow()
+        for kind in itertools.islice(itertools.cycle(kinds), count):
+            began, clock, before = time.monotonic(), time.strftime("%T"), world.restarts()
+            KINDS[kind](world)
+            world.heal()
+            rounds.append(Round(kind, began - 1, time.monotonic() - 1, world.restarts() - before))
+            say(f"{clock} {row(world, rounds[-1:])} load {os.getloadavg()[0]:.0f}")
+        world.load.close()
+        say("\n| failure | rounds | decision | result | plain producer | processes that ended |\n" + "|---" * 6 + "|")
+        for kind in dict.fromkeys(each.kind for each in rounds):
+            say(row(world, [each for each in rounds if each.kind == kind]))
+        world.supervisor.wait_ready()
+        faults = world.load.faults(effects_dir(world.settings))
+        faults += [f"{e.kind} ended {', '.join(e.restarts)}" for e in rounds if e.restarts and KINDS[e.kind] in ORDERLY]
+        say(f"\nlongest wait of a round in s: median (worst); {len(world.load.jobs)} jobs, {len(faults)} faults")
+    return faults
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("kinds", nargs="*", metavar="KIND", help=", ".join(KINDS))
+    parser.add_argument("--rounds", type=int, default=30)
+    parser.add_argument("--rate", type=int, default=5, help="jobs a second")
+    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
+    asked = parser.parse_args()
+    if unknown := set(asked.kinds) - set(KINDS):
+        parser.error(f"no failure is called `{unknown.pop()}`; there are {', '.join(KINDS)}")
+    if asked.inside is not None:
+        faults = campaign(asked.inside, asked.kinds or list(KINDS), asked.rounds, asked.rate)
+        sys.exit("\n".join(faults[:20]) or 0)
+    if os.geteuid():
+        parser.error("this needs root, to make namespaces with networks and disks of their own")
+    folder = tempfile.mkdtemp(prefix="sluicegate-failures-")
+    say(f"logs are in {folder}")
+    # The shell is the first process there, and collects those whose parents have ended.
+    inside = ["sh", "-c", '"$@"; exit', "sh", sys.executable, *sys.argv, "--inside", folder]
+    os.execvp("unshare", [*APART.split(), *inside])  # noqa: S606
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,164 @@
+"""The hosts of the campaign of failures: three brokers, one with all processors, one with a second gate and `outputs`.
+
+This changes networks and mounts, so it must run in namespaces of its own; `failure_rounds.py` sees to that.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import threading
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any, Final
+
+from cluster import Cluster, Host, Node
+from confluent_kafka import ElectionType, KafkaException
+from failure_load import Load
+from waiting import until
+
+from sluicegate.cli.policy.prepare import prepare
+from sluicegate.cli.printing.configuration import shipped_policies
+from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor, settings_environment
+from sluicegate.streams.keys.logins import DOOR
+
+HERE: Final = "10.26.0.254"
+SECOND: Final = 4
+"""The number of the second host of processors; the brokers have 1 to 3."""
+START_SEC_MAX: Final = 180.0
+COMMAND: Final = (sys.executable, "-m", "sluicegate.cli.main")
+
+
+def run(*commands: str) -> None:
+    for command in commands:
+        subprocess.run(command.split(), check=True)
+
+
+class Kept:
+    """A program that is started again whenever it ends."""
+
+    def __init__(self, command: Sequence[str], environment: Mapping[str, str], log: Path) -> None:
+        self.restarts = 0
+        self._closed = threading.Event()
+        self._given = command, {**os.environ, **environment}, log
+        self.process = self._spawn()
+        threading.Thread(target=self._keep, daemon=True).start()
+
+    def _spawn(self) -> subprocess.Popen[bytes]:
+        command, environment, log = self._given
+        with log.open("ab") as file:
+            return subprocess.Popen(command, env=environment, stdout=file, stderr=file)
+
+    def _keep(self) -> None:
+        while not self._closed.wait(0.5):
+            if self.process.poll() is not None:
+                self.restarts += 1
+                self.process = self._spawn()
+
+    def close(self) -> None:
+        self._closed.set()
+        self.process.kill()
+
+
+class World:
+    """Everything under load, with default settings, until ``stack`` ends it."""
+
+    def __init__(self, folder: Path, stack: ExitStack, jobs_per_sec: int) -> None:
+        self.folder = folder
+        run("mount -t tmpfs none /run", "ip link set lo up", "ip link add name switch type bridge")
+        run(f"ip address add {HERE}/24 dev switch", "ip link set switch up")
+        # Kafka looks up the name of its address at every login, and no name server answers here.
+        (folder / "hosts").write_text("127.0.0.1 localhost\n" + "".join(f"10.26.0.{n} host{n}\n" for n in range(255)))
+        run(f"mount --bind {folder}/hosts /etc/hosts")
+        self.set_clock(0)
+        self.cluster = Cluster(folder / "kafka", [self._host(number) for number in (1, 2, 3)])
+        for node in self.cluster.nodes:
+            (node.folder / "data").mkdir(parents=True)
+            run(f"mount -t tmpfs -o size=512m none {node.folder}/data")
+        stack.enter_context(self.cluster)
+        keys: dict[str, Any] = {"keys_host": HERE, "keys_port": 8443, "keys_url": f"https://{HERE}:8443"}
+        self.settings = prepare(self.cluster.settings(folder / "run", **keys), shipped_policies()).settings
+        self.supervisor = stack.enter_context(Supervisor(self.settings, (*PROCESSORS, WEB, DOOR)))
+        self.supervisor.start()
+        self.supervisor.wait_ready(START_SEC_MAX)
+        logs, second = self.settings.run_dir / "logs", self._host(SECOND)
+        special = (sys.executable, str(Path(__file__).with_name("crash_process.py")))
+        worker = (*special, "worker", "--instance", "1")
+        self.kept = {"worker": Kept(worker, settings_environment(self.settings), logs / "worker.log")}
+        for name, program in (("gate", (*special, "deadly")), ("outputs", (*COMMAND, "run", "outputs"))):
+            command = (*second.enter, *program, "--instance", "second")
+            self.kept[f"{name}.second"] = Kept(command, self._enrolled(name), logs / f"{name}.second.log")
+        for each in self.kept.values():
+            stack.callback(each.close)
+        self.await_members()
+        self.load = Load(self.cluster, self.settings, jobs_per_sec)
+        self.load.await_flow()
+
+    def _enrolled(self, name: str) -> dict[str, str]:
+        """The environment of a process that has one file and an empty run folder."""
+        file, environment = self.folder / f"{name}.yaml", os.environ | settings_environment(self.settings)
+        command = (*COMMAND, "enrol", name, "second", "--out", str(file))
+        subprocess.run(command, env=environment, check=True, stdout=subprocess.DEVNULL)
+        return {"SLUICEGATE_CONFIG": str(file), "SLUICEGATE_RUN_DIR": str(self.folder / name)}
+
+    def _host(self, number: int) -> Host:
+        """A network namespace at the switch. `set_clock` moves the clock of the third."""
+        name, address = f"host{number}", f"10.26.0.{number}"
+        run(f"ip netns add {name}", f"ip link add name {name} type veth peer name wire netns {name}")
+        run(f"ip link set {name} master switch up", f"ip -n {name} address add {address}/24 dev wire")
+        run(f"ip -n {name} link set wire up", f"ip -n {name} link set lo up")
+        library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
+        assert library is not None, "the campaign needs libfaketime; run `make faketime`"
+        clock = (
+            *("env", f"LD_PRELOAD={library}", f"FAKETIME_TIMESTAMP_FILE={self.folder}/clock"),
+            *("FAKETIME_CACHE_DURATION=1", "FAKETIME_DONT_FAKE_MONOTONIC=1", "FAKETIME_FORCE_MONOTONIC_FIX=0"),
+        )
+        return Host(address, ("nsenter", f"--net=/run/netns/{name}", *(clock if number == 3 else ())))
+
+    def set_clock(self, ahead_sec: int) -> None:
+        draft = self.folder / "clock.new"
+        draft.write_text(f"{ahead_sec:+}\n")
+        draft.replace(self.folder / "clock")
+
+    def restarts(self) -> Counter[str]:
+        """How often each process has ended so far."""
+        found = {f"{each.name}.{each.instance}": each.restarts + (not each.pid) for each in self.supervisor.status()}
+        return Counter(found | {name: each.restarts for name, each in self.kept.items()})
+
+    def leader(self) -> Node:
+        """The broker that leads most partitions."""
+        topics = self.cluster.admin().list_topics(timeout=30).topics.values()
+        counts = Counter(part.leader for topic in topics for part in topic.partitions.values())
+        return max(self.cluster.nodes, key=lambda node: counts[node.number])
+
+    def coordinator(self, topic: str, name: str) -> Node:
+        """The broker that coordinates a group or a transactional id; Kafka chooses by Java's hash of the name."""
+        parts = self.cluster.admin().list_topics(topic, timeout=30).topics[topic].partitions
+        hashed = sum(ord(char) * 31**at for at, char in enumerate(reversed(name)))
+        leader: int = parts[abs((hashed + 2**31) % 2**32 - 2**31) % len(parts)].leader
+        return self.cluster.nodes[leader - 1]
+
+    def await_members(self) -> None:
+        """Wait until both gates and both `outputs` have partitions."""
+        admin = self.cluster.admin()
+
+        def working() -> int:
+            with suppress(KafkaException):
+                groups = admin.describe_consumer_groups(["gate", "outputs"], request_timeout=5).values()
+                return sum(bool(each.assignment.topic_partitions) for one in groups for each in one.result().members)
+            return 0
+
+        until(lambda: working() == 4, lambda: f"see the logs in {self.settings.run_dir}", START_SEC_MAX)
+
+    def heal(self) -> None:
+        """Start what is missing and give each broker its partitions back, as Kafka would within five minutes."""
+        for node in self.cluster.nodes:
+            node.start()
+        self.cluster.await_whole()
+        admin = self.cluster.admin()
+        admin.elect_leaders(ElectionType.PREFERRED).result(START_SEC_MAX)
+        self.await_members()
+        self.load.await_flow()
