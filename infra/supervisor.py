@@ -48,6 +48,8 @@ UNUSABLE: Final = 2
 LOG_BYTES_MAX: Final = 8 * 1024 * 1024
 LOG_LINES_SHOWN: Final = 8
 _TICK_SEC: Final = 0.05
+TRIM_TICKS: Final = 100
+"""After how many ticks the size of each log is checked."""
 
 State = Literal["starting", "ready", "waiting", "failed", "stopped"]
 
@@ -241,7 +243,7 @@ class Supervisor:
                         self._spawn(child)
                     if ticks % 20 == 0:
                         self._end_if_still(child)
-                    if ticks % 100 == 0:
+                    if ticks % TRIM_TICKS == 0:
                         _trim(child.log)
 
     def _reap(self, child: _Child) -> None:

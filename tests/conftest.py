@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import gc
 import itertools
+from collections.abc import Iterator
 from pathlib import Path
 
 import effort
@@ -28,7 +30,8 @@ __all__ = [
 
 CAMPAIGN = Path(__file__).parent / "campaign"
 BROKER = Path(__file__).parent / "broker"
-FILES_BETWEEN = 3
+OBJECTS_BETWEEN_COLLECTIONS = 50_000
+"""With Python's 700, the garbage collector takes a quarter of a test process's time."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -39,6 +42,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Before any test module is loaded: some choose their cases then."""
     effort.whole = config.getoption("--campaign")
+    gc.set_threshold(OBJECTS_BETWEEN_COLLECTIONS)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _collected_garbage() -> Iterator[None]:
+    """Clients that a file left open go with it. What stays is modules and caches, which need no second look."""
+    yield
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -61,10 +73,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def in_turn(items: list[pytest.Item]) -> list[pytest.Item]:
-    """All tests of a file together; after each file of tests/broker some without a broker."""
+    """All tests of a file together; after each file of tests/broker some without a broker.
+
+    Files with a `site` come late: it runs until the end, and costs a tenth of a core even while nobody uses it.
+    """
     files: dict[bool, list[list[pytest.Item]]] = {True: [], False: []}
     for path, group in itertools.groupby(items, lambda item: item.path):
         files[path.is_relative_to(BROKER)].append(list(group))
+    files[True].sort(key=lambda file: any("site" in getattr(item, "fixturenames", ()) for item in file))
+    between = len(files[False]) // (len(files[True]) + 2)  # short files are left over, so all processes end together
     rest = iter(files[False])
-    mixed = [file for each in files[True] for file in (each, *itertools.islice(rest, FILES_BETWEEN))]
+    mixed = [file for each in files[True] for file in (each, *itertools.islice(rest, between))]
     return [item for file in (*mixed, *rest) for item in file]

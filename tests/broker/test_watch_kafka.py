@@ -108,7 +108,7 @@ class Desk:
     """Asks for timers as the desk does, in transactions, and reads every firing as the auditor may."""
 
     def __init__(self, settings: Settings) -> None:
-        self.settings = settings
+        self.settings, self._admin = settings, admin_client(settings)
         self.requests = physical(settings.tenant, "timer.requests")
         fired = physical(settings.tenant, "timer.fired.desk")
         login = login_of(settings, "desk")
@@ -150,23 +150,24 @@ class Desk:
 
     def forget_commits(self) -> None:
         """Delete the watch's group, once its session has ended: a static member does not leave when it stops."""
-        admin, group = admin_client(self.settings), login_of(self.settings, "watch")
-        deadline = time.monotonic() + WAIT_SEC_MAX
-        while True:
+        group = login_of(self.settings, "watch")
+
+        def deleted() -> bool:
             try:
-                admin.delete_consumer_groups([group])[group].result()
+                self._admin.delete_consumer_groups([group])[group].result()
             except KafkaException as error:
-                if error.args[0].code() != KafkaError.NON_EMPTY_GROUP or time.monotonic() > deadline:
+                if error.args[0].code() != KafkaError.NON_EMPTY_GROUP:
                     raise
-            else:
-                return
+                return False
+            return True
+
+        until(deleted, lambda: "the watch is still a member of its group", WAIT_SEC_MAX)
 
     def lag(self) -> int:
         """Records of `timer.requests` behind the watch's commits; a transaction's last marker counts as one."""
-        admin = admin_client(self.settings)
         tps = [TopicPartition(self.requests, partition) for partition in range(self.settings.partitions)]
         group = login_of(self.settings, "watch")
-        answers = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group, tps)])
+        answers = self._admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group, tps)])
         lag = 0
         for at in answers[group].result().topic_partitions:
             _, end = self._consumer.get_watermark_offsets(TopicPartition(at.topic, at.partition), timeout=10)

@@ -231,6 +231,7 @@ def test_settings_travel_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 def test_a_log_does_not_grow_for_ever(make: Make, settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
     """A long log is cut, one older part is kept."""
     monkeypatch.setattr(module, "LOG_BYTES_MAX", 10)
+    monkeypatch.setattr(module, "TRIM_TICKS", 2)
     found = make("good")
     log = settings.run_dir / "logs" / "good.0.log"
     until(lambda: log.with_suffix(".log.1").exists())

@@ -50,7 +50,7 @@ class Server:
 
         self.http = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.http.server_port}"
-        self.thread = threading.Thread(target=self.http.serve_forever, daemon=True)
+        self.thread = threading.Thread(target=self.http.serve_forever, args=(0.02,), daemon=True)
         self.thread.start()
 
     def close(self) -> None:
@@ -108,7 +108,7 @@ def test_a_server_that_is_away_is_named(server: Server) -> None:
     """The error says which server and what to do; nothing is read as something else."""
     server.close()
     server.http = ThreadingHTTPServer(("127.0.0.1", 0), BaseHTTPRequestHandler)
-    server.thread = threading.Thread(target=server.http.serve_forever, daemon=True)
+    server.thread = threading.Thread(target=server.http.serve_forever, args=(0.02,), daemon=True)
     server.thread.start()
     with pytest.raises(Unavailable, match="does not answer"):
         ServerRegistry(server.url).id_of("Intent")
