@@ -118,7 +118,10 @@ class ControlReader(Generic[S]):
         return max(0.0, (_clock() - self._fresh_until) * 1000 + self._config.age_ms_max)
 
     def current(self) -> S:
-        """The confirmed state; waits for it up to ``wait_sec_max``, then raises StaleControl."""
+        """The confirmed state; waits for it up to ``wait_sec_max``, then raises StaleControl.
+
+        Until the first state is confirmed, that time counts from the last command that was read.
+        """
         if time.clock_gettime(time.CLOCK_BOOTTIME) < self._fresh_until:
             return self._state
         return self._wait()
@@ -143,8 +146,11 @@ class ControlReader(Generic[S]):
     def _wait(self, asked_after: float = 0.0) -> S:
         deadline = _clock() + self._config.wait_sec_max
         confirmed = asked_after + self._config.age_ms_max / 1000
+        read = 0
         while True:
             now = _clock()
+            if not self._fresh_until and self._reached[COMMANDS] > read:  # a long first read that still gets on
+                read, deadline = self._reached[COMMANDS], now + self._config.wait_sec_max
             if now < self._fresh_until and confirmed <= self._fresh_until:
                 return self._state
             if self._failure is not None:

@@ -81,6 +81,19 @@ def test_nothing_is_judged_before_the_first_full_read(kafka_site: KafkaSite, rea
     assert reader().current() == tuple(f"pause {number}" for number in range(5))
 
 
+def test_a_long_first_read_is_waited_for(kafka_site: KafkaSite, reader: Make, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Logins make the topic grow. While the reader gets on, it may take longer than one wait."""
+    read: list[Record] = []
+
+    def slowly(state: State, record: Record) -> None:
+        read.append(record)
+        threading.Event().wait(0.05)  # whoever waits looks at the clock meanwhile
+
+    monkeypatch.setattr("sluicegate.streams.control.reader._clock", lambda: time.monotonic() + 5 * len(read))
+    kafka_site.produce_all([(COMMANDS, b"scope", b"pause")] * 6)
+    assert len(reader(slowly).current()) == 6
+
+
 def test_quiet_topics_stay_fresh(reader: Make) -> None:
     """Without any command ever the state is confirmed again and again."""
     found = reader(age_ms_max=500)
