@@ -115,6 +115,20 @@ $(TOOLS)/vault/bin/vault:
 test-platform: $(DEV_STAMP) browser tools ## the tests with other hosts and with the programs that operators use
 	$(TESTS) tests/platform $(TEST_FLAGS)
 
+tools: $(TOOLS)/helm/bin/helm $(TOOLS)/kubeconform $(TOOLS)/kubernetes.json
+
+$(TOOLS)/helm/bin/helm: | $(STAMP)
+	@micromamba create -q -y -p $(abspath $(TOOLS))/helm -c conda-forge kubernetes-helm=4.2.0 docker-compose=5.5.1 || \
+		{ echo 'the tests of deploy/ need micromamba, or links to helm and docker-compose in $(@D)' >&2; exit 1; }
+
+$(TOOLS)/kubeconform: | $(STAMP)
+	@GOBIN=$(abspath $(TOOLS)) go install github.com/yannh/kubeconform/cmd/kubeconform@v0.8.0
+
+# Kubernetes's own description of its objects, so that kubeconform downloads none.
+KUBERNETES := k8s.io/kubernetes@v1.34.3
+$(TOOLS)/kubernetes.json: | $(STAMP)
+	@go mod download $(KUBERNETES) && install -D -m 644 "$$(go env GOMODCACHE)/$(KUBERNETES)/api/openapi-spec/swagger.json" $@
+
 check: $(DEV_STAMP) ## lint, format and types
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .

@@ -1,0 +1,185 @@
+# Sluicegate with Kafka and ClickHouse on one machine. Each role has its own container, volume, login and key.
+# See docs/deploy.md. There is no password in this file: `secrets` makes them at the first start.
+name: sluicegate
+
+x-locked: &locked
+  image: ${IMAGE:-sluicegate}
+  pull_policy: never  # you build it; an image of this name in a registry is not ours
+  read_only: true
+  tmpfs: ["/tmp:mode=1777"]
+  cap_drop: [ALL]
+  security_opt: [no-new-privileges]
+  init: true
+
+x-process: &process
+  <<: *locked
+  restart: unless-stopped
+  stop_grace_period: 30s
+  environment: &enrolled
+    SLUICEGATE_CONFIG: /data/enrolment.yaml
+  depends_on:
+    init: {condition: service_completed_successfully}
+    kafka: {condition: service_healthy}
+  healthcheck: &health
+    test: [CMD, python, -c, "import urllib.request as r; r.build_opener(r.ProxyHandler({})).open('http://127.0.0.1:9400/ready')"]
+    interval: 10s
+    timeout: 10s
+    start_period: 5m
+
+x-policies: &policies
+  {type: bind, source: "${POLICIES:-./policies}", target: /policies, read_only: true, bind: {create_host_path: false}}
+
+x-all-volumes: &all-volumes
+  - ./first_start.py:/first_start.py:ro
+  - *policies
+  - admin:/data
+  - kafka:/hosts/kafka
+  - clickhouse-plan:/hosts/clickhouse-plan
+  - gate:/hosts/gate
+  - outputs:/hosts/outputs
+  - desk:/hosts/desk
+  - workflows:/hosts/workflows
+  - watch:/hosts/watch
+  - oversight:/hosts/oversight
+  - keys:/hosts/keys
+  - projector:/hosts/projector
+  - web:/hosts/web
+  - door:/hosts/door
+  - worker:/hosts/worker
+
+services:
+  # Runs once, as root and without a network, to give each volume to its user.
+  secrets:
+    <<: *locked
+    entrypoint: [python, /first_start.py, secrets]
+    user: "0:0"
+    cap_add: [CHOWN, DAC_OVERRIDE]
+    network_mode: none
+    volumes: *all-volumes
+
+  kafka:
+    image: ${KAFKA_IMAGE:-apache/kafka:4.3.1}
+    user: "1000:1000"
+    entrypoint:
+      - sh
+      - -ec
+      - |
+        test -e /kafka/data/meta.properties || /opt/kafka/bin/kafka-storage.sh @/kafka/format.txt >/dev/null
+        exec /opt/kafka/bin/kafka-server-start.sh /kafka/server.properties
+    restart: unless-stopped
+    stop_grace_period: 60s
+    volumes: [kafka:/kafka]
+    depends_on:
+      secrets: {condition: service_completed_successfully}
+    healthcheck: {<<: *health, test: [CMD, bash, -c, "</dev/tcp/kafka/9092"]}
+
+  # Its user `default` works only inside this container.
+  clickhouse:
+    image: ${CLICKHOUSE_IMAGE:-clickhouse/clickhouse-server:26.9}
+    restart: unless-stopped
+    volumes: [clickhouse:/var/lib/clickhouse, clickhouse-plan:/docker-entrypoint-initdb.d:ro]
+    depends_on:
+      secrets: {condition: service_completed_successfully}
+    healthcheck: {<<: *health, test: [CMD, bash, -c, "</dev/tcp/clickhouse/8123"]}
+
+  # Makes topics and logins, publishes the first policy, and enrols each role.
+  init:
+    <<: *locked
+    entrypoint: [python, /first_start.py, enrol]
+    volumes: *all-volumes
+    depends_on:
+      kafka: {condition: service_healthy}
+      clickhouse: {condition: service_healthy}
+
+  # The command line, with the tenant's own keys: docker compose run --rm admin verify
+  admin:
+    <<: *locked
+    profiles: [admin]
+    environment: {TMPDIR: /data}  # `verify` needs more room than memory has
+    volumes: [admin:/data, *policies]
+
+  gate:
+    <<: *process
+    command: [run, gate]
+    volumes: [gate:/data]
+  outputs:
+    <<: *process
+    command: [run, outputs]
+    volumes: [outputs:/data]
+  desk:
+    <<: *process
+    command: [run, desk]
+    volumes: [desk:/data]
+  workflows:
+    <<: *process
+    command: [run, workflows]
+    volumes: [workflows:/data]
+  watch:
+    <<: *process
+    command: [run, watch]
+    volumes: [watch:/data]
+  oversight:
+    <<: *process
+    command: [run, oversight]
+    volumes: [oversight:/data]
+  keys:
+    <<: *process
+    command: [run, keys]
+    volumes: [keys:/data]
+    environment:
+      <<: *enrolled
+      SLUICEGATE_KEYS_HOST: 0.0.0.0
+      SLUICEGATE_KEYS_PORT: 7443
+  projector:
+    <<: *process
+    command: [run, projector]
+    volumes: [projector:/data]
+    environment:
+      <<: *enrolled
+      SLUICEGATE_AUDIT_HOST: 0.0.0.0
+      SLUICEGATE_AUDIT_PORT: 7444
+  web:
+    <<: *process
+    command: [run, web]
+    volumes: [web:/data]
+    environment:
+      <<: *enrolled
+      SLUICEGATE_WEB_HOST: 0.0.0.0
+      SLUICEGATE_WEB_PORT: 8443
+      SLUICEGATE_WEB_TLS_CERT: /data/tls.crt
+      SLUICEGATE_WEB_TLS_KEY: /data/tls.key
+    ports: ["127.0.0.1:8443:8443"]
+  door:
+    <<: *process
+    command: [run, door]
+    volumes: [door:/data]
+    environment:
+      <<: *enrolled
+      SLUICEGATE_DOOR_HOST: 0.0.0.0
+      SLUICEGATE_DOOR_PORT: 8444
+      SLUICEGATE_DOOR_TLS_CERT: /data/tls.crt
+      SLUICEGATE_DOOR_TLS_KEY: /data/tls.key
+    ports: ["127.0.0.1:8444:8444"]
+
+  # Replace it with your own.
+  worker:
+    <<: *process
+    entrypoint: [python, /worker.py]
+    volumes: [worker:/data, ./worker.py:/worker.py:ro]
+
+volumes:
+  admin:
+  kafka:
+  clickhouse:
+  clickhouse-plan:
+  gate:
+  outputs:
+  desk:
+  workflows:
+  watch:
+  oversight:
+  keys:
+  projector:
+  web:
+  door:
+  worker:
