@@ -78,7 +78,9 @@ def test_a_job_is_decided_run_and_verified() -> None:
     assert json.loads(shell(FIRST_JOB))["output"] == {"echo": {"name": "sales"}}
     assert re.search(r"\d\d rows in ClickHouse compared.*\nclean", shell(CHECK))
     with client("web", 8443) as page:
-        assert page.get(re.findall(r"https://\S+", shell(LOGIN))[0], follow_redirects=True).is_success
+        origin, code = re.findall(r"(https://\S+)/login\?code=(\S+)", shell(LOGIN))[0]
+        page.post("/login", data={"code": code}, headers={"Origin": origin})
+        assert "job.report.read" in page.get("/jobs/first").text
 
 
 @pytest.mark.usefixtures("token")

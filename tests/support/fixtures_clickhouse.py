@@ -69,11 +69,11 @@ def _container() -> Iterator[str]:
     release = ".".join(str(chdb.engine_version).split(".")[:2])
     container = (
         DockerContainer(f"clickhouse/clickhouse-server:{release}")
-        .with_kwargs(ports={"8123/tcp": (HOST, port)})
         .with_env("CLICKHOUSE_USER", "sluicegate")
         .with_env("CLICKHOUSE_PASSWORD", password)
         .waiting_for(HttpWaitStrategy(8123, "/ping").with_startup_timeout(60))
     )
+    container.ports["8123/tcp"] = (HOST, port)  # type: ignore[assignment]  # passed on to Docker: this machine only
     with container:
         yield f"clickhouse://sluicegate:{password}@{HOST}:{port}"
 
