@@ -21,7 +21,7 @@ x-process: &process
     init: {condition: service_completed_successfully}
     kafka: {condition: service_healthy}
   healthcheck: &health
-    test: [CMD, python, -c, "import urllib.request as r; r.build_opener(r.ProxyHandler({})).open('http://127.0.0.1:9400/ready')"]
+    test: no_proxy=* python -c "from urllib.request import urlopen; urlopen('http://127.0.0.1:9400/ready')"
     interval: 10s
     timeout: 10s
     start_period: 5m
