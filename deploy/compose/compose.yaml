@@ -14,7 +14,7 @@ x-locked: &locked
 x-process: &process
   <<: *locked
   restart: unless-stopped
-  stop_grace_period: 30s
+  stop_grace_period: 45s
   environment: &enrolled
     SLUICEGATE_CONFIG: /data/enrolment.yaml
   depends_on:

@@ -20,7 +20,8 @@ defaults:
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 1Gi}
-  terminationGracePeriodSeconds: 30
+  # A worker gives its jobs 30 seconds to finish.
+  terminationGracePeriodSeconds: 45
   serviceAccountName: ""
   podAnnotations: {}
   nodeSelector: {}
