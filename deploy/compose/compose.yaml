@@ -95,7 +95,9 @@ services:
   admin:
     <<: *locked
     profiles: [admin]
-    environment: {TMPDIR: /data}  # `verify` needs more room than memory has
+    environment:
+      SLUICEGATE_DOOR_URL: https://localhost:8444
+      TMPDIR: /data  # `verify` needs more room than memory has
     volumes: [admin:/data, *policies]
 
   gate:

@@ -32,7 +32,6 @@ SETTINGS: Final = {
     "keys_url": "https://keys:7443",
     "audit_url": "https://projector:7444",
     "web_url": "https://localhost:8443",
-    "door_url": "https://localhost:8444",
 }
 
 
