@@ -41,7 +41,7 @@ configure() {
 
 python_image() {
 	local root=$folder/debian trusted=/etc/ssl/certs/ca-certificates.crt
-	test -d "$root" || debootstrap --variant=minbase --include=python3-venv,ca-certificates bookworm "$root"
+	test -d "$root" || debootstrap --variant=minbase --include=python3,python3-venv,ca-certificates bookworm "$root"
 	cp "${SSL_CERT_FILE:-$trusted}" "$root$trusted"
 	tar -C "$root" --exclude=./var/{cache,lib}/apt --exclude=./usr/share/{doc,locale,man} -c . |
 		podman import -q -c "ENV SSL_CERT_FILE=$trusted" -c "ENV PATH=/usr/sbin:/usr/bin" - localhost/python
