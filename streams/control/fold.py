@@ -84,6 +84,8 @@ LEVELS_MAX: Final = 100_000
 """Maximum number of agents whose level operators set."""
 ACTIVATED_MAX: Final = 100
 """Number of earlier activations that are remembered; older snapshots can be published again."""
+ID_CHARS_MAX: Final = 1_000
+"""How much of a command's id a gate repeats. A writer could otherwise make that answer too large for Kafka."""
 
 
 class ControlFold:
@@ -134,7 +136,7 @@ class ControlFold:
             code = "bad_digest"
         if code is None and state.snapshot(event.digest, event.name) is not None:
             code = "repeated"
-        folded = Folded(event.digest, code is None, code)
+        folded = Folded(event.digest[:ID_CHARS_MAX], code is None, code)
         if code is not None:
             return msgspec.structs.replace(state, last_snapshot=folded)
         snapshot = Snapshot(event.name, event.digest, event.documents, record.timestamp_ms)
@@ -354,16 +356,22 @@ def is_used(state: ControlState, event: Command | TokenChanged) -> bool:
 
 
 def _seen_name(event: Command | TokenChanged) -> str:
-    """The key under which a command id is remembered: operators share their ids, each person has their own."""
-    return f"{event.by if event.by.startswith('person/') else 'operator'} {event.command_id}"
+    """The key under which a command id is remembered: operators share their ids, each person has their own.
+
+    Pages have their own, too: workers check their commands, but not those that people sign themselves.
+    """
+    if not event.by.startswith("person/"):
+        return f"operator {event.command_id}"
+    on_page = isinstance(event, Command) and event.kind in SWITCHES
+    return f"{PAGE if on_page else event.by} {event.command_id}"
 
 
 def _refused(state: ControlState, command_id: str, code: str) -> ControlState:
-    return msgspec.structs.replace(state, last=Folded(command_id, False, code))
+    return msgspec.structs.replace(state, last=Folded(command_id[:ID_CHARS_MAX], False, code))
 
 
 def _took(state: ControlState, command_id: str, code: str | None = None, **changes: Any) -> ControlState:
-    return msgspec.structs.replace(state, last=Folded(command_id, True, code), **changes)
+    return msgspec.structs.replace(state, last=Folded(command_id[:ID_CHARS_MAX], True, code), **changes)
 
 
 def _scoped(state: ControlState, record: Record, event: Command) -> ControlState:
@@ -385,7 +393,8 @@ def _scoped(state: ControlState, record: Record, event: Command) -> ControlState
         changes["glasses"] = tuple(glass for glass in state.glasses if glass.scope not in ended)
     elif event.kind == "resume":
         changes["pauses"] = tuple(scope for scope in state.pauses if scope != event.scope)
-        changes["unknown_at"] = None if event.reason == IGNORE else state.unknown_at
+        if event.reason == IGNORE and event.by.startswith("operator/"):
+            changes["unknown_at"] = None
     elif event.kind == "set_level":
         kind, _, agent_id = event.scope.partition(":")
         if kind != "agent" or event.level is None or not 0 <= event.level <= LEVEL_MAX:

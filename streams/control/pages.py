@@ -19,6 +19,7 @@ PAGE: Final = "web/web"
 SWITCHES: Final = ("pause", "resume", "stop", "revoke")
 """The only commands that a page can give."""
 LOGINS_MAX: Final = 10_000
+"""Those of revoked pages do not count: a thief may have made them up."""
 LOGIN_BYTES_MAX: Final = 8_192
 LOGIN_KEPT_MS: Final = 30 * DAY_MS
 """An expired login is kept this long, so that an approval can wait for the second one."""
@@ -39,7 +40,7 @@ def logins_after(
     known = kept.get(event.subject)
     if known is not None and event.checked_at_ms <= known.said.checked_at_ms:
         return "repeated"  # a copy of an older record must not bring a group back
-    if known is None and len(kept) >= LOGINS_MAX:
+    if known is None and sum(state.members[each.member_id].counts(None) for each in kept.values()) >= LOGINS_MAX:
         return "too_many_logins"
     return {**kept, event.subject: Login(event, member_id, min(event.checked_at_ms, record.timestamp_ms))}
 

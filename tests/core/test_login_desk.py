@@ -15,8 +15,10 @@ from sluicegate.policies.changes.difference import difference
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.events import Command, MemberRevoked, Threshold
+from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX
+from sluicegate.streams.control import pages
 from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState
+from sluicegate.streams.control.state import COMMANDS, IGNORE, SNAPSHOTS, ControlState
 
 VALID_MS = 8 * 3_600_000
 WEEK_SEC = 7 * 86_400
@@ -242,3 +244,43 @@ def test_groups_staff_rules_but_give_no_sign_off_and_owners_must_be_listed() -> 
 def test_a_change_of_the_mapping_shows_in_the_difference(edit: Edit, begins: str) -> None:
     """Those who sign it off see what allows more."""
     assert difference(bundle(), bundle(edit))[0].startswith(begins)
+
+
+def test_no_record_makes_the_answer_of_a_gate_too_large_to_write() -> None:
+    """A gate that cannot write it ends, and tries the same at its next start. A Kafka password would be enough."""
+    company = Company()
+    event = Command(command_id="x" * (MESSAGE_BYTES_MAX - 120), kind="pause", scope="", by="")
+    company.plain(COMMANDS, "", event)
+    last = company.state().last
+    assert last is not None
+    assert len(last.command_id) < MESSAGE_BYTES_MAX // 100
+
+
+def test_a_page_cannot_pause_the_workers_alone() -> None:
+    """Workers do not know which ids a person's own key has used. `control show` would not list such a pause."""
+    company = Company(reviewers(may_pause=True))
+    event = Command(command_id="used", kind="break_glass", scope="everything", by="person/bob")
+    company.control(SIGNERS["bob"], event)
+    company.control(on_page(event.by), msgspec.structs.replace(event, kind="pause"))
+    records = [*company.log.records(SNAPSHOTS), *company.log.records(COMMANDS)]
+    worker = reduce(ControlFold(CODEC, TENANT, company.trusted), records, ControlState())
+    assert worker.pauses == company.state().pauses
+
+
+def test_a_page_cannot_make_processes_ignore_an_operator() -> None:
+    """Its `resume` leaves a command that this version cannot read in force."""
+    company = Company(reviewers(may_pause=True))
+    before = msgspec.structs.replace(company.state(), unknown_at=0)
+    event = Command(command_id="c", kind="resume", scope="everything", reason=IGNORE, by="person/bob")
+    assert company.control(on_page(event.by), event) is None
+    assert company.fold(before, company.log.records(COMMANDS)[-1]).unknown_at == 0
+
+
+def test_the_logins_of_a_revoked_page_take_no_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A thief could otherwise keep new people out for 30 days."""
+    monkeypatch.setattr(pages, "LOGINS_MAX", 1)
+    company = Company()
+    assert [company.log_in("made-up"), company.log_in("u-1", "ops")] == [None, "too_many_logins"]
+    company.control(FIRST_OPERATOR, MemberRevoked(command_id="c", member_id=MEMBER, by=FIRST_OPERATOR.key_id))
+    company.enrol("page-new")
+    assert company.log_in("u-1", "ops", by=on_page("web/web", "page-new")) is None
