@@ -21,10 +21,10 @@ from prometheus_client import Counter, Histogram
 
 from sluicegate.processors.key_ledger import Ledger, now_ms
 from sluicegate.schemas.errors import BadInput, KeyErased, NoSuchKey, SealingError, SluicegateError
-from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.key_ids import KeyId, month_of, parse_key_id, request_digits
 from sluicegate.streams.keys.folder import write_private
-from sluicegate.streams.keys.identity import AHEAD_MAX_MS, STALE_AFTER_MS, Keys, principal_of
+from sluicegate.streams.keys.identity import AHEAD_MAX_MS, MEMBER_MARK, STALE_AFTER_MS, Keys, principal_of
 from sluicegate.streams.keys.request import (
     BODY_BYTES_MAX,
     ENDPOINT_FILE,
@@ -111,6 +111,8 @@ class KeyAnswers:
             return StoreCopy(self._ledger.backup())
         if question.verb != "erase":
             return self._key(kind, name, question)
+        if MEMBER_MARK in asked.by:  # neither `revoke` nor a backup undoes what a thief has erased
+            raise KeyRefused("not_yours", "an enrolled operator may not erase; do it on the host that enrolled you")
         if question.erasure is None:
             raise KeyRefused("malformed", "the request does not say what to erase")
         return Erased(self._ledger.erase(question.erasure, asked.by))
@@ -174,6 +176,8 @@ class KeyAnswers:
 
 
 def _check_pool(name: str, key_id: KeyId, question: KeyQuestion) -> None:
+    if name == AGENT_POOL:  # a door reads the results of all agents, also of those without a token
+        raise KeyRefused("not_yours", f"pool `{name}` gets no keys; a door asks in the name of the agent")
     if key_id.request or question.create:
         raise KeyRefused(
             "not_yours", f"`{question.key_id}` is not the key of a job, and pool `{name}` gets no other keys"

@@ -46,7 +46,7 @@ POOL, MONITOR = Ed25519Signer("pool/default", b"p" * 32), Ed25519Signer("monitor
 SERVICES = {
     name: HmacKey(f"{name}/{name}", name.encode() * 8)
     for name in "gate outputs workflows auditor operator desk".split()
-}
+} | {"door": HmacKey("pool/agent-itself#door", b"d" * 32), "on call": HmacKey("operator/ida#ida", b"i" * 32)}
 VERIFIERS: dict[str, Verifier] = {
     SUPPORT.key_id: SUPPORT,
     **{signer.key_id: signer for signer in SERVICES.values()},
