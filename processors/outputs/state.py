@@ -51,6 +51,8 @@ class Attempt(msgspec.Struct, kw_only=True):
     attempt: int
     job_hash: str
     topic: str
+    pool: str = ""
+    """Empty if an earlier build wrote the entry."""
     worker_id: str | None = None
     lease_until_ms: int = 0
     report_within_ms: int = 0

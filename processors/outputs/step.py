@@ -47,6 +47,7 @@ from sluicegate.schemas.events import (
     TimerFired,
 )
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.streams.keys.identity import KEY_ID, MEMBER_MARK, principal_of
 
 UNDER_WAY_MS_MAX: Final = 60_000
 """How long after the end or the revocation of its grant a correct worker's start may still reach the log.
@@ -92,6 +93,8 @@ class Parked(msgspec.Struct, kw_only=True):
     events: list[bytes] = []
     appended_ms: list[int] = []
     """When each was appended. Events that an earlier build parked have no time; they come first."""
+    pools: dict[int, str] = {}
+    """The pool of each enrolled host that signed one, by its place in ``events``."""
 
 
 def addressed(topic: str, event: Event) -> bool:
@@ -119,6 +122,7 @@ def on_granted(turn: Turn, event: Granted) -> None:
         attempt=event.attempt,
         job_hash=event.job_hash,
         topic=event.topic,
+        pool=event.pool,
         run_id=event.run_id,
         correlation_id=event.correlation_id,
         began_by=event.began_by,
@@ -145,11 +149,11 @@ def _unpark(turn: Turn, job_id: str, attempt: Attempt) -> None:
     turn.drop(name)
     turn.card.parked -= len(parked.events)
     unknown = [0] * (len(parked.events) - len(parked.appended_ms))
-    for raw, appended_ms in zip(parked.events, [*unknown, *parked.appended_ms], strict=True):
+    for at, (raw, appended_ms) in enumerate(zip(parked.events, [*unknown, *parked.appended_ms], strict=True)):
         event = turn.codec.decode(raw)
         if not isinstance(event, WORKER_EVENTS):
             raise InvariantBroken("a parked event is not a worker's; run `sluicegate verify`")
-        on_worker_event(turn, event, appended_ms)
+        on_worker_event(turn, event, appended_ms, parked.pools.get(at, ""))
 
 
 # --- what workers send
@@ -157,11 +161,16 @@ def _unpark(turn: Turn, job_id: str, attempt: Attempt) -> None:
 
 def on_worker(turn: Turn, event: WorkerEvent) -> None:
     """Handle a worker's event when it comes."""
-    on_worker_event(turn, event, turn.record.timestamp_ms)
+    key_id = dict(turn.record.headers).get(KEY_ID, b"").decode()
+    on_worker_event(turn, event, turn.record.timestamp_ms, principal_of(key_id)[1] if MEMBER_MARK in key_id else "")
 
 
-def on_worker_event(turn: Turn, event: WorkerEvent, appended_ms: int) -> None:
-    """Match a worker's event with the current attempt. Park it if it is early; refuse it if it has no grant."""
+def on_worker_event(turn: Turn, event: WorkerEvent, appended_ms: int, pool: str) -> None:
+    """Match a worker's event with the current attempt. Park it if it is early; refuse it if it has no grant.
+
+    ``pool`` is that of the enrolled host that signed it. It is empty for a key of the run folder, which may report for
+    any pool, so that older logs are replayed as they were judged.
+    """
     if turn.key != event.agent_id:
         refuse(turn, event, "misrouted", f"written under key `{turn.key}`; use the agent's id as key")
         return
@@ -188,12 +197,14 @@ def on_worker_event(turn: Turn, event: WorkerEvent, appended_ms: int) -> None:
         if _must_be_known(turn, event):
             refuse(turn, event, "no_grant", f"there is no grant for attempt {event.attempt} of job `{event.job_id}`")
         else:
-            _park(turn, event, appended_ms)
+            _park(turn, event, appended_ms, pool)
     elif event.attempt < attempt.attempt:
         code = "taken" if attempt.report_within_ms and isinstance(event, Started) else "late"
         refuse(turn, event, code, f"attempt {attempt.attempt} is the current one; this one is over", incident=False)
     elif event.grant_id != attempt.grant_id:
         refuse(turn, event, "no_grant", f"`{event.grant_id}` is not the grant of this attempt")
+    elif pool and attempt.pool not in ("", pool):
+        refuse(turn, event, "wrong_signer", f"signed for pool `{pool}`, but the grant is for pool `{attempt.pool}`")
     else:
         _meet(turn, event, attempt, appended_ms)
 
@@ -204,7 +215,7 @@ def _must_be_known(turn: Turn, event: WorkerEvent) -> bool:
     return claimed is not None and claimed <= turn.card.granted_seq
 
 
-def _park(turn: Turn, event: WorkerEvent, appended_ms: int) -> None:
+def _park(turn: Turn, event: WorkerEvent, appended_ms: int, pool: str = "") -> None:
     settings = turn.control.settings
     if turn.card.parked >= settings.parked_max:
         refuse(
@@ -219,6 +230,8 @@ def _park(turn: Turn, event: WorkerEvent, appended_ms: int) -> None:
     if parked is None:
         parked = Parked(until_ms=turn.at_ms + settings.unmatched_wait_sec * 1000 // 2)
         turn.arm(name, parked.until_ms)
+    if pool:
+        parked.pools[len(parked.events)] = pool
     parked.events.append(turn.codec.encode(event))
     parked.appended_ms.append(appended_ms)
     turn.card.parked += 1

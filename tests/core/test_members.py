@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, get_args
 
 import pytest
-from world import CODEC, OPERATOR, OPERATORS, PEOPLE, TENANT, World
+from world import CODEC, OPERATOR, OPERATORS, PEOPLE, TENANT, World, ids
 
 from sluicegate.cli.operate.enrol import Role
 from sluicegate.cli.operate.run import Processor
@@ -18,7 +18,7 @@ from sluicegate.clients.grants.grants import signature_fault
 from sluicegate.processors.turn.control import Control
 from sluicegate.processors.verify.evidence import evidence_of
 from sluicegate.schemas.errors import BadInput, LoginRefused
-from sluicegate.schemas.events import Command, Decision, MemberEnrolled, MemberRevoked, Refused, TokenChanged
+from sluicegate.schemas.events import Command, Decision, MemberEnrolled, MemberRevoked, Refused, Started, TokenChanged
 from sluicegate.streams.control.members import until_revoked
 from sluicegate.streams.control.state import COMMANDS, ControlState
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, without_member
@@ -135,6 +135,24 @@ def test_workers_and_verify_take_the_grants_of_an_enrolled_gate_until_a_second_a
         assert (signature_fault(grant, TENANT, {}, world.state().members) is None) == taken
         assert (not world.verified().faults) == taken
         world.log.advance(1_000)
+
+
+@pytest.mark.parametrize("early", [False, True])
+@pytest.mark.parametrize(("role", "pool"), [("worker", "default"), ("worker", "other"), ("door", "agent-itself")])
+def test_a_member_reports_only_for_grants_of_its_own_pool(role: str, pool: str, early: bool) -> None:
+    """The id of a grant is no secret: a door reads it, and it can be computed before the grant exists."""
+    world, rehearsal = Hosts(), Hosts()
+    world.enrol(role, pool)
+    rehearsal.submit("j", "job.a.read")
+    (grant,) = rehearsal.grants("j")
+    if not early:
+        world.submit("j", "job.a.read")
+    started = Started(**ids(grant), pool="default", worker_id="w", job_hash=grant.job_hash, granted_seq=99)
+    world.signed(host(f"pool/{pool}"), "job.starts", grant.agent_id, started)
+    world.run()
+    if early:
+        world.submit("j", "job.a.read")
+    assert [each.code for each in world.events("job.results", Refused)] == ["wrong_signer"] * (pool != "default")
 
 
 def test_an_enrolled_operator_pauses_but_does_not_enrol() -> None:
