@@ -10,7 +10,6 @@ from sluicegate.infra.admin import (
     admin_client,
     check_drift,
     ensure_acls,
-    ensure_members,
     ensure_topics,
     ensure_users,
     known_pools,
@@ -18,7 +17,7 @@ from sluicegate.infra.admin import (
 from sluicegate.infra.broker import EmbeddedBroker
 from sluicegate.infra.quotas import ensure_quotas
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.keys.logins import ADMIN, BROKER, load_logins, member_logins, new_password, save_logins
+from sluicegate.streams.keys.logins import ADMIN, BROKER, load_logins, new_password, save_logins
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -63,4 +62,3 @@ def ensure_tenant(settings: Settings, agents: Iterable[str] = ()) -> None:
     ensure_quotas(ready, logins)  # before the logins, so that none is ever without a quota
     ensure_users(ready, logins, client)
     ensure_acls(ready, agents, client)
-    ensure_members(ready, member_logins(ready), client)

@@ -25,7 +25,15 @@ from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.enrolment import KAFKA_CA, OWN_KEY, SALTS, member_login
 from sluicegate.streams.keys.identity import Ed25519Signer, agent_secret
-from sluicegate.streams.keys.logins import OPERATOR, load_logins, login_of, new_password, save_logins
+from sluicegate.streams.keys.logins import (
+    OPERATOR,
+    forget_logins,
+    load_logins,
+    login_of,
+    new_password,
+    revoked_logins,
+    save_logins,
+)
 from sluicegate.streams.keys.members import SIGNS_FOR, Member, consent_message
 from sluicegate.streams.log.reading import log_topics
 from sluicegate.streams.settings import Settings
@@ -79,6 +87,9 @@ def drafted(settings: Settings, state: ControlState, role: str, name: str, subje
     """A new key and password for a host. Raises BadInput for a name in use, an unknown subject or a missing file."""
     control, pools = Control(state, settings.tenant, None, {}), list(settings.pools)
     _check(control, pools, role, name, subject)
+    if any((each.role, each.name) == (role, name) for each in revoked_logins(settings, state.members).values()):
+        # Afterwards that command would end the new host, and leave the old login.
+        raise BadInput(f"the revoked `{name}` still has its Kafka login; run `sluicegate revoke {role} {name}` first")
     # The digits make a new login, too: open connections of a revoked one must not get their rights back.
     member_id, seed = f"{re.sub('[^A-Za-z0-9]', '-', name)}-{secrets.token_hex(3)}", secrets.token_bytes(keys.KEY_BYTES)
     public = base64.b64encode(Ed25519Signer("", seed).public()).decode()
@@ -179,8 +190,8 @@ def add_login(settings: Settings, new: Draft) -> bool:
 def remove_login(settings: Settings, member_id: str, member: Member) -> str:
     """Forget a host's login and delete it in Kafka. Without the right to, returns the script that does it."""
     user = member_login(member.role, member.subject, member_id)
-    login, known = login_of(settings, user), load_logins(settings.logins_path)
-    save_logins(settings.logins_path, {name: password for name, password in known.items() if name != login})
+    login = login_of(settings, user)
+    forget_logins(settings, [login])
     if not administered(settings):
         return as_removal(members_plan(with_all_pools(settings), [user]))
     admin.remove_logins(settings, [login])

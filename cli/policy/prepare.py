@@ -16,7 +16,7 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.streams.keys import folder as keys
-from sluicegate.streams.keys.logins import OPERATOR, member_logins
+from sluicegate.streams.keys.logins import OPERATOR, forget_logins, member_logins, revoked_logins
 from sluicegate.streams.keys.tls import make_service_secrets
 
 if TYPE_CHECKING:
@@ -87,12 +87,32 @@ def prepare(settings: Settings, folder: Path, operator: str = OPERATOR, *, keep:
             make_tenant(ready, _agents(policy))
         elif unknown:
             make_tenant(ready, _agents(policy))
+        _update_members(ready, state)
         activated = activate_if_new(ready, state, bundle, folder, operator)
     except BaseException:
         if broker is not None:
             broker.stop()
         raise
     return Prepared(settings=ready, broker=broker, bundle=bundle, policy=policy, activated=activated)
+
+
+def _update_members(settings: Settings, state: ControlState) -> None:
+    """Give enrolled hosts their rights. The log says who is revoked: the logins file may come from a backup."""
+    from sluicegate.cli.printing.output import Output
+    from sluicegate.infra import admin
+    from sluicegate.infra.plan.check import administered
+
+    ours = administered(settings)
+    for login, member in revoked_logins(settings, state.members).items():
+        if ours:
+            admin.remove_logins(settings, [login])
+        else:
+            Output(as_json=False).note(f"warning: `{member.name}` is revoked; have its Kafka login `{login}` deleted")
+        forget_logins(settings, [login])
+    if ours and (members := member_logins(settings)):
+        client = admin.admin_client(settings)
+        pools = tuple(admin.known_pools(settings, client))
+        admin.ensure_members(settings.model_copy(update={"pools": pools}), members, client)
 
 
 def _with_keys(settings: Settings, policy: CompiledPolicy) -> Settings:

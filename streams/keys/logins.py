@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import secrets
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -13,7 +13,7 @@ from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.keys.enrolment import KAFKA_CA, is_private, member_login, users_of
 from sluicegate.streams.keys.folder import write_private
-from sluicegate.streams.keys.members import SIGNS_FOR
+from sluicegate.streams.keys.members import SIGNS_FOR, Member
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -99,6 +99,19 @@ def member_logins(settings: Settings) -> list[str]:
     own = [each.removeprefix(prefix) for each in load_logins(settings.logins_path) if each.startswith(prefix)]
     # The default tenant has no prefix, but no other tenant is named like a role.
     return [each for each in own if "@" in each and users_of(each)[0].partition(".")[0] in SIGNS_FOR]
+
+
+def revoked_logins(settings: Settings, members: Mapping[str, Member]) -> dict[str, Member]:
+    """The revoked hosts that are still in the logins file, by the Kafka names of their logins."""
+    known = load_logins(settings.logins_path)
+    named = {login_of(settings, member_login(each.role, each.subject, key)): each for key, each in members.items()}
+    return {login: each for login, each in named.items() if login in known and not each.counts(None)}
+
+
+def forget_logins(settings: Settings, logins: Collection[str]) -> None:
+    """Take these logins (Kafka names) out of the logins file."""
+    known = load_logins(settings.logins_path)
+    save_logins(settings.logins_path, {name: password for name, password in known.items() if name not in logins})
 
 
 def password_of(settings: Settings, user: str) -> str:
