@@ -249,7 +249,7 @@ def test_a_change_of_the_mapping_shows_in_the_difference(edit: Edit, begins: str
 def test_no_record_makes_the_answer_of_a_gate_too_large_to_write() -> None:
     """A gate that cannot write it ends, and tries the same at its next start. A Kafka password would be enough."""
     company = Company()
-    event = Command(command_id="x" * (MESSAGE_BYTES_MAX - 120), kind="pause", scope="", by="")
+    event = Command(command_id="x" * (MESSAGE_BYTES_MAX // 2), kind="pause", scope="", by="")
     company.plain(COMMANDS, "", event)
     last = company.state().last
     assert last is not None
