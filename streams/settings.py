@@ -109,6 +109,8 @@ class Settings(BaseSettings):
     """Address on which the HTTP door for agents listens; any but loopback needs the two TLS files."""
     door_port: int = Field(default=0, ge=0, le=65_535)
     """Port of the door; 0 takes a free one and keeps it."""
+    door_url: str = Field(default="", pattern=r"^(https://[^\s/]+(/\S*)?)?$")
+    """URL under which agents reach a door on another host; commands print it with a token."""
     door_tls_cert: Path | None = None
     """PEM file with the door's certificate chain."""
     door_tls_key: Path | None = None

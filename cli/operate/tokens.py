@@ -46,6 +46,8 @@ def _endpoint(settings: Settings, instance: str = "0") -> Path:
 
 def door_url(settings: Settings) -> str:
     """The door's address. If it has never run here, its port is chosen now."""
+    if settings.door_url:
+        return settings.door_url
     if last_address(_endpoint(settings)) is None:
         door_socket(settings).close()
     return last_address(_endpoint(settings)) or ""
