@@ -45,7 +45,7 @@ from sluicegate.streams.keys.folder import (
     trusted_services,
 )
 from sluicegate.streams.keys.identity import Verifier
-from sluicegate.streams.keys.logins import kafka_config
+from sluicegate.streams.keys.logins import kafka_config, password_of
 from sluicegate.streams.keys.seeds import STEP_ANSWER_SEC_MAX, KeyProbe, SeedKeyring, seeds_from
 from sluicegate.streams.process.watchdog import Watchdog
 
@@ -159,6 +159,7 @@ def exit_code_of(name: str, settings: Settings, instance: str, work: Callable[[]
     set_up_logs(name, instance)
     WATCHDOG.start()
     try:
+        password_of(settings, name)  # the file of another role would fail later, with a less helpful message
         with probed(name, settings, instance):
             work()
     except (BadInput, NewerVersion, LoginRefused) as error:

@@ -86,7 +86,7 @@ def enrol(
         path.unlink()  # nobody has its key then
         raise
     out.result({"file": str(path), "member_id": new.event["member_id"], "login": new.login, "login_made": made})
-    out.say(f"enrolled the {role} {name}; {path} holds its secrets, so move it to its host and keep no copy")
+    out.say(f"enrolled {name} as {role}; {path} holds its secrets, so move it to its host and keep no copy")
     for note in new.notes:
         out.note(note)
     if not made:
@@ -143,7 +143,11 @@ def members(as_json: JsonOption = False) -> None:
     out, found = Output(as_json), folded_control(settings()).members
     out.result({"members": found})
     rows = [
-        (each.role, each.name, each.subject or None, key, when(each.enrolled_at_ms), when(each.revoked_at_ms))
+        (each.role, each.name, each.subject or None, key, when(each.enrolled_at_ms), _ended(each.revoked_at_ms))
         for key, each in found.items()
     ]
     out.table(("role", "name", "for", "id", "enrolled", "revoked"), rows, "nobody; see `sluicegate enrol --help`")
+
+
+def _ended(at_ms: int | None) -> str:
+    return "no" if at_ms is None else when(at_ms)

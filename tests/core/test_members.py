@@ -15,12 +15,14 @@ from world import CODEC, OPERATOR, OPERATORS, PEOPLE, TENANT, World, ids
 from sluicegate.cli.operate.enrol import Role
 from sluicegate.cli.operate.run import Processor
 from sluicegate.clients.grants.grants import signature_fault
+from sluicegate.processors.run import StepControl
 from sluicegate.processors.turn.control import Control
 from sluicegate.processors.verify.evidence import evidence_of
 from sluicegate.schemas.errors import BadInput, LoginRefused
 from sluicegate.schemas.events import Command, Decision, MemberEnrolled, MemberRevoked, Refused, Started, TokenChanged
 from sluicegate.streams.control.members import until_revoked
 from sluicegate.streams.control.state import COMMANDS, ControlState
+from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, without_member
 from sluicegate.streams.keys.members import SIGNS_FOR, consent_message
 from sluicegate.streams.settings import Settings
@@ -228,3 +230,26 @@ def test_a_process_ends_at_its_own_revocation(file: Path) -> None:
     world.revoke()
     with pytest.raises(LoginRefused, match="gate `host`, which was revoked"):
         reduce(fold, world.log.records(COMMANDS), ControlState())
+
+
+@pytest.mark.parametrize("missing", [*keys.TRUST_FILES, keys.MASTER, keys.AUDIT_MASTER, "gate.gate.key"])
+def test_a_gate_that_lacks_a_file_names_it_before_it_connects(tmp_path: Path, missing: str) -> None:
+    """There is no Kafka here. Without the check it would take partitions, and refuse what is rightly signed."""
+    settings = Settings(run_dir=tmp_path)
+    for make in (keys.new_operator, keys.new_monitor, keys.new_pool, keys.new_service):
+        make(settings, "gate")
+    keys.make_master(settings)
+    keys.make_audit_master(settings)
+    (keys.keys_dir(settings) / missing).unlink()
+    with pytest.raises(BadInput, match=missing):
+        StepControl(settings, "gate", "0", CODEC)
+
+
+def test_no_operator_is_added_behind_the_back_of_enrolled_hosts(tmp_path: Path) -> None:
+    """They would not obey that operator's pause."""
+    settings = Settings(run_dir=tmp_path)
+    first = keys.new_operator(settings, "operator")
+    keys.write_private(keys.keys_dir(settings) / keys.HANDED_OUT, b"")
+    assert keys.new_operator(settings, "operator") == first
+    with pytest.raises(BadInput, match="enrol operator"):
+        keys.new_operator(settings, "ida")

@@ -98,6 +98,7 @@ def test_kafkas_tools_make_what_up_would_make(
 def test_from_the_plan_to_a_first_decision(
     apply: Apply,
     broker: RunningBroker,
+    kafka_dir: Path,
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -121,6 +122,16 @@ def test_from_the_plan_to_a_first_decision(
         published = cli("policy", "publish", "--json")
         assert (published.code, published.json()["kafka"]) == (0, [])
         assert cli.submitted("late", "job.refund.card")["state"] == "waiting for approval"
+        login = cli("enrol", "agent", "late", "--json").json()["login"]
+        apply(cli("kafka", "plan", "--only", login).out, Settings().logins_path)
+        with monkeypatch.context() as elsewhere:
+            elsewhere.setenv("SLUICEGATE_CONFIG", "late.yaml")
+            assert cli.submitted("late", "job.refund.card")["state"] == "waiting for approval"
+            connection = kafka_config(Settings(), "agent.late")
+        apply(cli("revoke", "agent", "late").out, Settings().logins_path)
+        theirs = admin.admin_client(Settings(run_dir=kafka_dir))
+        assert not admin._bindings(theirs, [connection["sasl.username"]])
+        assert connection["sasl.username"] not in theirs.describe_user_scram_credentials().result()
         verified = cli("verify", "--json").json()
         assert (verified["faults"], verified["kafka"]) == ([], [])
     assert ADMIN not in load_logins(Settings().logins_path)

@@ -124,7 +124,7 @@ def use_kafka_directly(hosts: Hosts, own: Settings) -> None:
     pause = "sluicegate control pause agent:researcher --reason drill"
     assert "acknowledged by the gate" in hosts.on("edge", f"SLUICEGATE_CONFIG=ida.yaml {pause}")
     assert "enrols the reviewer `ken`" in hosts.on("edge", f"SLUICEGATE_CONFIG=ken.yaml {pause}", 2)
-    assert "enrols the door `door-1`" in hosts.on("edge", "SLUICEGATE_CONFIG=door-1.yaml sluicegate run gate", 2)
+    assert "may not act as `gate`" in hosts.on("edge", "SLUICEGATE_CONFIG=door-1.yaml sluicegate run gate", 2)
 
 
 def revoke_a_connected_agent(own: Settings) -> None:
@@ -170,14 +170,14 @@ def main(folder: Path) -> None:
         sys.stdout.write(f"figure: first decision after {time.monotonic() - began:.0f} s\n")
         approve_on_the_page(re.findall(r"https://\S+", hosts.on(*login))[0])
         assert '"deployed":"1.4.2"' in hosts.on(*first)
-        hosts.on(*direct)
+        assert hosts.on(*direct).count("\tno\n") == 14
         with pytest.MonkeyPatch.context() as patch:
             patch.setenv("SLUICEGATE_CONFIG", "deployer.yaml")
             own = Settings(run_dir=folder / "empty")
         use_kafka_directly(hosts, own)
         revoke_a_connected_agent(own)
         hosts.on(*revoke)
-        hosts.await_log("work/worker.log", "revoked")
+        hosts.await_log("work/worker.log", "ask an operator")  # it hears of the revocation from the log or from Kafka
         hosts.on("admin", "sluicegate init; sluicegate kafka check; sluicegate verify")
         assert "deploy-1" not in Settings().logins_path.read_text()
     assert [path.parts[-3] for path in folder.glob("*/.sluicegate/keystore.db")] == ["core"]
