@@ -328,6 +328,7 @@ def _run_step(
         fresh = control.reader.age_ms <= CONTROL_AGE_MS_MAX
         return found if fresh and control.key_probe.answers else msgspec.structs.replace(found, ready=False)
 
+    control.current()  # it takes no partitions before it can decide, however long the control log is
     WATCHDOG.turn_sec = lambda: engine.turn_sec
     announce(status)
     engine.run()

@@ -67,7 +67,7 @@ class Settings(BaseSettings):
     partitions: int = Field(default=3, ge=1, le=1_000)
     """Number of partitions of each topic; it cannot change once the topics exist."""
     replication: int = Field(default=-1, ge=-1, le=10)
-    """Replicas that each topic must have; from 3 on, two must be in sync. -1 takes the default of your Kafka."""
+    """Replicas that each topic must have (from 3 on, two must be in sync); -1 takes the default of your Kafka."""
     pools: Annotated[tuple[str, ...], NoDecode] = (DEFAULT_POOL,)
     """Names of the worker pools, separated by commas; each has its own topic of grants and its own login."""
     sealing: Literal["none", "AES-256-GCM"] = "AES-256-GCM"
@@ -80,7 +80,7 @@ class Settings(BaseSettings):
     clickhouse_cluster: str = Field(default="", pattern=r"^[A-Za-z0-9_-]*$")
     """Name of the ClickHouse cluster (one shard) whose servers all keep the tables; empty for one server."""
     clickhouse_retention_days: int = Field(default=0, ge=0, le=10_000)
-    """How long ClickHouse keeps rows, in days; 0 for ever. Kafka keeps the log regardless."""
+    """How long ClickHouse keeps rows, in days; 0 for ever, as Kafka does regardless."""
     archive_dir: Path | None = None
     """Folder where `sluicegate archive` keeps the log for longer than Kafka does."""
     keys_host: str = ""
@@ -118,7 +118,7 @@ class Settings(BaseSettings):
     metrics_host: str = Field(default="127.0.0.1", min_length=1)
     """Address on which a process serves health and metrics, without a login; `0.0.0.0` in a container."""
     metrics_port: int = Field(default=0, ge=0, le=65_000)
-    """Port for health and metrics; each process of `up` adds a fixed number. 0 takes a free one, for a worker none."""
+    """Port for health and metrics, plus a fixed number for each process of `up`; 0: a free one, for a worker none."""
 
     notify_file: Path | None = None
     """File that says who is notified of what and where; default `notify.yaml` in `run_dir`, if it exists."""
@@ -157,7 +157,7 @@ class Settings(BaseSettings):
     topics_per_day_max: int = Field(default=500, ge=1, le=10_000)
     """Number of different job topics that one agent may use in a day (UTC)."""
     agent_bytes_per_sec_max: int = Field(default=500_000, ge=1_000)
-    """Data that Kafka accepts from one agent, in bytes a second."""
+    """Data that Kafka accepts from one agent or page, in bytes a second."""
     service_bytes_per_sec_max: int = Field(default=25_000_000, ge=1_000)
     """Data that each broker accepts from each other login of the tenant, in bytes a second."""
     read_bytes_per_sec_max: int = Field(default=100_000_000, ge=1_000)

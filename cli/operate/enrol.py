@@ -78,10 +78,10 @@ def enrol(
     path = to or Path(f"{name}.yaml")
     enrolment.write(new, path)
     try:
-        made = enrolment.add_login(found, new)
         obeyed = send(out, found, lambda by: by.change_member(MemberEnrolled, **new.event), operator=OPERATOR)
         if not say_refusals(out, obeyed) and obeyed.refused:
             raise typer.Exit(NEGATIVE)  # noqa: TRY301  # the file must go, as after any other failure
+        made = enrolment.add_login(found, new)  # last, so that there is no login that `revoke` cannot name
     except BaseException:
         path.unlink()  # nobody has its key then
         raise

@@ -116,6 +116,7 @@ def check(operator: AsOperator = OPERATOR, as_json: JsonOption = False) -> None:
     from sluicegate.streams.keys.request import StoreStatus
 
     out, found = Output(as_json), settings()
+    operator = found.instance(operator) if operator == OPERATOR else operator
     status = key_client(found, operator_signer(found, operator)).ask(StoreStatus, verb="status")
     out.result({"units": status.units, "missing_units": status.missing_units, "missing": status.missing})
     out.table(("agent", "missing month"), status.missing, "the key store has all keys that the log names")

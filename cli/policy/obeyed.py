@@ -54,6 +54,7 @@ def obeyed_json(obeyed: Obeyed) -> dict[str, Any]:
 
 ADVICE: Final = {
     "stale_previous": "another policy was activated first; see `sluicegate control show` and try again",
+    "wrong_signer": "this key may not give that command; use the host that ran `sluicegate init`",
     "too_many_stops": "the scope is paused, but its running jobs were not asked to stop; stop a wider scope",
     "bad_digest": "the snapshot does not match its name and digest; publish it again",
     "unusable_active": "this version cannot read the active policy; activate another with the version that can",

@@ -63,7 +63,9 @@ def wanted_topics(settings: Settings) -> dict[str, Topic]:
 
 def quotas_of(settings: Settings, user: str) -> dict[str, int]:
     """Kafka's quotas of a login (named without the tenant). Each holds for each broker."""
-    written = settings.agent_bytes_per_sec_max if user.startswith(AGENT) else settings.service_bytes_per_sec_max
+    # A page writes little, and every process must read what it writes to `control.commands`.
+    slow = user.startswith(AGENT) or user.partition("@")[0] == "web"
+    written = settings.agent_bytes_per_sec_max if slow else settings.service_bytes_per_sec_max
     return {
         "producer_byte_rate": written,
         "consumer_byte_rate": settings.read_bytes_per_sec_max,

@@ -32,7 +32,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.control import epochs as control_epochs
-from sluicegate.streams.control.members import members_after
+from sluicegate.streams.control.members import may_give, members_after
 from sluicegate.streams.control.pages import PAGE, SWITCHES, logins_after, pausing_members, pausing_pages
 from sluicegate.streams.control.scopes import (
     EVERYTHING,
@@ -69,7 +69,7 @@ from sluicegate.streams.keys.identity import KEY_ID, STALE_AFTER_MS, Ed25519Veri
 from sluicegate.streams.keys.members import with_members
 
 OVERSIGHT: Final = "oversight/"
-"""Prefix of the key id of oversight; see `_may_oversight` for what it may do."""
+"""Prefix of the key id of oversight; see `may_give` for what it may do."""
 PERSONS: Final = ("break_glass", "sign_off")
 """Commands that a person signs; operators sign all others."""
 AWAITING: Final = "awaiting_sign_off"
@@ -205,7 +205,7 @@ class ControlFold:
         kind, _, agent_id = event.scope.partition(":")
         tokens = {digest: agent for digest, agent in state.tokens.items() if agent != agent_id}
         faults = {
-            "wrong_signer": event.by.startswith(OVERSIGHT),
+            "wrong_signer": not may_give(record, event),
             "repeated": is_used(state, event),
             "misrouted": record.key != event.scope.encode(),
             "bad_scope": kind != "agent" or not re.fullmatch(NAME, agent_id),
@@ -240,7 +240,7 @@ class ControlFold:
             return "misrouted"
         if (erase_scope_fault if event.kind == "erase" else scope_fault)(event.scope) is not None:
             return "bad_scope"
-        if event.by.startswith(OVERSIGHT) and not _may_oversight(event):
+        if not may_give(record, event):
             return "wrong_signer"
         return None if on_page or event.by.startswith("person/") == (event.kind in PERSONS) else "wrong_signer"
 
@@ -340,14 +340,6 @@ def _is_its_digest(event: SnapshotPublished) -> bool:
     digest = hashlib.sha256(event.documents.encode()).hexdigest()
     version, _, digits = event.name.rpartition(":")
     return event.digest == digest and bool(version) and digits == digest[:SNAPSHOT_DIGITS]
-
-
-def _may_oversight(event: Command) -> bool:
-    """Whether oversight may give a command: only audit epochs and the revocation of a single job.
-
-    This does not depend on the active policy, so that workers come to the same answer.
-    """
-    return event.kind in control_epochs.KINDS or (event.kind == "revoke" and event.scope.startswith("job:"))
 
 
 def is_used(state: ControlState, event: Command | TokenChanged) -> bool:

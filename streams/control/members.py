@@ -9,12 +9,14 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.errors import BadInput, LoginRefused
-from sluicegate.schemas.events import MemberEnrolled, MemberRevoked
+from sluicegate.schemas.events import Command, MemberEnrolled, MemberRevoked, TokenChanged
 from sluicegate.schemas.files.names import PERSON
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.control import epochs
+from sluicegate.streams.control.pages import SWITCHES
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.enrolment import Enrolment
-from sluicegate.streams.keys.identity import public_key
+from sluicegate.streams.keys.identity import KEY_ID, MEMBER_MARK, public_key
 from sluicegate.streams.keys.members import SIGNS_FOR, Member
 
 Fold = Callable[[ControlState, Record], ControlState]
@@ -39,6 +41,20 @@ def members_after(state: ControlState, event: MemberEnrolled | MemberRevoked, at
         return "bad_member"
     fields = {name: getattr(event, name) for name in ("role", "name", "subject", "public_key", "consent")}
     return {**state.members, event.member_id: Member(**fields, enrolled_at_ms=at_ms)}
+
+
+def may_give(record: Record, event: Command | TokenChanged) -> bool:
+    """Whether a signer with limited rights may give a command. No policy counts, so that workers agree.
+
+    Oversight begins and ends epochs of audits, and revokes single jobs. An enrolled operator pauses, resumes and takes
+    rights away: a token, level or policy from a stolen file would outlast its revocation.
+    """
+    enrolled = event.by.startswith("operator/") and MEMBER_MARK.encode() in dict(record.headers).get(KEY_ID, b"")
+    if isinstance(event, TokenChanged):
+        return event.by.startswith("operator/") and not (enrolled and event.token_sha256 is not None)
+    if event.by.startswith("oversight/"):
+        return event.kind in epochs.KINDS or (event.kind == "revoke" and event.scope.startswith("job:"))
+    return not enrolled or event.kind in SWITCHES
 
 
 def until_revoked(fold: Fold, own: Enrolment | None) -> Fold:

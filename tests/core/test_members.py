@@ -163,6 +163,10 @@ def test_an_enrolled_operator_pauses_but_does_not_enrol() -> None:
     assert world.enrol("operator", "ida") is None
     assert world.say(own, Command, kind="pause", scope="everything") is None
     assert [world.enrol("gate", member="g", by=by) for by in (own, OPERATOR)] == ["wrong_signer"] * 2
+    assert world.say(own, TokenChanged, scope="agent:reader") is None
+    assert world.say(own, TokenChanged, scope="agent:reader", token_sha256="0" * 64) == "wrong_signer"
+    for kind in ("set_level", "activate"):
+        assert world.say(own, Command, kind=kind, scope="agent:reader", level=3, reason="x") == "wrong_signer"
     assert world.revoke(own) is None
     assert world.say(own, Command, kind="resume", scope="everything") == "unknown_key"
 
