@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from confluent_kafka import KafkaError, KafkaException
+from confluent_kafka import KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import (
     AclBinding,
     AclBindingFilter,
@@ -20,6 +20,7 @@ from confluent_kafka.admin import (
     AdminClient,
     ConfigResource,
     NewTopic,
+    OffsetSpec,
     ResourcePatternType,
     ResourceType,
     ScramCredentialInfo,
@@ -133,6 +134,15 @@ def ensure_topics(settings: Settings, client: AdminClient | None = None) -> None
     if missing:
         _await_all(client.create_topics(missing, operation_timeout=ANSWER_SEC_MAX), "make topics", passing={_EXISTS})
         _until(lambda: wanted.keys() <= client.list_topics(timeout=ANSWER_SEC_MAX).topics.keys(), "topics")
+        if len(client.list_topics(timeout=ANSWER_SEC_MAX).brokers) > 1:
+            _until(lambda: _are_served(client, missing), "topics")
+
+
+def _are_served(client: AdminClient, topics: Iterable[NewTopic]) -> bool:
+    """Whether the leader of each partition answers. Brokers learn of new topics at different times."""
+    places = [TopicPartition(each.topic, number) for each in topics for number in range(each.num_partitions)]
+    answers = client.list_offsets(dict.fromkeys(places, OffsetSpec.latest()), request_timeout=HOLD_SEC_MAX)
+    return all(answer.exception(ANSWER_SEC_MAX) is None for answer in answers.values())
 
 
 def ensure_acls(settings: Settings, agents: Iterable[str] = (), client: AdminClient | None = None) -> None:

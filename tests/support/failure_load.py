@@ -56,6 +56,8 @@ class Load:
         admin = cluster.admin()
         admin.create_topics([NewTopic(PLAIN, len(names))])[PLAIN].result(JOB_SEC_MAX)
         self._plain = Producer({**cluster.connection, "enable.idempotence": True}, logger=LOGGER)
+        self.ended_until = 0.0
+        """All jobs that began by then have ended."""
         self.jobs: list[Job] = []
         self._delivered: list[tuple[float, float]] = []
         self._stop = threading.Event()
@@ -80,11 +82,12 @@ class Load:
         count = len(self.jobs) + 2 * self._jobs_per_sec
         until(lambda: sum(job.result_sec > 0 for job in self.jobs[:count]) == count, wait_sec=2 * JOB_SEC_MAX)
         assert not any(job.fault for job in self.jobs), [job for job in self.jobs if job.fault][:3]
+        self.ended_until = self.jobs[count - 1].began
 
     def silence(self, began: float, ended: float) -> tuple[float, float, float]:
         """The longest waits that began in this time: for a decision, for a result, and of the plain producer."""
-        jobs = [job for job in self.jobs if began <= job.began <= ended]
-        plain = max((sec for at, sec in self._delivered if began <= at <= ended), default=0.0)
+        jobs = [job for job in self.jobs if began < job.began <= ended]
+        plain = max((sec for at, sec in self._delivered if began < at <= ended), default=0.0)
         return max(job.decision_sec for job in jobs), max(job.result_sec for job in jobs), plain
 
     def close(self) -> None:
