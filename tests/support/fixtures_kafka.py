@@ -158,6 +158,8 @@ def passing_tenant(
             ensure_tenant(found, agents)
         for service in keys.SIGNING_SERVICES:
             keys.new_service(found, service)
+        keys.new_monitor(found, "monitor")
+        keys.new_pool(found, "default")
         for pool in found.pools:
             keys.new_pool(found, pool)
         yield found
