@@ -99,7 +99,6 @@ class Operator(SigningClient):
     """
 
     def __init__(self, settings: Settings, name: str = OPERATOR, *, person: str = "", user: str = OPERATOR) -> None:
-        name = settings.instance(name) if name == OPERATOR else name  # an enrolled operator need not say who they are
         signer = person_signer(settings, person) if person else operator_signer(settings, name)
         super().__init__(settings, user, signer)
         self._by = without_member(signer.key_id)

@@ -32,7 +32,7 @@ from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.members import until_revoked
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.control.state import COMMANDS, ControlState
-from sluicegate.streams.kafka.connection import session_timeout_ms
+from sluicegate.streams.kafka.connection import pinging, session_timeout_ms
 from sluicegate.streams.keys.client import key_client
 from sluicegate.streams.keys.folder import (
     check_trust,
@@ -46,7 +46,8 @@ from sluicegate.streams.keys.folder import (
 )
 from sluicegate.streams.keys.identity import Verifier
 from sluicegate.streams.keys.logins import kafka_config, password_of
-from sluicegate.streams.keys.seeds import STEP_ANSWER_SEC_MAX, KeyProbe, SeedKeyring, seeds_from
+from sluicegate.streams.keys.seeds import STEP_ANSWER_SEC_MAX, SeedKeyring, seeds_from
+from sluicegate.streams.process.probe import Probe
 from sluicegate.streams.process.watchdog import Watchdog
 
 if TYPE_CHECKING:
@@ -113,19 +114,23 @@ def run_processor(name: str, settings: Settings, instance: str, ddl: Sequence[st
 def _run(name: str, settings: Settings, instance: str, ddl: Sequence[str], stack: ExitStack) -> None:
     """Run one processor. ``stack`` then ends what it needed."""
 
-    def announce(status: Callable[[], Any]) -> None:
-        stack.callback(announced(_health_of(status)))
+    def announce(status: Callable[[], Any], has_kafka: Callable[[], bool] = lambda: True) -> None:
+        stack.callback(announced(_health_of(status, has_kafka)))
+
+    def announce_faust(running: Any) -> None:
+        kafka = stack.enter_context(closing(Probe(pinging(kafka_config(settings, name)))))  # Faust does not say
+        announce(running.status, lambda: kafka.answers)
 
     if name in STEPS:
         _run_step(name, settings, _control(name, settings, instance, stack), instance, announce)
     elif name == "watch":
         from sluicegate.processors.clock import watch
 
-        watch.main(settings, instance, lambda running: announce(running.status))
+        watch.main(settings, instance, announce_faust)
     elif name == "notify":
         from sluicegate.processors.notify import process as notify
 
-        notify.main(settings, instance, lambda running: announce(running.status))
+        notify.main(settings, instance, announce_faust)
     elif name == "projector":
         from sluicegate.processors.clickhouse import service
         from sluicegate.processors.telemetry.reader import telemetry
@@ -139,14 +144,14 @@ def _run(name: str, settings: Settings, instance: str, ddl: Sequence[str], stack
         control = _control(name, settings, instance, stack)
 
         def on_start(running: oversight.Oversight) -> None:
-            announce(lambda: {"ready": running.ready and control.reader.age_ms <= CONTROL_AGE_MS_MAX})
+            announce(lambda: {"ready": running.ready}, control.is_fresh)
 
         oversight.serve(settings, control.codec, control, signer, master, stop, on_start)
     elif name == "keys":
         from sluicegate.processors import key_process
 
         stop, control = stopped_by_signals(), _control(name, settings, instance, stack)
-        key_process.serve(settings, control.codec, control.key, stop, announce)
+        key_process.serve(settings, control.codec, control.key, stop, lambda status: announce(status, control.is_fresh))
     else:
         known = "gate, outputs, desk, workflows, watch, oversight, notify, keys, projector"
         raise BadInput(f"unknown processor `{name}`; use one of {known}")
@@ -224,11 +229,11 @@ class StepControl:
         self._master = load_master(settings) if name in KNOWS_AGENTS else None
         self._signer = service_signer(settings, name) if name in SIGNERS else None
         self._keys: SeedKeyring | None = None
-        self.key_probe = KeyProbe(None)
+        self.key_probe = Probe(None)
         if name in SEALING and settings.sealing != NONE:
             client = key_client(settings, service_signer(settings, name), STEP_ANSWER_SEC_MAX)
             self._keys = SeedKeyring(seeds_from(client), settings.tenant, creates=name == SUBMITS)
-            self.key_probe = KeyProbe(client)
+            self.key_probe = Probe(client.status)
         self._epoch_keys = _epoch_keys(settings) if name in DRAWS else None
         self._operators = trusted_operators(settings)
         self._others = {**trusted_monitors(settings), **trusted_services(settings)}
@@ -255,6 +260,10 @@ class StepControl:
     def stop(self) -> None:
         self.key_probe.close()
         self.reader.stop()
+
+    def is_fresh(self) -> bool:
+        """Whether Kafka has lately said that there is no further command."""
+        return self.reader.age_ms <= CONTROL_AGE_MS_MAX
 
     def current(self) -> Control:
         return self._compiled(self.reader.current())
@@ -325,8 +334,8 @@ def _run_step(
 
     def status() -> EngineStatus:
         found = engine.status
-        fresh = control.reader.age_ms <= CONTROL_AGE_MS_MAX
-        return found if fresh and control.key_probe.answers else msgspec.structs.replace(found, ready=False)
+        reaches_all = control.is_fresh() and control.key_probe.answers
+        return found if reaches_all else msgspec.structs.replace(found, ready=False)
 
     control.current()  # it takes no partitions before it can decide, however long the control log is
     WATCHDOG.turn_sec = lambda: engine.turn_sec
@@ -334,11 +343,13 @@ def _run_step(
     engine.run()
 
 
-def _health_of(status: Callable[[], Any]) -> Callable[[], Health]:
+def _health_of(status: Callable[[], Any], has_kafka: Callable[[], bool]) -> Callable[[], Health]:
     """The health page of a processor, from its status."""
     from sluicegate.streams.process.health import Health
 
     def health() -> Health:
+        if not has_kafka():
+            return Health(False, {"state": "Kafka does not answer, or no policy is active"})
         details: dict[str, Any] = msgspec.to_builtins(status())
         return Health(details.pop("ready"), details)
 

@@ -16,8 +16,8 @@ from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.keys.client import key_client
 from sluicegate.streams.keys.folder import pool_signer
 from sluicegate.streams.keys.logins import DOOR
-from sluicegate.streams.keys.seeds import KeyProbe
 from sluicegate.streams.process.health import Health
+from sluicegate.streams.process.probe import Probe
 from sluicegate.web.door.app import make_app
 from sluicegate.web.door.connection import OPTIONS
 from sluicegate.web.listening import serving
@@ -47,7 +47,7 @@ def _run(settings: Settings, instance: str) -> None:
         check = stack.enter_context(serving(make_app(backend), listening, **OPTIONS, **tls))
         stack.callback(backend.release)
         client = None if settings.sealing == NONE else key_client(settings, pool_signer(settings, AGENT_POOL))
-        keys = stack.enter_context(closing(KeyProbe(client)))
+        keys = stack.enter_context(closing(Probe(client.status if client else None)))
 
         def health() -> Health:
             return Health(

@@ -113,11 +113,9 @@ def _unpacked(file: Path) -> dict[str, bytes]:
 def check(operator: AsOperator = OPERATOR, as_json: JsonOption = False) -> None:
     """Ask whether the key store has all keys that the log names. Exit code 1: some are missing."""
     from sluicegate.streams.keys.client import key_client
-    from sluicegate.streams.keys.request import StoreStatus
 
     out, found = Output(as_json), settings()
-    operator = found.instance(operator) if operator == OPERATOR else operator
-    status = key_client(found, operator_signer(found, operator)).ask(StoreStatus, verb="status")
+    status = key_client(found, operator_signer(found, operator)).status()
     out.result({"units": status.units, "missing_units": status.missing_units, "missing": status.missing})
     out.table(("agent", "missing month"), status.missing, "the key store has all keys that the log names")
     if status.missing:

@@ -10,7 +10,7 @@ import logging
 import math
 import re
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from confluent_kafka import KafkaError, KafkaException
@@ -70,6 +70,20 @@ def await_broker(connection: Mapping[str, str], wait_sec: float = BROKER_WAIT_SE
             raise Unavailable(
                 f"Kafka does not answer at `{connection.get('bootstrap.servers')}` ({last}); is it running?"
             )
+
+
+def pinging(connection: Mapping[str, str]) -> Callable[[], None]:
+    """A function that asks Kafka something on a connection that stays open. It raises Unavailable without an answer."""
+    client = AdminClient(dict(connection), logger=LOGGER)
+
+    def ping() -> None:
+        client.poll(0)  # its log lines pile up otherwise
+        try:
+            client.list_topics(timeout=ANSWERED_SEC)
+        except KafkaException:
+            raise Unavailable(f"Kafka does not answer at `{connection['bootstrap.servers']}`; is it running?") from None
+
+    return ping
 
 
 def session_timeout_ms(connection: Mapping[str, str]) -> int:

@@ -17,7 +17,15 @@ import msgspec
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, KeyErased, NoSuchKey, SluicegateError, Unavailable
 from sluicegate.streams.keys.identity import Signer
-from sluicegate.streams.keys.request import ENDPOINT_FILE, PATH, KeyQuestion, KeyRefused, asked_by, new_nonce
+from sluicegate.streams.keys.request import (
+    ENDPOINT_FILE,
+    PATH,
+    KeyQuestion,
+    KeyRefused,
+    StoreStatus,
+    asked_by,
+    new_nonce,
+)
 from sluicegate.streams.keys.tls import client_context, connection_to
 
 if TYPE_CHECKING:
@@ -65,6 +73,10 @@ class KeyClient:
         self._lock = threading.Lock()
         self._idle: list[tuple[int, str, http.client.HTTPConnection]] = []
         """Open connections that nobody uses at the moment, with the process that opened each and its address."""
+
+    def status(self) -> StoreStatus:
+        """Which keys the store lacks. Everybody may ask, but only operators get figures. Raises as `ask`."""
+        return self.ask(StoreStatus, verb="status")
 
     def ask(self, answer: type[T], bytes_max: int = ANSWER_BYTES_MAX, **fields: Any) -> T:
         """The answer to a `KeyQuestion` with these fields.

@@ -237,8 +237,8 @@ def person_signer(settings: Settings, person_id: str) -> Ed25519Signer:
 
 
 def operator_signer(settings: Settings, operator_id: str) -> Ed25519Signer:
-    """The signer of an operator; raises BadInput when there is no key file."""
-    return _load(settings, "operator", operator_id)
+    """The signer of an operator; an enrolled one need not give a name. Raises BadInput when there is no key file."""
+    return _load(settings, "operator", settings.instance(operator_id) if operator_id == "operator" else operator_id)
 
 
 def monitor_signer(settings: Settings, monitor_id: str) -> Ed25519Signer:

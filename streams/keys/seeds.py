@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 import secrets
-import threading
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
@@ -23,7 +22,7 @@ from sluicegate.schemas.sealing import Keyring, LeafKeyring, NoKeyring, open_wit
 from sluicegate.streams.keys.client import KeyClient, key_client
 from sluicegate.streams.keys.folder import service_signer
 from sluicegate.streams.keys.logins import READER
-from sluicegate.streams.keys.request import Seed, StoreStatus
+from sluicegate.streams.keys.request import Seed
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -35,8 +34,6 @@ KEPT_MAX: Final = 20_000
 """The most seeds that a keyring keeps in memory, and the most keys."""
 STEP_ANSWER_SEC_MAX: Final = 2.0
 """How long a step waits for an answer. Short, because its transaction is open meanwhile."""
-PROBE_SEC: Final = 2.0
-PROBE_AGAIN_SEC: Final = 0.2
 Seeds = Callable[[KeyId, bool], Seed]
 """Finds the seed above a key; the second argument allows making it. Raises NoSuchKey, or why it cannot say."""
 
@@ -110,29 +107,3 @@ def auditor_keyring(settings: Settings) -> Keyring:
     if settings.sealing == NONE:
         return NoKeyring()
     return SeedKeyring(seeds_from(key_client(settings, service_signer(settings, READER))), settings.tenant)
-
-
-class KeyProbe:
-    """Asks the key service in a thread until `close`. ``answers`` says whether it serves this process."""
-
-    def __init__(self, client: KeyClient | None) -> None:
-        """None is for a process that needs no keys."""
-        self.answers, self._stop = client is None, threading.Event()
-        if client is not None:
-            threading.Thread(target=self._run, args=(client,), name="key-probe", daemon=True).start()
-
-    def _run(self, client: KeyClient) -> None:
-        said = ""
-        while not self._stop.is_set():
-            try:
-                client.ask(StoreStatus, verb="status")
-                self.answers, said = True, ""
-            except SluicegateError as error:
-                if str(error) != said:
-                    log.warning("not ready: %s", error)
-                self.answers, said = False, str(error)
-            self._stop.wait(PROBE_SEC if self.answers else PROBE_AGAIN_SEC)
-
-    def close(self) -> None:
-        """Ask no more."""
-        self._stop.set()
