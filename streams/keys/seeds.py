@@ -6,7 +6,6 @@ derive the keys below it themselves.
 
 from __future__ import annotations
 
-import logging
 import secrets
 import time
 from collections.abc import Callable
@@ -27,7 +26,6 @@ from sluicegate.streams.keys.request import Seed
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-log = logging.getLogger(__name__)
 
 KEPT_SEC_MAX: Final = 60.0
 KEPT_MAX: Final = 20_000

@@ -126,11 +126,11 @@ def row(world: World, rounds: Sequence[Round]) -> str:
     return f"| {rounds[0].kind} | {len(rounds)} | {times} | {ended} |"
 
 
-def campaign(folder: Path, kinds: Sequence[str], count: int, jobs_per_sec: int) -> list[str]:
+def campaign(folder: Path, kinds: Sequence[str], count: int, jobs_per_sec: int, *, few: bool) -> list[str]:
     """Run so many rounds, the kinds in turn; what was wrong."""
     rounds: list[Round] = []
     with ExitStack() as stack:
-        world = World(folder, stack, jobs_per_sec)
+        world = World(folder, stack, jobs_per_sec, few=few)
         world.load.await_flow()
         for kind in itertools.islice(itertools.cycle(kinds), count):
             began, clock, before = world.load.ended_until, time.strftime("%T"), world.restarts()
@@ -154,12 +154,13 @@ def main() -> None:
     parser.add_argument("kinds", nargs="*", metavar="KIND", help=", ".join(KINDS))
     parser.add_argument("--rounds", type=int, default=30)
     parser.add_argument("--rate", type=int, default=2, help="jobs a second; with 5, the brokers fill two cores")
+    parser.add_argument("--few", action="store_true", help="only gates, outputs and keys, to spare the cores")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     asked = parser.parse_args()
     if unknown := set(asked.kinds) - set(KINDS):
         parser.error(f"no failure is called `{unknown.pop()}`; there are {', '.join(KINDS)}")
     if asked.inside is not None:
-        faults = campaign(asked.inside, asked.kinds or list(KINDS), asked.rounds, asked.rate)
+        faults = campaign(asked.inside, asked.kinds or list(KINDS), asked.rounds, asked.rate, few=asked.few)
         sys.exit("\n".join(faults[:20]) or 0)
     if os.geteuid():
         parser.error("this needs root, to make namespaces with networks and disks of their own")

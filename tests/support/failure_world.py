@@ -28,6 +28,8 @@ from sluicegate.streams.keys.logins import DOOR
 HERE: Final = "10.26.0.254"
 SECOND: Final = 4
 """The number of the second host of processors; the brokers have 1 to 3."""
+FEW: Final = ("gate", "outputs", "keys")
+"""The processors without which no job ends."""
 START_SEC_MAX: Final = 180.0
 COMMAND: Final = (sys.executable, "-m", "sluicegate.cli.main")
 
@@ -66,7 +68,7 @@ class Kept:
 class World:
     """Everything under load, with default settings, until ``stack`` ends it."""
 
-    def __init__(self, folder: Path, stack: ExitStack, jobs_per_sec: int) -> None:
+    def __init__(self, folder: Path, stack: ExitStack, jobs_per_sec: int, *, few: bool = False) -> None:
         self.folder = folder
         run("mount -t tmpfs none /run", "ip link set lo up", "ip link add name switch type bridge")
         run(f"ip address add {HERE}/24 dev switch", "ip link set switch up")
@@ -81,7 +83,7 @@ class World:
         stack.enter_context(self.cluster)
         keys: dict[str, Any] = {"keys_host": HERE, "keys_port": 8443, "keys_url": f"https://{HERE}:8443"}
         self.settings = prepare(self.cluster.settings(folder / "run", **keys), shipped_policies()).settings
-        self.supervisor = stack.enter_context(Supervisor(self.settings, (*PROCESSORS, WEB, DOOR)))
+        self.supervisor = stack.enter_context(Supervisor(self.settings, FEW if few else (*PROCESSORS, WEB, DOOR)))
         self.supervisor.start()
         self.supervisor.wait_ready(START_SEC_MAX)
         logs, second = self.settings.run_dir / "logs", self._host(SECOND)
