@@ -56,7 +56,7 @@ def test_renewed_keys_work_and_the_old_ones_do_not(
 def test_no_process_is_ready_while_kafka_is_away(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """And all are ready again when it is back."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("HOOK_SECRET", "s" * 32)
+    monkeypatch.setenv("HOOK_SECRET", "whsec_" + "s" * 32)
     prepared, names = prepare(Settings(), shipped_policies()), (*PROCESSORS, WEB, DOOR, "notify")
     run_dir, broker = prepared.settings.run_dir, prepared.broker
     assert broker is not None
