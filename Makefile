@@ -11,7 +11,7 @@ UV := $(BIN)/uv pip install --quiet --no-deps --python $(BIN)/python
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install install-dev demo play browser node test test-core test-broker test-platform tools check bench campaign lock
+.PHONY: help install install-dev demo play browser node test test-core test-broker test-page test-platform tools check bench campaign lock
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -67,14 +67,18 @@ $(NODE_STAMP): tests/node/package.json tests/node/package-lock.json
 # longer than 20 s is listed at the end.
 TESTS := $(BIN)/python -m pytest --numprocesses=2 --dist=loadfile --no-loadscope-reorder --durations=0 --durations-min=20
 
-test: $(DEV_STAMP) browser node ## the tests of Sluicegate itself (TEST_FLAGS="-k word" chooses some)
+test: $(DEV_STAMP) node ## the tests of Sluicegate itself (TEST_FLAGS="-k word" chooses some)
 	$(TESTS) tests/core tests/broker $(TEST_FLAGS)
 
 test-core: $(DEV_STAMP) ## the tests that need no broker
 	$(TESTS) tests/core $(TEST_FLAGS)
 
-test-broker: $(DEV_STAMP) browser node ## the tests against an embedded Kafka and ClickHouse, and of the page in Chromium
+test-broker: $(DEV_STAMP) node ## the tests against an embedded Kafka and ClickHouse
 	$(TESTS) tests/broker $(TEST_FLAGS)
+
+# One process: all files share one browser and one `make play`.
+test-page: $(DEV_STAMP) browser ## the page in Chromium (SLUICEGATE_PICTURES=FOLDER keeps pictures of it)
+	$(BIN)/python -m pytest --durations=0 --durations-min=20 tests/page $(TEST_FLAGS)
 
 TOOLS := $(VENV)/tools
 

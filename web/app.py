@@ -17,11 +17,12 @@ from sluicegate.schemas.errors import SluicegateError
 from sluicegate.web import entrance
 from sluicegate.web.access.guard import App, Guard, name_of
 from sluicegate.web.live import Changes
-from sluicegate.web.pages import answering, control_pages, job_pages, people_pages, queue_page, request_page, several
+from sluicegate.web.pages import control_pages, job_pages, parts_page, people_pages
 from sluicegate.web.pages.interface import INTERFACE
-from sluicegate.web.pages.rendering import static_file
-from sluicegate.web.pages.visits import Refusal, Visit, Way, body_of, endpoint
-from sluicegate.web.pages.world import Clicks, World
+from sluicegate.web.review import answering, queue_page, request_page, several
+from sluicegate.web.site.rendering import static_file
+from sluicegate.web.site.visits import Refusal, Visit, Way, body_of, endpoint
+from sluicegate.web.site.world import Clicks, World
 
 STATIC_TYPES: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml", ".txt": "text/plain"}
 PAGES: Final = (
@@ -30,6 +31,7 @@ PAGES: Final = (
     Way(method="GET", path=entrance.TO_PROVIDER, answer=entrance.to_provider, right=None),
     Way(method="GET", path=entrance.CALLBACK, answer=entrance.from_provider, right=None),
     Way(method="POST", path="/logout", answer=entrance.leave, right=None),
+    Way(method="GET", path="/parts", answer=parts_page.show),
     Way(method="GET", path="/", answer=queue_page.show),
     Way(method="POST", path="/several", answer=several.answer, right="decide"),
     Way(method="GET", path="/requests/{request_id}", answer=request_page.show),

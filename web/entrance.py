@@ -16,8 +16,8 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.web.access.accounts import AT_PROVIDER, Accounts
 from sluicegate.web.access.logins import Shown
 from sluicegate.web.access.sessions import SESSION_SEC_MAX
-from sluicegate.web.pages import words
-from sluicegate.web.pages.visits import ATTEMPT, SESSION, Refusal, Visit, own_path
+from sluicegate.web.site import words
+from sluicegate.web.site.visits import ATTEMPT, SESSION, Refusal, Visit, own_path
 
 OLD_LINK: Final = "This link was already used or has expired. Ask for a new one."
 NOT_HERE: Final = "This page may not log you in that way. Ask your operator to check `pages` in reviewers.yaml."

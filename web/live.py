@@ -9,7 +9,7 @@ from typing import Final
 
 from starlette.responses import StreamingResponse
 
-from sluicegate.web.pages.world import Desk
+from sluicegate.web.site.world import Desk
 
 LOOK_SEC: Final = 0.2
 SIGN_OF_LIFE_SEC: Final = 15.0

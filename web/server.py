@@ -13,7 +13,7 @@ from sluicegate.web.app import make_app
 from sluicegate.web.door.connection import OPTIONS
 from sluicegate.web.listening import last_address, serving
 from sluicegate.web.live import Changes
-from sluicegate.web.pages.world import World
+from sluicegate.web.site.world import World
 
 ENDPOINT: Final = "web-endpoint"
 """The file in the run folder with the page's address; the next start reads it, so that open tabs keep working."""

@@ -31,9 +31,9 @@ from sluicegate.streams.process.health import Health
 from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import Sessions
 from sluicegate.web.listening import check_certificate, is_loopback, listen
-from sluicegate.web.pages.people import ActivePolicy
-from sluicegate.web.pages.world import Obeyed, Switched, SwitchWord, World
 from sluicegate.web.server import ENDPOINT, address, serve
+from sluicegate.web.site.people import ActivePolicy
+from sluicegate.web.site.world import Obeyed, Switched, SwitchWord, World
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -110,7 +110,7 @@ def _serve(
         if clicks is not None:
             stack.callback(clicks.close)
         if settings.enrolment is not None:
-            from sluicegate.cli.operate.web_accounts import accounts_of
+            from sluicegate.cli.page.accounts import accounts_of
 
             world.accounts = stack.enter_context(accounts_of(settings, control, world))
 

@@ -14,6 +14,7 @@ from sluicegate.schemas.errors import SealingError, Unavailable
 from sluicegate.schemas.events import Permit, RedactionDetail, Sealed, Threshold, TierWord, TimeoutWord, VerdictWord
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.sealing import Keyring
+from sluicegate.schemas.text.titles import Title
 from sluicegate.streams.contract.plain_text import BLANK
 
 DEFAULT_DESK: Final = "desk"
@@ -137,6 +138,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     on_behalf_of: str | None
     topic: str
     risk_tags: tuple[str, ...]
+    title: Title | None = None
+    """What the job does; None if its action has no title, or it cannot be decrypted now."""
     payload: str = ""
     context: str | None = None
     """Lists without texts omit both, as well as ``output`` and the agent's answers."""

@@ -30,6 +30,7 @@ MAY_IMPORT: Final[dict[str, frozenset[str]]] = {
 }
 WITHIN: Final[dict[str, str]] = {
     "schemas/files": "",
+    "schemas/text": "",
     "schemas/tracing": "",
     "policies/parsing": "",
     "policies/documents": "parsing",
@@ -71,12 +72,15 @@ WITHIN: Final[dict[str, str]] = {
     "cli/policy": "log printing",
     "cli/jobs": "policy printing",
     "cli/audit": "log policy printing",
-    "cli/operate": "jobs log policy printing",
+    "cli/page": "audit log policy printing",
+    "cli/operate": "jobs log page policy printing",
     "cli/approvals": "audit log operate policy printing",
     "infra/plan": "",
     "web/access": "",
     "web/door": "",
-    "web/pages": "access",
+    "web/site": "access",
+    "web/review": "access site",
+    "web/pages": "access review site",
     "examples/demo": "",
 }
 """Which packages of its own folder a package may import. A module that stands directly in a folder may import all of

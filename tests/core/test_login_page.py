@@ -24,7 +24,7 @@ from sluicegate.streams.settings import Settings
 from sluicegate.web.access.accounts import Accounts
 from sluicegate.web.access.logins import new_link
 from sluicegate.web.access.provider import Provider
-from sluicegate.web.pages.people import ActivePolicy
+from sluicegate.web.site.people import ActivePolicy
 
 KEY, OTHER_KEY = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
 RECHECK_MS = 300_000

@@ -42,8 +42,8 @@ from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import KEY_BYTES, Sessions
 from sluicegate.web.app import make_app
 from sluicegate.web.live import Changes
-from sluicegate.web.pages.people import ActivePolicy
-from sluicegate.web.pages.world import Obeyed, Switched, World
+from sluicegate.web.site.people import ActivePolicy
+from sluicegate.web.site.world import Obeyed, Switched, World
 
 ROLES = {"ken": ["approver"], "rosa": ["approver", "operator"], "mei": ["approver", "lead"], "ada": ["auditor"]}
 NUMBERS = count(1)

@@ -1,1 +1,1 @@
-"""The pages that reviewers, leads and auditors use."""
+"""The pages beside the queue, and the JSON API."""

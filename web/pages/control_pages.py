@@ -11,9 +11,9 @@ from starlette.responses import Response
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.codec import converted
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.web.pages import words
-from sluicegate.web.pages.visits import Notice, Visit
-from sluicegate.web.pages.world import SwitchWord
+from sluicegate.web.site import words
+from sluicegate.web.site.visits import Notice, Visit
+from sluicegate.web.site.world import SwitchWord
 
 EFFECTS: Final[Mapping[SwitchWord, str]] = {
     "pause": "Nothing in this scope starts until you resume it. Running jobs continue.",

@@ -13,7 +13,7 @@ import msgspec
 from sluicegate.clients.desk.record import ReviewerRecord
 from sluicegate.clients.desk.request import Request
 from sluicegate.policies.trust.statistics import upper_bound
-from sluicegate.web.pages.people import ActivePolicy
+from sluicegate.web.site.people import ActivePolicy
 
 MEASURED_MAX: Final = 50
 MEASURED_MS: Final = 3_600_000

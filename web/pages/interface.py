@@ -19,12 +19,13 @@ from sluicegate.clients.desk.request import Request, VerdictAnswer
 from sluicegate.policies.authoring.explain import Explanation
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.schemas.codec import converted
-from sluicegate.web.pages import control_pages, job_pages, people_pages, queue_page, request_page, several
-from sluicegate.web.pages.actions import ACTIONS, act
+from sluicegate.web.pages import control_pages, job_pages, people_pages
 from sluicegate.web.pages.figures import Load, QueueLoad, Wait
 from sluicegate.web.pages.people_pages import DutyChange
-from sluicegate.web.pages.visits import Refusal, Visit, Way
-from sluicegate.web.pages.world import Obeyed, Switched
+from sluicegate.web.review import queue_page, request_page, several
+from sluicegate.web.review.actions import ACTIONS, act
+from sluicegate.web.site.visits import Refusal, Visit, Way
+from sluicegate.web.site.world import Obeyed, Switched
 
 PREFIX: Final = "/api"
 

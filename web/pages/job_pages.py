@@ -16,7 +16,7 @@ from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle
 from sluicegate.schemas.files.faults import Fault
 from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED
-from sluicegate.web.pages.visits import Visit
+from sluicegate.web.site.visits import Visit
 
 PLAYED: Final = "playground.yaml"
 """The name of the layer that a pasted rule becomes, next to the active ones."""

@@ -13,11 +13,11 @@ from sluicegate.clients.desk.record import READING_FLOOR_MS
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.codec import converted
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.web.pages import words
-from sluicegate.web.pages.actions import ANSWER_SEC_MAX
 from sluicegate.web.pages.figures import load_of, loads, queue_loads, waits
-from sluicegate.web.pages.queue_page import proposals
-from sluicegate.web.pages.visits import Notice, Refusal, Visit
+from sluicegate.web.review.actions import ANSWER_SEC_MAX
+from sluicegate.web.review.queue_page import proposals
+from sluicegate.web.site import words
+from sluicegate.web.site.visits import Notice, Refusal, Visit
 
 if TYPE_CHECKING:
     from sluicegate.clients.reviewer import Reviewer

@@ -26,20 +26,6 @@ function tick() {
   }
 }
 
-const near = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit" });
-const far = new Intl.DateTimeFormat(undefined, { day: "numeric", month: "short", hour: "2-digit", minute: "2-digit" });
-
-const exact = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", second: "2-digit" });
-
-function ownTimes() {
-  for (const time of all("time[datetime]:not([title])")) {
-    const at = new Date(time.dateTime);
-    time.title = at.toLocaleString();
-    const today = at.toDateString() === new Date().toDateString();
-    time.textContent = (!today ? far : time.closest(".long") ? exact : near).format(at);
-  }
-}
-
 // --- connection and live updates
 
 let source = null;
@@ -146,7 +132,6 @@ document.addEventListener("keydown", (event) => {
 // --- every new page, and every reloaded part
 
 function fresh() {
-  ownTimes();
   tick();
   seeing();
   listen();

@@ -10,9 +10,10 @@ from starlette.responses import Response
 from sluicegate.clients.desk.request import Request, VerdictAnswer
 from sluicegate.schemas.errors import BadInput
 from sluicegate.web.access.limits import PREFIX
-from sluicegate.web.pages import request_page, words
-from sluicegate.web.pages.actions import ACTIONS, ANSWER_SEC_MAX, EDIT, act, said_in_form
-from sluicegate.web.pages.visits import Notice, Refusal, Visit
+from sluicegate.web.review import request_page
+from sluicegate.web.review.actions import ACTIONS, ANSWER_SEC_MAX, EDIT, act, said_in_form
+from sluicegate.web.site import words
+from sluicegate.web.site.visits import Notice, Refusal, Visit
 
 
 def answer(visit: Visit) -> Response:

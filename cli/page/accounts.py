@@ -23,7 +23,7 @@ from sluicegate.streams.keys.logins import WEB
 from sluicegate.web.access.accounts import Accounts
 from sluicegate.web.access.provider import Provider
 from sluicegate.web.entrance import CALLBACK
-from sluicegate.web.pages.world import World
+from sluicegate.web.site.world import World
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings

@@ -7,8 +7,8 @@ from typing import Final
 from starlette.responses import Response
 
 from sluicegate.clients.desk.request import Request
-from sluicegate.web.pages.proposals import Proposals
-from sluicegate.web.pages.visits import Visit
+from sluicegate.web.review.proposals import Proposals
+from sluicegate.web.site.visits import Visit
 
 SHOWN_MAX: Final = 200
 """How many requests of one group the page shows; filters find the others."""

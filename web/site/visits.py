@@ -7,7 +7,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 from typing import Any, Final, Literal
-from urllib.parse import parse_qs, urlencode, urlsplit
+from urllib.parse import parse_qs, unquote, urlencode, urlsplit
 
 import msgspec
 from starlette.concurrency import run_in_threadpool
@@ -19,15 +19,18 @@ from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.web.access.accounts import AT_PROVIDER
 from sluicegate.web.access.guard import BODY_BYTES_MAX, LOOPBACK, name_of
 from sluicegate.web.access.sessions import Session
-from sluicegate.web.pages.people import SAID, Person, Right
-from sluicegate.web.pages.rendering import render
-from sluicegate.web.pages.world import World
+from sluicegate.web.site.language import Reader, reader_of, reading
+from sluicegate.web.site.people import SAID, Person, Right
+from sluicegate.web.site.rendering import render
+from sluicegate.web.site.world import World
 
 log = logging.getLogger(__name__)
 SESSION: Final = "sluicegate"
 NOTICE: Final = "sluicegate_notice"
 ATTEMPT: Final = "sluicegate_login"
 """The cookie of a browser that is away at the OIDC provider."""
+LANGUAGE: Final = "sluicegate_language"
+ZONE: Final = "sluicegate_zone"
 BODY_SEC_MAX: Final = 30.0
 FORM_TOKEN: Final = "token"
 TOKEN_HEADER: Final = "x-form-token"
@@ -222,12 +225,13 @@ def endpoint(world: World, way: Way) -> Callable[[Request], Awaitable[Response]]
     """The function that the server calls for a route; blocking work runs in a thread."""
 
     def answer(request: Request, body: bytes) -> Response:
-        visit = Visit(world, request, body)
-        try:
-            visit.check(way.right)
-            return way.answer(visit)
-        except SluicegateError as error:
-            return _failed(visit, error)
+        with reading(_reader(request)):
+            visit = Visit(world, request, body)
+            try:
+                visit.check(way.right)
+                return way.answer(visit)
+            except SluicegateError as error:
+                return _failed(visit, error)
 
     async def serve(request: Request) -> Response:
         try:
@@ -237,6 +241,13 @@ def endpoint(world: World, way: Way) -> Callable[[Request], Awaitable[Response]]
             return JSONResponse({"error": str(error)}, status)
 
     return serve
+
+
+def _reader(request: Request) -> Reader:
+    if request.url.path.startswith("/api/"):
+        return Reader()
+    chosen, zone = (unquote(request.cookies.get(name, "")) for name in (LANGUAGE, ZONE))
+    return reader_of(chosen, request.headers.get("accept-language", ""), zone)
 
 
 def _failed(visit: Visit, error: SluicegateError) -> Response:

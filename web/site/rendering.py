@@ -9,10 +9,11 @@ from importlib import resources
 from typing import Any, Final
 
 from jinja2 import Environment, FunctionLoader, StrictUndefined
-from markupsafe import Markup
+from markupsafe import Markup, escape
 
 from sluicegate.clients.desk.request import visible
-from sluicegate.web.pages import words
+from sluicegate.web.site import words
+from sluicegate.web.site.language import N_, _, clock, number, reader
 
 FOLDER: Final = resources.files("sluicegate.web")
 
@@ -41,9 +42,14 @@ def _shown(value: Any) -> Any:
     return visible(value) if isinstance(value, str) and not isinstance(value, Markup) else value
 
 
-def clock(at_ms: int) -> str:
-    """A time for people, in UTC; the page's script turns it into local time."""
-    return datetime.datetime.fromtimestamp(at_ms / 1000, datetime.UTC).strftime("%d %b %H:%M")
+def _translated(text: str, /, **values: Any) -> Markup:
+    """`_` of templates: values are escaped like any other, and may be our own markup."""
+    said = escape(visible(_(text)))
+    return said.format(**{name: _shown(value) for name, value in values.items()}) if values else said
+
+
+def _counted(one: str, many: str, count: int, /, **values: Any) -> Markup:
+    return _translated(one if count == 1 else many, count=number(count), **values)
 
 
 def moment(at_ms: int) -> str:
@@ -63,8 +69,8 @@ def environment() -> Environment:
         lstrip_blocks=True,
         auto_reload=False,
     )
-    found.globals.update(static=static, words=words)
-    found.filters.update(clock=clock, moment=moment, lasting=words.lasting)
+    found.globals.update(static=static, words=words, _=_translated, ngettext=_counted, N_=N_, reader=reader)
+    found.filters.update(clock=clock, number=number, moment=moment, lasting=words.lasting)
     return found
 
 

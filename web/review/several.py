@@ -9,9 +9,10 @@ from starlette.responses import Response
 
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.errors import BadInput
-from sluicegate.web.pages import request_page, words
-from sluicegate.web.pages.actions import ANSWER_SEC_MAX
-from sluicegate.web.pages.visits import Notice, Visit
+from sluicegate.web.review import request_page
+from sluicegate.web.review.actions import ANSWER_SEC_MAX
+from sluicegate.web.site import words
+from sluicegate.web.site.visits import Notice, Visit
 
 
 class Several(msgspec.Struct, forbid_unknown_fields=True):

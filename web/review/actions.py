@@ -13,13 +13,13 @@ from sluicegate.schemas.codec import converted
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.records import Permit, Severity
 from sluicegate.web.access.limits import limits_said
-from sluicegate.web.pages import request_page
-from sluicegate.web.pages.world import now_ms
+from sluicegate.web.review import request_page
+from sluicegate.web.site.world import now_ms
 
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import Request
     from sluicegate.clients.reviewer import Reviewer
-    from sluicegate.web.pages.visits import Visit
+    from sluicegate.web.site.visits import Visit
 
 ANSWER_SEC_MAX: Final = 20.0
 """How long a page waits for the desk. What was sent still counts after that."""

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from sluicegate.web.access.accounts import Accounts
     from sluicegate.web.access.logins import Logins
     from sluicegate.web.access.sessions import Sessions
-    from sluicegate.web.pages.people import ActivePolicy
+    from sluicegate.web.site.people import ActivePolicy
 
 
 class Desk(Protocol):

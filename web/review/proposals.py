@@ -13,7 +13,7 @@ import msgspec
 from sluicegate.clients.desk.record import Acting
 from sluicegate.clients.desk.request import Request
 from sluicegate.policies.people.offers import has_room, may_decide, offered
-from sluicegate.web.pages.people import ActivePolicy, Person
+from sluicegate.web.site.people import ActivePolicy, Person
 
 SOON_SHARE: Final = 0.2
 SOON_SEC: Final = 120

@@ -14,10 +14,10 @@ from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.ids import NOT_ENFORCED
 from sluicegate.web.access.limits import limits_of
-from sluicegate.web.pages import words
-from sluicegate.web.pages.payloads import compared
-from sluicegate.web.pages.queue_page import proposals
-from sluicegate.web.pages.visits import Notice, Refusal, Visit, log
+from sluicegate.web.review.payloads import compared
+from sluicegate.web.review.queue_page import proposals
+from sluicegate.web.site import words
+from sluicegate.web.site.visits import Notice, Refusal, Visit, log
 
 SIMILAR_MAX: Final = 5
 TEXT_CHARS_MAX: Final = 300_000

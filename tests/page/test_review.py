@@ -1,118 +1,21 @@
 from __future__ import annotations
 
-import itertools
 import json
 import os
-import shutil
 import signal
-import subprocess
-import sys
-from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Final
 
 import pytest
-from house import ROOT
-from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
+from browsing import WAIT_MS, Enter, address, ask, faults_of, outcome
+from playwright.sync_api import Page, expect
 from playwright.sync_api import TimeoutError as TooLate
 
-from sluicegate.cli.operate.web import login_link
 from sluicegate.clients.agent import Agent
-from sluicegate.clients.jobs.outcomes import Judged
-from sluicegate.examples.play import WAITING
 from sluicegate.streams.settings import Settings
 
-AXE: Final = (ROOT / "tests" / "vendor" / "axe-core-4.14.1" / "axe.min.js").read_text("utf-8")
-CHROMIUM: Final = shutil.which("chromium") or shutil.which("google-chrome")
-PICTURES: Final = "SLUICEGATE_PICTURES"
-"""Names a folder in which the screenshots are kept, those of dark screens and phones, too."""
-WAIT_MS: Final = 20_000
-WHOLE: Final = {"resultTypes": ["violations"]}
-CONTRAST: Final = {"resultTypes": ["violations"], "runOnly": ["color-contrast"]}
-"""What differs between light and dark."""
-SCHEMES: Final[tuple[tuple[Literal["light", "dark"], dict[str, Any]], ...]] = (("light", WHOLE), ("dark", CONTRAST))
 SCREENS: Final = ("/", "/?several=yes", "/me", "/board", "/jobs/deploy-001", "/playground")
-
-
-@pytest.fixture(scope="module")
-def play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settings]:
-    """`make play` as people start it; at the end it is told to stop, and does so in order."""
-    folder = tmp_path_factory.mktemp("play")
-    command = [sys.executable, "-u", "-m", "sluicegate.examples.play", "--run-dir", str(folder)]
-    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as process:
-        assert process.stdout is not None
-        said = "".join(itertools.takewhile(lambda line: "Ctrl-C" not in line, process.stdout))
-        try:
-            assert f"{WAITING} requests wait" in said, said
-            assert said.count("/login?code=") == 2
-            yield Settings(run_dir=folder, pools=("default", "deploy"))
-        finally:
-            process.send_signal(signal.SIGINT)
-            rest = process.stdout.read()
-    assert (process.returncode, rest.strip()) == (0, "ended")
-
-
-@pytest.fixture(scope="module")
-def deployer(play: Settings) -> Iterator[Agent]:
-    """An agent that asks for more while people look."""
-    with Agent(play, "deployer") as agent:
-        yield agent
-
-
-@pytest.fixture(scope="module")
-def chromium() -> Iterator[Browser]:
-    assert CHROMIUM, "the tests of the page need chromium; run `make browser`"
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(
-            executable_path=CHROMIUM, args=["--no-sandbox"] if os.geteuid() == 0 else []
-        )
-        yield browser
-        browser.close()
-
-
-Enter = Callable[..., Page]
-
-
-@pytest.fixture
-def enter(play: Settings, chromium: Browser) -> Iterator[Enter]:
-    """Lets somebody in with a browser of their own; nothing on its console may be an error."""
-    opened: list[BrowserContext] = []
-    errors: list[str] = []
-
-    def let_in(person: str, **how: Any) -> Page:
-        context = chromium.new_context(
-            **{"viewport": {"width": 1280, "height": 900}, "reduced_motion": "reduce", **how}
-        )
-        context.set_default_timeout(WAIT_MS)
-        opened.append(context)
-        page = context.new_page()
-        page.on("pageerror", lambda error: errors.append(str(error)))
-        page.goto(login_link(play, person))
-        page.get_by_role("button", name="Log in").click()
-        expect(page.locator("#queue")).to_be_visible(timeout=WAIT_MS)
-        return page
-
-    yield let_in
-    for context in opened:
-        context.close()
-    assert errors == []
-
-
-def ask(deployer: Agent, job_id: str, topic: str = "job.deploy.web") -> str:
-    """The id of a further request."""
-    judged = deployer.submit(topic, {"service": job_id, "version": "2"}, job_id=job_id).decision()
-    assert isinstance(judged, Judged)
-    assert judged.request_id
-    return judged.request_id
-
-
-def outcome(deployer: Agent, job_id: str) -> Any:
-    return deployer.find(job_id).result()
-
-
-def address(page: Page) -> str:
-    return page.url.split("/", 3)[0] + "//" + page.url.split("/", 3)[2]
 
 
 def test_everybody_can_use_the_queue_and_a_request(enter: Enter, tmp_path: Path) -> None:
@@ -133,30 +36,6 @@ def test_everybody_can_use_every_screen(enter: Enter, tmp_path: Path) -> None:
 def a_request(page: Page) -> str:
     """The path of one that waits."""
     return page.locator(".line h3 a", has_text="job.deploy.web").first.get_attribute("href") or ""
-
-
-def faults_of(shown: list[tuple[Page, str]], tmp_path: Path) -> list[tuple[str, ...]]:
-    """What axe-core finds on these screens, light and dark, and whether one is wider than a phone."""
-    folder = Path(os.environ.get(PICTURES) or tmp_path)
-    found: list[tuple[str, ...]] = []
-    for number, (who, path) in enumerate(shown):
-        who.goto(address(who) + path)
-        name = f"{number}-{path.split('/')[1].strip('?=') or 'queue'}"
-        who.evaluate(AXE)
-        for scheme, rules in SCHEMES:
-            who.emulate_media(color_scheme=scheme)
-            if scheme == "light" or PICTURES in os.environ:
-                who.screenshot(path=folder / f"{name}-{scheme}.png")
-            said = who.evaluate("rules => axe.run(document, rules)", rules)
-            found += [(path, scheme, each["id"], each["nodes"][0]["html"][:200]) for each in said["violations"]]
-        who.emulate_media(color_scheme="light")
-        who.set_viewport_size({"width": 390, "height": 800})
-        if PICTURES in os.environ:
-            who.screenshot(path=folder / f"{name}-phone.png", full_page=True)
-        if who.evaluate("document.documentElement.scrollWidth > innerWidth"):
-            found.append((path, "phone", "wider than the window", ""))
-        who.set_viewport_size({"width": 1280, "height": 900})
-    return found
 
 
 def test_a_reviewer_clears_a_request_with_the_keyboard_and_the_worker_runs_it(deployer: Agent, enter: Enter) -> None:

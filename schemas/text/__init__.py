@@ -1,0 +1,1 @@
+"""Texts for people that several folders pass to each other."""

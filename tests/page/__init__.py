@@ -1,0 +1,1 @@
+"""The page in Chromium. A package, so that browser and `make play` end with its last test."""

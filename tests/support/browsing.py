@@ -1,0 +1,185 @@
+"""The page in Chromium: on a real `make play` (`enter`), or on constructed events (`world` and `shown`)."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Final, Literal
+
+import pytest
+import web_world
+from house import ROOT
+from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
+
+from sluicegate.cli.operate.web import login_link
+from sluicegate.clients.agent import Agent
+from sluicegate.clients.jobs.outcomes import Judged
+from sluicegate.examples.play import WAITING
+from sluicegate.streams.settings import Settings
+from sluicegate.web.listening import listen, serving
+from sluicegate.web.server import ENDPOINT
+
+AXE: Final = (ROOT / "tests" / "vendor" / "axe-core-4.14.1" / "axe.min.js").read_text("utf-8")
+CHROMIUM: Final = shutil.which("chromium") or shutil.which("google-chrome")
+PICTURES: Final = "SLUICEGATE_PICTURES"
+"""Names a folder in which the screenshots are kept, those of dark screens and phones, too."""
+WAIT_MS: Final = 20_000
+WHOLE: Final = {"resultTypes": ["violations"], "preload": False, "rules": {"target-size": {"enabled": True}}}
+CONTRAST: Final = {"resultTypes": ["violations"], "preload": False, "runOnly": ["color-contrast"]}
+"""What differs between light and dark."""
+SCHEMES: Final[tuple[tuple[Literal["light", "dark"], dict[str, Any]], ...]] = (("light", WHOLE), ("dark", CONTRAST))
+
+
+@pytest.fixture(scope="package")
+def play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settings]:
+    """`make play` as people start it; at the end it is told to stop, and does so in order."""
+    folder = tmp_path_factory.mktemp("play")
+    command = [sys.executable, "-u", "-m", "sluicegate.examples.play", "--run-dir", str(folder)]
+    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout is not None
+        said = "".join(itertools.takewhile(lambda line: "Ctrl-C" not in line, process.stdout))
+        try:
+            assert f"{WAITING} requests wait" in said, said
+            assert said.count("/login?code=") == 2
+            yield Settings(run_dir=folder, pools=("default", "deploy"))
+        finally:
+            process.send_signal(signal.SIGINT)
+            rest = process.stdout.read()
+    assert (process.returncode, rest.strip()) == (0, "ended")
+
+
+@pytest.fixture(scope="package")
+def deployer(play: Settings) -> Iterator[Agent]:
+    """An agent that asks for more while people look."""
+    with Agent(play, "deployer") as agent:
+        yield agent
+
+
+@pytest.fixture(scope="package")
+def chromium() -> Iterator[Browser]:
+    assert CHROMIUM, "the tests of the page need chromium; run `make browser`"
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(
+            executable_path=CHROMIUM, args=["--no-sandbox"] if os.geteuid() == 0 else []
+        )
+        yield browser
+        browser.close()
+
+
+Enter = Callable[..., Page]
+
+
+@pytest.fixture
+def new_tab(chromium: Browser) -> Iterator[Enter]:
+    """Opens a browser of its own, with options of Playwright's contexts. No script may fail or break the CSP."""
+    opened: list[BrowserContext] = []
+    errors: list[str] = []
+    expect.set_options(timeout=WAIT_MS)
+
+    def open_one(**how: Any) -> Page:
+        usual = {"viewport": {"width": 1280, "height": 900}, "reduced_motion": "reduce", "service_workers": "block"}
+        context = chromium.new_context(**{**usual, **how})
+        context.set_default_timeout(WAIT_MS)
+        opened.append(context)
+        page = context.new_page()
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        page.on("console", lambda said: errors.append(said.text) if "Content Security Policy" in said.text else None)
+        return page
+
+    yield open_one
+    for context in opened:
+        context.close()
+    assert errors == []
+
+
+def logged_in(page: Page) -> Page:
+    page.locator("main button.main").click()
+    expect(page.locator("#queue")).to_be_attached()
+    return page
+
+
+@pytest.fixture
+def enter(play: Settings, new_tab: Enter) -> Enter:
+    """Logs a person in to `make play`."""
+
+    def let_in(person: str, **how: Any) -> Page:
+        page = new_tab(**how)
+        page.goto(login_link(play, person))
+        return logged_in(page)
+
+    return let_in
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> Iterator[web_world.Page]:
+    """A page that is served without Kafka; the test says what has happened."""
+    found = web_world.Page(tmp_path)
+    with (
+        listen(tmp_path / ENDPOINT, "web_port", 0, "127.0.0.1", "http") as port,
+        serving(found.app, port),
+        closing(found),
+    ):
+        found.world.web_url = f"http://127.0.0.1:{port.getsockname()[1]}"
+        yield found
+
+
+@pytest.fixture
+def shown(world: web_world.Page, new_tab: Enter) -> Enter:
+    """Logs a person in to `world`."""
+
+    def let_in(person: str, **how: Any) -> Page:
+        page = new_tab(**how)
+        page.goto(f"{world.world.web_url}/login")
+        page.locator("[name=secret]").fill(f"token-{person}")
+        return logged_in(page)
+
+    return let_in
+
+
+def ask(deployer: Agent, job_id: str, topic: str = "job.deploy.web") -> str:
+    """The id of a further request."""
+    judged = deployer.submit(topic, {"service": job_id, "version": "2"}, job_id=job_id).decision()
+    assert isinstance(judged, Judged)
+    assert judged.request_id
+    return judged.request_id
+
+
+def outcome(deployer: Agent, job_id: str) -> Any:
+    return deployer.find(job_id).result()
+
+
+def address(page: Page) -> str:
+    return page.url.split("/", 3)[0] + "//" + page.url.split("/", 3)[2]
+
+
+def faults_of(shown: list[tuple[Page, str]], tmp_path: Path) -> list[tuple[str, ...]]:
+    """What axe-core finds on these screens, light and dark, and whether one is wider than a phone."""
+    folder = Path(os.environ.get(PICTURES) or tmp_path)
+    found: list[tuple[str, ...]] = []
+    for who, path in shown:
+        who.goto(address(who) + path)
+        name = "-".join([who.evaluate("document.documentElement.lang"), *re.findall(r"\w+", path)])[:60]
+        who.evaluate(AXE)
+        for scheme, rules in SCHEMES:
+            who.emulate_media(color_scheme=scheme)
+            if PICTURES in os.environ:
+                who.screenshot(path=folder / f"{name}-{scheme}.png", full_page=True, caret="initial")
+            said = who.evaluate("rules => axe.run(document, rules)", rules)
+            found += [(path, scheme, each["id"], each["nodes"][0]["html"][:200]) for each in said["violations"]]
+        who.emulate_media(color_scheme="light")
+        who.set_viewport_size({"width": 390, "height": 800})
+        if PICTURES in os.environ:
+            who.screenshot(path=folder / f"{name}-phone.png", full_page=True, caret="initial")
+        who.set_viewport_size({"width": 320, "height": 800})  # WCAG 1.4.10: a desktop at 400 % zoom
+        if who.evaluate("document.documentElement.scrollWidth > innerWidth"):
+            found.append((path, "phone", "wider than the window", ""))
+        who.set_viewport_size({"width": 1280, "height": 900})
+    return found

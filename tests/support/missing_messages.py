@@ -1,0 +1,29 @@
+"""Prints the texts of the page that have no German yet, as entries for a file in `web/messages`."""
+
+from __future__ import annotations
+
+import json
+import sys
+
+from babel.messages.extract import extract_from_dir
+from house import ROOT
+
+from sluicegate.web.site.language import messages
+
+SOURCES = [("door/**", "ignore"), ("**.py", "python"), ("templates/*.html", "jinja2.ext:babel_extract")]
+
+
+def marked() -> dict[str, str]:
+    """Every text that the page marks for translation, with a file in which it stands."""
+    return {
+        text: file
+        for folder in ("web", "cli/page", "cli/operate")
+        for file, _, texts, _, _ in extract_from_dir(ROOT / folder, SOURCES, {"templates/*.html": {"silent": "false"}})
+        for text in ([texts] if isinstance(texts, str) else texts)
+    }
+
+
+if __name__ == "__main__":
+    for text, file in marked().items():
+        if text not in messages("de"):
+            sys.stdout.write(f'#: {file}\nmsgid {json.dumps(text, ensure_ascii=False)}\nmsgstr ""\n\n')

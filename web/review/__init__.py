@@ -1,0 +1,1 @@
+"""The queue, one request, and the answers that people give."""
