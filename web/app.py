@@ -19,18 +19,31 @@ from sluicegate.web.access.guard import App, Guard, name_of
 from sluicegate.web.live import Changes
 from sluicegate.web.pages import control_pages, job_pages, parts_page, people_pages
 from sluicegate.web.pages.interface import INTERFACE
+from sluicegate.web.phone import settings
 from sluicegate.web.review import answering, queue_page, request_page, several
+from sluicegate.web.site.language import _
 from sluicegate.web.site.rendering import static_file
 from sluicegate.web.site.visits import Refusal, Visit, Way, body_of, endpoint
 from sluicegate.web.site.world import Clicks, World
 
-STATIC_TYPES: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml", ".txt": "text/plain"}
+STATIC_TYPES: Final = {
+    ".css": "text/css",
+    ".js": "text/javascript",
+    ".png": "image/png",
+    ".svg": "image/svg+xml",
+    ".txt": "text/plain",
+}
 PAGES: Final = (
     Way(method="GET", path="/login", answer=entrance.door, right=None),
     Way(method="POST", path="/login", answer=entrance.enter, right=None),
     Way(method="GET", path=entrance.TO_PROVIDER, answer=entrance.to_provider, right=None),
     Way(method="GET", path=entrance.CALLBACK, answer=entrance.from_provider, right=None),
     Way(method="POST", path="/logout", answer=entrance.leave, right=None),
+    Way(method="GET", path="/manifest.json", answer=settings.manifest, right=None),
+    Way(method="GET", path="/worker.js", answer=settings.worker, right=None),
+    Way(method="GET", path="/settings", answer=settings.show),
+    Way(method="POST", path="/settings", answer=settings.save),
+    Way(method="POST", path="/settings/push", answer=settings.subscribe, right="decide"),
     Way(method="GET", path="/parts", answer=parts_page.show),
     Way(method="GET", path="/", answer=queue_page.show),
     Way(method="POST", path="/several", answer=several.answer, right="decide"),
@@ -75,7 +88,7 @@ def _clicks(clicks: Clicks) -> Callable[[Request], Awaitable[Response]]:
 
 
 def _nowhere(visit: Visit) -> Response:
-    raise Refusal(HTTPStatus.NOT_FOUND, "there is no page at this address")
+    raise Refusal(HTTPStatus.NOT_FOUND, _("there is no page at this address"))
 
 
 def make_app(world: World, changes: Changes) -> App:

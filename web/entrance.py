@@ -17,10 +17,11 @@ from sluicegate.web.access.accounts import AT_PROVIDER, Accounts
 from sluicegate.web.access.logins import Shown
 from sluicegate.web.access.sessions import SESSION_SEC_MAX
 from sluicegate.web.site import words
+from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.visits import ATTEMPT, SESSION, Refusal, Visit, own_path
 
-OLD_LINK: Final = "This link was already used or has expired. Ask for a new one."
-NOT_HERE: Final = "This page may not log you in that way. Ask your operator to check `pages` in reviewers.yaml."
+OLD_LINK: Final = N_("This link was already used or has expired. Ask for a new one.")
+NOT_HERE: Final = N_("This page may not log you in that way. Ask your operator to check `pages` in reviewers.yaml.")
 TO_PROVIDER: Final = "/login/oidc"
 CALLBACK: Final = "/login/callback"
 ATTEMPT_SEC_MAX: Final = 600
@@ -51,7 +52,7 @@ def _door(
     onward = own_path(onward)
     # With the host name to which the provider sends people back, so that the cookie is set for that name.
     start = f"{visit.world.web_url}{TO_PROVIDER}?{urlencode({'next': onward})}" if visit.policy.oidc else ""
-    return visit.page("login.html", status=status, next=onward, code=code, invited=name, fault=fault, provider=start)
+    return visit.page("login.html", status=status, next=onward, code=code, invited=name, fault=_(fault), provider=start)
 
 
 def enter(visit: Visit) -> Response:
@@ -59,7 +60,7 @@ def enter(visit: Visit) -> Response:
     onward = visit.field("next")
     wait_sec = visit.world.logins.wait_sec(visit.now_ms)
     if wait_sec:
-        fault = f"Too many failed attempts. Try again in {wait_sec} seconds."
+        fault = _("Too many failed attempts. Try again in {seconds} seconds.", seconds=wait_sec)
         response = _door(visit, onward, fault=fault, status=HTTPStatus.TOO_MANY_REQUESTS)
         response.headers["retry-after"] = str(wait_sec)
         return response
@@ -67,9 +68,9 @@ def enter(visit: Visit) -> Response:
     found = visit.world.logins.person(shown, visit.policy.tokens, visit.now_ms)
     person = None if found is None else visit.policy.by_link(found)
     if person is None:
-        fault = NOT_HERE if found else OLD_LINK if shown.code else "This token is not valid."
+        fault = NOT_HERE if found else OLD_LINK if shown.code else N_("This token is not valid.")
         return _door(visit, onward, fault=fault, status=HTTPStatus.FORBIDDEN)
-    _, cookie = visit.world.sessions.begin(person.id, visit.policy.tokens.get(person.id, ""), visit.now_ms)
+    cookie = visit.world.sessions.begin(person.id, visit.policy.tokens.get(person.id, ""), visit.now_ms)[1]
     return visit.with_cookie(visit.go(own_path(onward)), SESSION, cookie, SESSION_SEC_MAX)
 
 
@@ -88,7 +89,7 @@ def from_provider(visit: Visit) -> Response:
     try:
         response = _returned(visit, *_provider(visit))
     except BadInput as error:
-        response = _door(visit, "", fault=words.sentence(str(error)), status=HTTPStatus.FORBIDDEN)
+        response = _door(visit, "", fault=words.sentence(_(str(error))), status=HTTPStatus.FORBIDDEN)
     response.delete_cookie(visit.cookies[ATTEMPT])
     return response
 
@@ -97,15 +98,17 @@ def _returned(visit: Visit, accounts: Accounts, oidc: OidcEntry) -> Response:
     content = visit.world.sessions.opened(ATTEMPT, visit.request.cookies.get(visit.cookies[ATTEMPT], ""))
     attempt = None if content is None else from_json(content, _Attempt)
     if attempt is None or attempt.until_ms <= visit.now_ms or attempt.state != visit.asked("state"):
-        raise BadInput("this login did not begin in this browser, or took too long; try again")
+        raise BadInput(N_("this login did not begin in this browser, or took too long; try again"))
     if attempt.issuer != oidc.issuer or visit.asked("iss") not in ("", oidc.issuer):
-        raise BadInput("this login comes from another provider; try again")
+        raise BadInput(N_("this login comes from another provider; try again"))
     if not visit.asked("code"):
-        raise BadInput(f"the provider did not log you in (`{visit.asked('error')[:60]}`); try again")
+        raise BadInput(_("the provider did not log you in (`{code}`); try again", code=visit.asked("error")[:60]))
     told = accounts.provider.redeem(oidc, visit.asked("code"), *_nonce_and_verifier(visit, attempt))
     person = accounts.report(oidc, told, visit.now_ms)
     if person is None:
-        raise BadInput(f"you are in no group that may review; ask to be added to one (your id is {told.subject})")
+        raise BadInput(
+            _("you are in no group that may review; ask to be added to one (your id is {id})", id=told.subject)
+        )
     session, cookie = visit.world.sessions.begin(person, AT_PROVIDER, visit.now_ms)
     accounts.begin(session, oidc, told, visit.now_ms)
     return visit.with_cookie(visit.go(attempt.onward), SESSION, cookie, SESSION_SEC_MAX)
@@ -128,6 +131,7 @@ def leave(visit: Visit) -> Response:
     """Log out."""
     if visit.session is not None:
         visit.world.sessions.end(visit.session, visit.now_ms)
+        visit.world.devices.end(visit.session)
         if visit.world.accounts is not None:
             visit.world.accounts.end(visit.session)
     response = visit.go("/login")

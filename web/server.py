@@ -13,6 +13,7 @@ from sluicegate.web.app import make_app
 from sluicegate.web.door.connection import OPTIONS
 from sluicegate.web.listening import last_address, serving
 from sluicegate.web.live import Changes
+from sluicegate.web.phone.push import Pusher
 from sluicegate.web.site.world import World
 
 ENDPOINT: Final = "web-endpoint"
@@ -38,6 +39,7 @@ def serve(
     options = {**OPTIONS, "ssl_certfile": cert, "ssl_keyfile": key}
     with serving(make_app(world, changes), listening, **options) as check, closing(changes):
         on_start()
+        threading.Thread(target=Pusher(world).run, args=(stop,), name="push", daemon=True).start()
         while not stop.wait(1.0):
             world.policy()  # raises the error that ended its reader: without changes the page must restart
             check()

@@ -28,6 +28,7 @@ from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.folder import KEY_BYTES, read_private, write_private
 from sluicegate.streams.keys.logins import WEB
 from sluicegate.streams.process.health import Health
+from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import Sessions
 from sluicegate.web.listening import check_certificate, is_loopback, listen
@@ -94,13 +95,15 @@ def _serve(
         lambda person: Reviewer(settings, person, view=view, payload_fault=payload_fault)
     )
     clicks = slack_actions(settings, lambda slack_id: policy().person_in_slack(slack_id), hand)
+    sessions = Sessions(session_key(settings))
     world = World(
         desk=view,
         hand=hand,
         policy=policy,
         switches=ControlSwitches(settings, control),
         auditor=Auditor(settings),
-        sessions=Sessions(session_key(settings)),
+        sessions=sessions,
+        devices=Devices(settings.run_dir / NAME / "devices", sessions),
         logins=Logins(settings.run_dir),
         tenant=settings.tenant,
         web_url=settings.web_url.rstrip("/") or address(settings.run_dir) or "",

@@ -16,7 +16,17 @@ import structlog
 from sluicegate.schemas.errors import BadInput
 
 LEVELS: Final = ("debug", "info", "warning", "error")
-CHATTY: Final = ("aiokafka", "faust", "mode", "kafka", "quixstreams", "clickhouse_connect", "urllib3", "asyncio")
+CHATTY: Final = (
+    "httpx2",
+    "aiokafka",
+    "faust",
+    "mode",
+    "kafka",
+    "quixstreams",
+    "clickhouse_connect",
+    "urllib3",
+    "asyncio",
+)
 """Libraries that log too much at INFO. Only their warnings are shown, except at level DEBUG."""
 
 

@@ -81,6 +81,7 @@ WITHIN: Final[dict[str, str]] = {
     "web/site": "access",
     "web/review": "access site",
     "web/pages": "access review site",
+    "web/phone": "access site",
     "examples/demo": "",
 }
 """Which packages of its own folder a package may import. A module that stands directly in a folder may import all of

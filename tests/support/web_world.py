@@ -38,6 +38,7 @@ from sluicegate.schemas.ids import token_sha256
 from sluicegate.schemas.payload import seal
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.streams.control.scopes import covers, scope_fault
+from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import KEY_BYTES, Sessions
 from sluicegate.web.app import make_app
@@ -298,6 +299,7 @@ class Page:
             auditor=cast(Any, self.room),
             sessions=Sessions(b"k" * KEY_BYTES),
             logins=Logins(run_dir),
+            devices=Devices(run_dir / "devices", Sessions(b"k" * KEY_BYTES)),
         )
         self.changes = Changes(self.desk)
         self.app = make_app(self.world, self.changes)

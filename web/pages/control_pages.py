@@ -12,20 +12,21 @@ from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.codec import converted
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.web.site import words
+from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.visits import Notice, Visit
 from sluicegate.web.site.world import SwitchWord
 
 EFFECTS: Final[Mapping[SwitchWord, str]] = {
-    "pause": "Nothing in this scope starts until you resume it. Running jobs continue.",
-    "resume": "Jobs that were held are checked again within a minute.",
-    "stop": "Nothing in this scope starts, and running jobs are told to stop. Their changes are not undone.",
-    "revoke": "Allowed jobs that have not started never will. Running jobs continue.",
+    "pause": N_("Nothing in this scope starts until you resume it. Running jobs continue."),
+    "resume": N_("Jobs that were held are checked again within a minute."),
+    "stop": N_("Nothing in this scope starts, and running jobs are told to stop. Their changes are not undone."),
+    "revoke": N_("Allowed jobs that have not started never will. Running jobs continue."),
 }
 _DONE: Final[Mapping[SwitchWord, str]] = {
-    "pause": "Paused",
-    "resume": "Resumed",
-    "stop": "Stopped",
-    "revoke": "Revoked",
+    "pause": N_("Paused"),
+    "resume": N_("Resumed"),
+    "stop": N_("Stopped"),
+    "revoke": N_("Revoked"),
 }
 _PERMITTED: Final = (
     "SELECT g.job_id AS job_id, any(d.agent_id) AS agent_id, any(d.topic) AS topic, any(d.risk_tags) AS tags, "
@@ -81,7 +82,7 @@ def _checked(visit: Visit, said: Switching) -> Switching:
     if fault is not None:
         raise BadInput(fault)
     if not said.reason.strip():
-        raise BadInput("enter a reason; it is recorded with the command")
+        raise BadInput(_("enter a reason; it is recorded with the command"))
     return said
 
 
@@ -114,14 +115,19 @@ def command(visit: Visit) -> Response:
     try:
         said = _checked(visit, converted(plain, Switching))
     except (BadInput, msgspec.ValidationError) as error:
-        text = str(error) if isinstance(error, BadInput) else "choose a command"
+        text = str(error) if isinstance(error, BadInput) else _("choose a command")
         return show(visit, status=400, notice=Notice(words.sentence(text), "bad"))
     if visit.field("sure") != "yes":
         return show(visit, found=hit(visit, said.scope))
     obeyed = visit.world.switches.throw(visit.me.id, said.word, said.scope, said.reason)
     if obeyed.refused:
-        return visit.go("/control", Notice(f"Refused: {obeyed.refused}.", "bad"))
+        return visit.go("/control", Notice(_("Refused: {why}.", why=obeyed.refused), "bad"))
     if obeyed.missing:
-        text = f"Sent, but {obeyed.missing} gate processes have not confirmed it. Check that they are running."
+        text = _(
+            "Sent, but {count} gate processes have not confirmed it. Check that they are running.", count=obeyed.missing
+        )
         return visit.go("/control", Notice(text, "bad"))
-    return visit.go("/control", Notice(f"{_DONE[said.word]}: {said.scope}. Every gate process confirmed it."))
+    return visit.go(
+        "/control",
+        Notice(_("{done}: {scope}. Every gate process confirmed it.", done=_(_DONE[said.word]), scope=said.scope)),
+    )

@@ -17,6 +17,7 @@ from sluicegate.web.pages.figures import load_of, loads, queue_loads, waits
 from sluicegate.web.review.actions import ANSWER_SEC_MAX
 from sluicegate.web.review.queue_page import proposals
 from sluicegate.web.site import words
+from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.visits import Notice, Refusal, Visit
 
 if TYPE_CHECKING:
@@ -40,13 +41,16 @@ class DutyChange(msgspec.Struct, forbid_unknown_fields=True):
 
 
 _DUTY: Final[dict[str, tuple[str, Callable[[Reviewer, DutyChange, int], VerdictAnswer]]]] = {
-    "rest": ("The break has started", lambda hand, said, until: hand.rest(until, None, said.person, ANSWER_SEC_MAX)),
-    "back": ("The break has ended", lambda hand, said, _: hand.back(said.person, ANSWER_SEC_MAX)),
+    "rest": (
+        N_("The break has started"),
+        lambda hand, said, until: hand.rest(until, None, said.person, ANSWER_SEC_MAX),
+    ),
+    "back": (N_("The break has ended"), lambda hand, said, _: hand.back(said.person, ANSWER_SEC_MAX)),
     "delegate": (
-        "Delegated",
+        N_("Delegated"),
         lambda hand, said, until: hand.delegate(said.to, until, (said.queue,) if said.queue else (), ANSWER_SEC_MAX),
     ),
-    "undelegate": ("Delegation ended", lambda hand, said, _: hand.undelegate(said.to, ANSWER_SEC_MAX)),
+    "undelegate": (N_("Delegation ended"), lambda hand, said, _: hand.undelegate(said.to, ANSWER_SEC_MAX)),
 }
 
 
@@ -67,7 +71,7 @@ def duty(visit: Visit) -> Response:
         raise BadInput(f"a field is missing or invalid: {error}") from None
     back = "/board" if "person" in plain else "/me"
     if answer.status == "accepted":
-        return visit.go(back, Notice(_DUTY[word][0] + "."))
+        return visit.go(back, Notice(_(_DUTY[word][0]) + "."))
     return visit.go(back, Notice(words.sentence(answer.message), "bad"))
 
 

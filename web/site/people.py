@@ -12,16 +12,17 @@ from sluicegate.policies.documents.login import OidcEntry, PageEntry
 from sluicegate.policies.people.terms import AUDITOR, LEAD, DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_documents
+from sluicegate.web.site.language import N_
 
 Right = Literal["read", "decide", "lead", "oversee", "operate"]
 """`lead` cancels the claims of others and gives them breaks; `oversee` sees everybody's figures."""
 OPERATOR: Final = "operator"
 SAID: Final[Mapping[Right, str]] = {
-    "read": "you need a key or the role `auditor` in `reviewers.yaml`",
-    "decide": "you can read but not decide; to decide you need a key in `reviewers.yaml`",
-    "lead": "you need the role `lead` in `reviewers.yaml`",
-    "oversee": "you need the role `lead` or `auditor` in `reviewers.yaml`",
-    "operate": "you need the role `operator` in `reviewers.yaml`",
+    "read": N_("you need a key or the role `auditor` in `reviewers.yaml`"),
+    "decide": N_("you can read but not decide; to decide you need a key in `reviewers.yaml`"),
+    "lead": N_("you need the role `lead` in `reviewers.yaml`"),
+    "oversee": N_("you need the role `lead` or `auditor` in `reviewers.yaml`"),
+    "operate": N_("you need the role `operator` in `reviewers.yaml`"),
 }
 """The message for somebody without that right."""
 

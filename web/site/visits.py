@@ -19,7 +19,7 @@ from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.web.access.accounts import AT_PROVIDER
 from sluicegate.web.access.guard import BODY_BYTES_MAX, LOOPBACK, name_of
 from sluicegate.web.access.sessions import Session
-from sluicegate.web.site.language import Reader, reader_of, reading
+from sluicegate.web.site.language import Reader, _, reader_of, reading
 from sluicegate.web.site.people import SAID, Person, Right
 from sluicegate.web.site.rendering import render
 from sluicegate.web.site.world import World
@@ -30,6 +30,8 @@ NOTICE: Final = "sluicegate_notice"
 ATTEMPT: Final = "sluicegate_login"
 """The cookie of a browser that is away at the OIDC provider."""
 LANGUAGE: Final = "sluicegate_language"
+THEME: Final = "sluicegate_theme"
+THEMES: Final = ("light", "dark")
 ZONE: Final = "sluicegate_zone"
 BODY_SEC_MAX: Final = 30.0
 FORM_TOKEN: Final = "token"
@@ -122,7 +124,7 @@ class Visit:
                 self.body.decode(), keep_blank_values=True, strict_parsing=bool(self.body), max_num_fields=FIELDS_MAX
             )
         except ValueError:
-            raise Refusal(HTTPStatus.BAD_REQUEST, "the form cannot be read; open the page again") from None
+            raise Refusal(HTTPStatus.BAD_REQUEST, _("the form cannot be read; open the page again")) from None
 
     def field(self, name: str) -> str:
         """One field of the form; empty if it is missing."""
@@ -150,11 +152,11 @@ class Visit:
         if self.person is None:
             raise self._doubt or Refusal(HTTPStatus.UNAUTHORIZED, "log in first")
         if not self.person.may(right):
-            raise Refusal(HTTPStatus.FORBIDDEN, SAID[right])
+            raise Refusal(HTTPStatus.FORBIDDEN, _(SAID[right]))
         if self.request.method == "POST" and self.session is not None:
             token = self.request.headers.get(TOKEN_HEADER) or self.field(FORM_TOKEN)
             if not self.world.sessions.fits(self.session, token):
-                raise Refusal(HTTPStatus.FORBIDDEN, "this form is from another login; reload the page and try again")
+                raise Refusal(HTTPStatus.FORBIDDEN, _("this form is from another login; reload the page and try again"))
 
     def page(self, template: str, *, status: int = 200, **more: Any) -> HTMLResponse:
         """A page in HTML."""
@@ -168,6 +170,7 @@ class Visit:
             here=self.request.url.path,
             policy=self.policy,
             tenant=self.world.tenant,
+            theme=theme if (theme := self.request.cookies.get(THEME)) in THEMES else "",
             **more,
         )
         response = HTMLResponse(text, status)

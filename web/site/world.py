@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from sluicegate.clients.reviewer import Reviewer
     from sluicegate.clients.slack_actions import Reply
     from sluicegate.web.access.accounts import Accounts
+    from sluicegate.web.access.devices import Devices
     from sluicegate.web.access.logins import Logins
     from sluicegate.web.access.sessions import Sessions
     from sluicegate.web.site.people import ActivePolicy
@@ -94,6 +95,7 @@ class World(msgspec.Struct, kw_only=True):
     auditor: Auditor
     sessions: Sessions
     logins: Logins
+    devices: Devices
     accounts: Accounts | None = None
     """Logins at the OIDC provider; only an enrolled page has them."""
     tenant: str = ""

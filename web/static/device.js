@@ -1,4 +1,4 @@
-// What belongs to this device: its time zone.
+// What belongs to this device: its time zone, and push notifications.
 "use strict";
 
 {
@@ -10,3 +10,41 @@
     time.textContent = new Date(time.dateTime).toLocaleString(root.lang, { dateStyle: "medium", timeStyle, hourCycle: "h23" });
   }
 }
+
+(async () => {
+  const token = document.querySelector(".who [name=token]")?.value, box = document.querySelector("#push");
+  if (!token || !navigator.serviceWorker || !await navigator.serviceWorker.register("/worker.js")) return;
+  const { pushManager } = await navigator.serviceWorker.ready;
+  if (!pushManager) return;
+
+  async function tell(endpoint) {
+    const body = new URLSearchParams({ token, endpoint });
+    const answer = await fetch("/settings/push", { method: "POST", body, redirect: "error" });
+    if (!answer.ok) throw new Error(answer.status === 400 ? await answer.text() : `HTTP ${answer.status}`);
+    sessionStorage.pushToldIn = token.slice(0, 8);
+  }
+
+  function show(state, detail = "") {
+    if (!box) return;
+    box.querySelector("[role=status]").textContent = `${box.dataset[state]} ${detail}`.trim();
+    box.querySelector("#push-switch").disabled = state === "blocked";
+    box.querySelector("#push-switch").checked = state === "on";
+  }
+
+  const failed = (error) => Notification.permission === "denied" ? show("blocked") : show("failed", error.message);
+
+  async function turn(on) {
+    // Safari asks for the permission only if this is the first thing that a tap does.
+    if (on) await Notification.requestPermission();
+    await (await pushManager.getSubscription())?.unsubscribe();
+    const made = on && await pushManager.subscribe({ userVisibleOnly: true, applicationServerKey: box.dataset.key });
+    await tell(made ? made.endpoint : "");
+    show(on ? "on" : "off");
+  }
+
+  box?.addEventListener("change", (event) => turn(event.target.checked).catch(failed));
+  const known = await pushManager.getSubscription();
+  show(known ? "on" : Notification.permission === "denied" ? "blocked" : "off");
+  // Each login renews it, so that it does not expire and ends with that login's logout.
+  if (known && (box || sessionStorage.pushToldIn !== token.slice(0, 8))) await tell(known.endpoint).catch(failed);
+})().catch((error) => console.warn("this browser gets no notifications:", error));

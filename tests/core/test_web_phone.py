@@ -1,0 +1,108 @@
+"""Push notifications, against a server that checks what RFC 8030 and RFC 8292 ask for."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import jwt
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+from test_web_app import send, token_of
+from web_world import Page, policy
+
+from sluicegate.streams.process.loopback import Handler, LoopbackServer
+from sluicegate.web.access.devices import LASTS_MS, PER_PERSON_MAX, Device
+from sluicegate.web.phone.push import GAP_MS, Pusher
+
+CHROME = "https://fcm.googleapis.com/fcm/send/device"
+
+
+class Phones:
+    """Ken's, that of Rosa who owns the agent, and that of Ada who only reads; and their push service."""
+
+    def __init__(self, page: Page) -> None:
+        self.page, self.status, self._pusher = page, 201, Pusher(page.world)
+        self._rang: list[str] = []
+        point = base64.urlsafe_b64decode(page.world.devices.public_key + "=")
+        key, phones = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), point), self
+
+        class Service(Handler):
+            def do_POST(self) -> None:  # noqa: N802  # the base class names it so
+                proof, named = self.headers["Authorization"].removeprefix("vapid t=").split(", k=")
+                jwt.decode(proof, key, ["ES256"], {"require": ["exp", "sub"]}, audience=origin)
+                assert (named, self.headers["Content-Length"]) == (page.world.devices.public_key, "0")
+                assert int(self.headers["TTL"]) > 0
+                phones._rang.append(self.path[1:])
+                self.answer(phones.status, b"", {})
+
+        self.service = LoopbackServer(Service, 0, "")
+        origin = f"http://127.0.0.1:{self.service.server_port}"
+        for person in ("ken", "rosa", "ada"):
+            login, _ = page.world.sessions.begin(person, page.policy.tokens[person], page.world.clock())
+            page.world.devices.add(Device(f"{origin}/{person}", login))
+
+    def ring_after(self, ms: int) -> list[str]:
+        """Whose phones ring in a round so much later."""
+        now_ms, self._rang = self.page.world.clock() + ms, []
+        self.page.world.clock = lambda: now_ms
+        self._pusher.round()
+        return self._rang
+
+
+@pytest.fixture
+def page(tmp_path: Path) -> Iterator[Page]:
+    with closing(Page(tmp_path)) as found:
+        yield found
+
+
+@pytest.fixture
+def phones(page: Page) -> Iterator[Phones]:
+    found = Phones(page)
+    with found.service:
+        found.service.start()
+        page.desk.ask("r1")
+        yield found
+
+
+def test_a_phone_rings_once_for_what_its_person_may_decide(page: Page, phones: Phones) -> None:
+    """What arrives within a minute is told after it. A push that failed is repeated."""
+    assert phones.ring_after(0) == ["ken"]
+    page.desk.ask("r2")
+    assert phones.ring_after(GAP_MS - 1) == []
+    phones.status = 500
+    assert phones.ring_after(1) == ["ken"]
+    phones.status = 201
+    assert phones.ring_after(GAP_MS) == ["ken"]
+    assert phones.ring_after(GAP_MS) == []
+
+
+@pytest.mark.parametrize("why", ["gone", "new token", "old"])
+def test_a_phone_is_forgotten(page: Page, phones: Phones, why: str) -> None:
+    """If its service no longer knows it, its login was replaced, or nobody has logged in on it for long."""
+    phones.status = 410 if why == "gone" else 201
+    page.policy = policy(ken="another") if why == "new token" else page.policy
+    phones.ring_after(2 * LASTS_MS if why == "old" else 0)
+    assert "ken" not in [each.session.person for each in page.world.devices.all()]
+
+
+def test_the_page_pushes_to_push_services_only(page: Page) -> None:
+    """Nobody makes it call another address."""
+    hosts = ("10.0.0.1", "fcm.googleapis.com.example.org", "fcm.googleapis.com@example.org", "x/.push.apple.com")
+    for endpoint in (CHROME.replace("https", "http"), f"{CHROME}\nx", *(f"https://{host}/x" for host in hosts)):
+        assert send(page, "ken", "/settings/push", endpoint=endpoint).status_code == 400
+    assert page.world.devices.all() == []
+
+
+def test_devices_are_limited_and_end_with_their_logout(page: Page) -> None:
+    """Those of other logins stay."""
+    send(page, "mei", "/settings/push", endpoint=CHROME)
+    browser = page.browser("ken")
+    form = {"token": token_of(browser.get("/").text)}
+    for number in range(PER_PERSON_MAX + 2):
+        browser.post("/settings/push", data={**form, "endpoint": f"{CHROME}{number}"})
+    assert len(page.world.devices.all()) == 1 + PER_PERSON_MAX
+    browser.post("/logout", data=form)
+    assert [each.endpoint for each in page.world.devices.all()] == [CHROME]

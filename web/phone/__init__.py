@@ -1,0 +1,1 @@
+"""The page as an app on a device: settings, installation and push notifications."""
