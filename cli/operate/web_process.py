@@ -10,6 +10,7 @@ from contextlib import ExitStack
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
+from sluicegate.cli.page.index_feed import fed_index
 from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.operator import Operator, acknowledgements
@@ -38,6 +39,7 @@ from sluicegate.web.site.world import Obeyed, Switched, SwitchWord, World
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
+    from sluicegate.web.index.store import Index
 
 log = logging.getLogger(__name__)
 NAME: Final = "web"
@@ -60,7 +62,8 @@ def _run(settings: Settings, instance: str) -> None:
         control.current()  # nobody can log in before the policy is known
         with page_socket(settings) as listening, DeskView(settings, user=WEB) as view:
             view.refresh()
-            _serve(settings, listening, view, control, stop)
+            with fed_index(settings) as index:
+                _serve(settings, listening, view, index, control, stop)
     finally:
         control.stop()
 
@@ -83,6 +86,7 @@ def _serve(
     settings: Settings,
     listening: socket.socket,
     view: DeskView,
+    index: Index,
     control: ControlReader[ControlState],
     stop: threading.Event,
 ) -> None:
@@ -104,6 +108,7 @@ def _serve(
         auditor=Auditor(settings),
         sessions=sessions,
         devices=Devices(settings.run_dir / NAME / "devices", sessions),
+        index=index,
         logins=Logins(settings.run_dir),
         tenant=settings.tenant,
         web_url=settings.web_url.rstrip("/") or address(settings.run_dir) or "",

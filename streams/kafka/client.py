@@ -295,10 +295,12 @@ class Tail:
         start: Start,
         key: bytes | None = None,
         once: bool = False,
+        batched: bool = False,
     ) -> None:
         """``topics`` are logical names; with ``key`` only the partition of that key is read.
 
         Say ``once`` if you stop at the end: Kafka then tells of the end at once, instead of waiting for more.
+        With ``batched`` Kafka collects records for up to half a second, which costs it less.
         Raises LoginRefused, NotPermitted or Unavailable.
         """
         self._tenant = settings.tenant
@@ -307,6 +309,8 @@ class Tail:
         self._options = {"enable_partition_eof": True, "fetch_wait_max_ms": 10 if once else 500}
         if once:  # by default librdkafka keeps 100,000 records of a backlog in memory, and then rests for a second
             self._options.update(queued_min_messages=10_000, queued_max_messages_kbytes=4_096, fetch_queue_backoff_ms=5)
+        if batched:
+            self._options.update(fetch_min_bytes=500_000, queued_max_messages_kbytes=8_192, fetch_queue_backoff_ms=50)
         self.consumer = self._open()
         self._asking: Consumer | None = None
         self._next: dict[tuple[str, int], int] = dict(start) if not isinstance(start, str) else {}

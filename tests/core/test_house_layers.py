@@ -78,10 +78,11 @@ WITHIN: Final[dict[str, str]] = {
     "infra/plan": "",
     "web/access": "",
     "web/door": "",
-    "web/site": "access",
+    "web/index": "",
+    "web/site": "access index",
     "web/review": "access site",
-    "web/pages": "access review site",
     "web/phone": "access site",
+    "web/pages": "access index review site",
     "examples/demo": "",
 }
 """Which packages of its own folder a package may import. A module that stands directly in a folder may import all of

@@ -42,6 +42,8 @@ from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import KEY_BYTES, Sessions
 from sluicegate.web.app import make_app
+from sluicegate.web.index.areas import AREAS
+from sluicegate.web.index.store import Index
 from sluicegate.web.live import Changes
 from sluicegate.web.site.people import ActivePolicy
 from sluicegate.web.site.world import Obeyed, Switched, World
@@ -73,12 +75,15 @@ def journal(at_ms: int) -> dict[str, Any]:
 class FoldedDesk:
     """A desk whose log is what a test says."""
 
-    def __init__(self) -> None:
+    def __init__(self, index: Index | None = None) -> None:
+        self._index = index
         self._fold, self._version = DeskFold(), 0
         self._changed = threading.Condition()
 
     def see(self, *events: Event) -> None:
         """Something happened."""
+        if self._index is not None:
+            self._index.see(events)
         with self._changed:
             for event in events:
                 self._fold.see(event)
@@ -285,7 +290,11 @@ class Page:
     """The application with everything it stands on, each part in a test's hands."""
 
     def __init__(self, run_dir: Path) -> None:
-        self.desk, self.room, self.switches = FoldedDesk(), Room(), Board()
+        self.index_ms = time.time_ns() // 1_000_000
+        """The index's clock. It stands still, so the index is up to date until a test moves it."""
+        self.index = Index(run_dir / "index", AREAS, lambda: self.index_ms)
+        self.index.alive(self.index_ms)
+        self.desk, self.room, self.switches = FoldedDesk(self.index), Room(), Board()
         self.done: list[tuple[Any, ...]] = []
         self.looks: queue.SimpleQueue[tuple[Any, ...]] = queue.SimpleQueue()
         self.answer = VerdictAnswer(request_id="", verdict_id="v", status="accepted")
@@ -297,6 +306,7 @@ class Page:
             policy=lambda: self.policy,
             switches=self.switches,
             auditor=cast(Any, self.room),
+            index=self.index,
             sessions=Sessions(b"k" * KEY_BYTES),
             logins=Logins(run_dir),
             devices=Devices(run_dir / "devices", Sessions(b"k" * KEY_BYTES)),
@@ -315,6 +325,7 @@ class Page:
     def close(self) -> None:
         """End the thread that waits for changes."""
         self.changes.close()
+        self.index.close()
 
 
 POLICY = policy()

@@ -12,7 +12,7 @@ from jinja2 import Environment, FunctionLoader, StrictUndefined
 from markupsafe import Markup, escape
 
 from sluicegate.clients.desk.request import visible
-from sluicegate.web.site import words
+from sluicegate.web.site import job_words, words
 from sluicegate.web.site.language import N_, _, clock, number, reader
 
 FOLDER: Final = resources.files("sluicegate.web")
@@ -70,6 +70,7 @@ def environment() -> Environment:
         auto_reload=False,
     )
     found.globals.update(static=static, words=words, _=_translated, ngettext=_counted, N_=N_, reader=reader)
+    found.globals.update(job_words=job_words)
     found.filters.update(clock=clock, number=number, moment=moment, lasting=words.lasting)
     return found
 

@@ -1,4 +1,4 @@
-"""What the page reads and writes through: the desk, people's clients, the active policy. It stores nothing itself."""
+"""What the page reads and writes through: the desk, people's clients, the active policy, the index."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from sluicegate.web.access.devices import Devices
     from sluicegate.web.access.logins import Logins
     from sluicegate.web.access.sessions import Sessions
+    from sluicegate.web.index.store import Index
     from sluicegate.web.site.people import ActivePolicy
 
 
@@ -93,6 +94,7 @@ class World(msgspec.Struct, kw_only=True):
     policy: Callable[[], ActivePolicy]
     switches: Switches
     auditor: Auditor
+    index: Index
     sessions: Sessions
     logins: Logins
     devices: Devices

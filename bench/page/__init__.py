@@ -1,0 +1,1 @@
+"""How fast the page is with many jobs, requests and agents."""

@@ -1,0 +1,1 @@
+"""The index from which the page reads lists and figures: a SQLite file that is made from the journals in Kafka."""

@@ -1,0 +1,10 @@
+"""What the index holds, and the topics from which it is made."""
+
+from typing import Final
+
+from sluicegate.web.index import jobs
+
+TOPICS: Final = ("job.decisions", "approval.events", "agent.autonomy", "agent.audits")
+"""Only the gate and the desk can write these, so their events need no signature check."""
+AREAS: Final = (jobs.AREA,)
+"""Each event is folded in this order."""

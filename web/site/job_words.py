@@ -1,0 +1,66 @@
+"""What the page calls the states of a job, and where it shows one."""
+
+from __future__ import annotations
+
+from typing import Final
+from urllib.parse import quote, urlencode
+
+from sluicegate.web.index.search import Job
+from sluicegate.web.site.language import N_, _, ngettext, number
+
+OUTCOMES: Final = {
+    "held": N_("On hold"),
+    "waiting": N_("Waits for a person"),
+    "granted": N_("Under way"),
+    "succeeded": N_("Succeeded"),
+    "failed": N_("Failed"),
+    "denied": N_("Denied"),
+    "expired": N_("Expired"),
+    "withdrawn": N_("Withdrawn"),
+    "lapsed": N_("Never started"),
+    "unknown": N_("Effect unknown"),
+    "refused": N_("Not accepted"),
+}
+TONES: Final = {
+    "granted": "accent",
+    **dict.fromkeys(("held", "waiting", "REQUIRE_APPROVAL"), "wait"),
+    **dict.fromkeys(("succeeded", "ALLOW", "ALLOW_WITH_CONSTRAINTS"), "good"),
+    **dict.fromkeys(("failed", "denied", "unknown", "refused", "DENY"), "bad"),
+}
+DECISIONS: Final = {
+    "ALLOW": N_("Allowed by policy"),
+    "ALLOW_WITH_CONSTRAINTS": N_("Allowed by policy, within limits"),
+    "REQUIRE_APPROVAL": N_("Policy asks for approval"),
+    "DENY": N_("Denied by policy"),
+}
+BASES: Final = {
+    "policy": N_("Allowed by policy"),
+    "observe": N_("Let through in observe mode"),
+    "permit": N_("Covered by the approval of an earlier job"),
+    "emergency": N_("Let through by emergency access"),
+    "timeout": N_("Let through because nobody answered in time"),
+    "person": N_("Approved by a person"),
+}
+
+
+def figures(job: Job) -> list[str]:
+    """What is at stake: the amount and the number of people, where the action names them."""
+    found = [_("Amount unreadable")] if job.amount_unreadable else []
+    if job.amount_usd is not None:
+        found.append(_("{amount} USD", amount=number(job.amount_usd)))
+    if job.affected_users is not None:
+        found.append(ngettext("{count} person", "{count} people", round(job.affected_users)))
+    return found
+
+
+def why(job: Job) -> str:
+    """What let a job run, or else why it did not."""
+    return _(BASES[job.basis]) if job.basis in BASES else job.ended_reason or job.reason
+
+
+def address(job: Job, **more: str) -> str:
+    """The job's page. The time tells it from other jobs of the agent with the same id."""
+    query = urlencode({"agent": job.agent, "at": job.at_ms, **more})
+    if job.job_id in (".", ".."):  # in a path, browsers take these for folders
+        return f"/jobs?job={job.job_id}&{query}"
+    return f"/jobs/{quote(job.job_id, safe='')}?{query}"
