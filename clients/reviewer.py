@@ -26,6 +26,7 @@ from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.keys.folder import person_signer
 from sluicegate.streams.keys.identity import Signer
+from sluicegate.streams.keys.titles import title_reader
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -60,7 +61,8 @@ class Reviewer(Deskwork):
         payload_fault: Callable[[str, Any], str | None] | None = None,
     ) -> None:
         signer = signer or person_signer(settings, person_id)
-        super().__init__(view or DeskView(settings, desk=desk, user=user), person_id, signer)
+        desk_view = view or DeskView(settings, desk=desk, user=user, titles=title_reader(settings, lambda: signer))
+        super().__init__(desk_view, person_id, signer)
         self.desk = self.desk_view.desk
         self._owns_view = view is None
         self._payload_fault = payload_fault
@@ -80,7 +82,7 @@ class Reviewer(Deskwork):
             self.desk_view.close()
 
     def requests(self, queue: str | None = None, *, texts: bool = True) -> list[Request]:
-        """The open requests now, oldest first. Without ``texts`` nothing is decrypted, which is faster."""
+        """The open requests now, oldest first. Without ``texts`` only titles are decrypted, which is faster."""
         self.desk_view.refresh()
         views = self.desk_view.requests(queue, reader=self.person_id)
         if not texts:

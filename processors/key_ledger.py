@@ -106,6 +106,17 @@ class Ledger:
         missing = sorted(self._missing)
         return StoreStatus(len(self._made), len(missing), missing[:NAMED_MAX])
 
+    def generation(self) -> str:
+        """A text that changes when keys are erased, go missing or come back."""
+        if not self._agreed or self._store.changes() != self._changes:
+            with self._agreeing():
+                pass
+        return f"{len(self._erased)}/{len(self._missing)}"
+
+    def lacks(self, key_id: KeyId) -> bool:
+        """Whether the last comparison found that this key is missing. Never waits."""
+        return (key_id.agent_id, key_id.month) in self._missing
+
     def erase(self, asked: Erasure, by: str) -> tuple[ErasedUnit, ...]:
         """Erase keys, and say so in the log. Erasing a month that is missing gives it up. Raises BadInput."""
         check_erasure(asked.reason, asked.months)

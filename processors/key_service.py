@@ -3,7 +3,8 @@
 Agents get the keys of their own jobs, and can create the key of the current month. Worker pools get the keys of jobs.
 Reviewers get the keys for the texts of an approval request, and the key of a held output only after the desk has
 recorded that they viewed it. The steps and the auditor get seeds, and only `outputs` and the auditor those of held
-outputs. Operators erase, and get no key. A request is valid once and for 60 s.
+outputs. Reviewers, the page and notify get the keys of all titles, which open nothing else. Operators erase, and get no
+key. A request is valid once and for 60 s.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from functools import cache
 from http import HTTPStatus
 from pathlib import Path
@@ -23,6 +25,7 @@ from sluicegate.processors.key_ledger import Ledger, now_ms
 from sluicegate.schemas.errors import BadInput, KeyErased, NoSuchKey, SealingError, SluicegateError
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.key_ids import KeyId, month_of, parse_key_id, request_digits
+from sluicegate.schemas.text.titles import title_key
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.identity import AHEAD_MAX_MS, MEMBER_MARK, STALE_AFTER_MS, Keys, principal_of
 from sluicegate.streams.keys.request import (
@@ -37,6 +40,7 @@ from sluicegate.streams.keys.request import (
     Seed,
     StoreCopy,
     StoreStatus,
+    TitleKeys,
     parse_asked,
     question_message,
 )
@@ -47,7 +51,9 @@ CONNECTION_SEC_MAX: Final = 10
 QUESTIONS_MAX: Final = 100_000
 """Questions that one asker may have within the time in which a nonce is remembered (two minutes)."""
 VERBS: Final[dict[str, tuple[str, ...]]] = {
-    **dict.fromkeys(("agent", "person", "pool"), ("key",)),
+    **dict.fromkeys(("agent", "pool"), ("key",)),
+    "person": ("key", "titles"),
+    **dict.fromkeys(("web", "notify"), ("titles",)),
     **dict.fromkeys(("gate", "outputs", "workflows"), ("seed",)),
     "auditor": ("seed", "backup"),
     "operator": ("erase",),
@@ -109,6 +115,8 @@ class KeyAnswers:
             raise KeyRefused("not_yours", f"`{asked.by}` may not ask for `{question.verb}`")
         if question.verb == "backup":
             return StoreCopy(self._ledger.backup())
+        if question.verb == "titles":
+            return self._title_keys(question.key_ids)
         if question.verb != "erase":
             return self._key(kind, name, question)
         if MEMBER_MARK in asked.by:  # neither `revoke` nor a backup undoes what a thief has erased
@@ -134,6 +142,15 @@ class KeyAnswers:
         else:
             self._check_person(name, key_id, question)
         return Key(self._ledger.seed(key_id, question.create).key(key_id))
+
+    def _title_keys(self, key_ids: list[str]) -> TitleKeys:
+        found = TitleKeys({}, self._ledger.generation())
+        for text in key_ids:
+            with suppress(SealingError):  # one key that is gone must not hide the other titles
+                key_id = parse_key_id(text)
+                if key_id.tenant == self._tenant and not key_id.request and not self._ledger.lacks(key_id):
+                    found.keys[text] = title_key(self._ledger.seed(key_id).key(key_id))
+        return found
 
     def _check_fresh(self, by: str, question: KeyQuestion) -> None:
         now = self._clock()

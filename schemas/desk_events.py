@@ -38,6 +38,8 @@ Shares = Annotated[list[Share], "what the job adds to sums over the jobs of many
 StandIn = Annotated[str, "the person who stands in"]
 Target = Annotated[int, "longest acceptable time, in seconds"]
 Text = Annotated[str, "the question"]
+SealedTitle = Annotated[Sealed, "the title, encrypted"]
+TitleEdited = Annotated[bool, "whether it is the title after the edit that was approved in this request"]
 
 
 class Handling(Event, kw_only=True):
@@ -177,6 +179,22 @@ class RequestAnswered(Event, kw_only=True):
     job_id: JobId
     agent_id: AgentId
     answer: Annotated[Sealed, "the answer as JSON text, encrypted; only a claim"]
+
+
+class RequestTitle(Event, kw_only=True):
+    """The gate tells the desk the title of the job that a request is about."""
+
+    request_id: RequestId
+    title: SealedTitle
+    edited: TitleEdited = False
+
+
+class RequestTitled(Journal, kw_only=True):
+    """The title of the job that a request is about; it may come before the request."""
+
+    request_id: RequestId
+    title: SealedTitle
+    edited: TitleEdited = False
 
 
 class Compared(Journal, kw_only=True):

@@ -91,6 +91,16 @@ class Withdrawal(Event, kw_only=True):
     context: Context | None = None
 
 
+class Titled(Journal, kw_only=True):
+    """What a job does, in one line for people; the latest one counts."""
+
+    job_id: JobId
+    agent_id: AgentId
+    job_hash: JobHash
+    title: Annotated[Sealed | None, "the title, encrypted; null if the job has none any more"] = None
+    edited: Annotated[bool, "whether a reviewer has edited the payload"] = False
+
+
 class Decision(Journal, kw_only=True):
     """What policy says about one intent, with everything the decision used."""
 

@@ -26,8 +26,9 @@ from sluicegate.streams.control.pages import pausing_members
 from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.control.scopes import covers, scope_fault
 from sluicegate.streams.control.state import ControlState
-from sluicegate.streams.keys.folder import KEY_BYTES, read_private, write_private
+from sluicegate.streams.keys.folder import KEY_BYTES, read_private, service_signer, write_private
 from sluicegate.streams.keys.logins import WEB
+from sluicegate.streams.keys.titles import title_reader
 from sluicegate.streams.process.health import Health
 from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
@@ -60,7 +61,8 @@ def _run(settings: Settings, instance: str) -> None:
     control.start()
     try:
         control.current()  # nobody can log in before the policy is known
-        with page_socket(settings) as listening, DeskView(settings, user=WEB) as view:
+        titles = title_reader(settings, lambda: service_signer(settings, WEB))
+        with page_socket(settings) as listening, DeskView(settings, user=WEB, titles=titles) as view:
             view.refresh()
             with fed_index(settings) as index:
                 _serve(settings, listening, view, index, control, stop)

@@ -36,6 +36,8 @@ def say_explanation(out: Output, intent: IntentDocument, said: Explanation) -> N
     tags = ", ".join(said.risk_tags) or "no tags"
     agent = f"agent {intent.agent_id} of class {said.agent_class} at level {said.level}"
     out.say(f"{visible(intent.topic)}, {visible(tags)}, {visible(agent)}")
+    if said.title is not None:
+        out.say(f"title: {visible(said.title, 2_000)}")
     facts = [f"{fact.name} {shown(fact.value)} ({fact.source})" for fact in said.facts]
     out.say(f"facts: {visible(', '.join(facts), 2_000)}")
     for layer in said.steps:

@@ -27,6 +27,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "{observed.decision:; only observed, otherwise @}{break_glass:; under emergency access @}",
     ev.Granted: f"the gate grants {JOB}, attempt {{attempt}}, to pool {{pool}}{{constraints: within @}}; "
     "it must start by {start_by_ms}",
+    ev.Titled: f"{JOB} gets its title{{edited:, as edited}}",
     ev.Repeated: f"{JOB} was submitted again; the first decision {{decision}} still applies{{outcome:, outcome @}}",
     ev.Held: f"{JOB} is held, because {{scope}} is paused; it is judged again at {{until_ms}}",
     ev.Closed: f"{JOB} ended: {{outcome}}{{by: by @}}{{reason:, @}}",
@@ -64,6 +65,8 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Questioned: "{agent_id} is asked about job {job_id}: {text}",
     ev.Answer: "{agent_id} answers question {question_id} about job {job_id}",
     ev.RequestAnswered: "the desk receives the answer of {agent_id} about job {job_id}",
+    ev.RequestTitle: "the desk receives the title for request {request_id}",
+    ev.RequestTitled: "request {request_id} gets its title{edited:, as edited}",
     ev.Compared: f"the gate compares {JOB} with the jobs of other agents",
     ev.Comparison: f"the desk is asked what other agents did, for {JOB}",
     ev.ComparisonAnswered: f"what other agents did, for {JOB}{{same.word:: the same action is @}}"

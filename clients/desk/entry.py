@@ -24,6 +24,7 @@ from sluicegate.schemas.events import (
     ViewAccepted,
 )
 from sluicegate.schemas.ids import RUN_BY_AGENT, derived_id
+from sluicegate.schemas.text.titles import Title, open_title
 
 HISTORY_MAX: Final = 200
 """How many history entries are kept for one request."""
@@ -58,6 +59,18 @@ class Reading(msgspec.Struct):
         return taken_ms or None  # a claim that comes together with the verdict says nothing
 
 
+class KeptTitle:
+    """The envelope of a title. If it is encrypted, `DeskTitles` sets ``title``, and clears it after an erasure."""
+
+    def __init__(self, sealed: Sealed) -> None:
+        self.sealed = sealed
+        self.title = open_title(sealed, None)
+
+
+def _opened(kept: KeptTitle | None) -> Title | None:
+    return None if kept is None else kept.title
+
+
 class Entry:
     """One request, and everything that happened to it so far."""
 
@@ -78,6 +91,10 @@ class Entry:
         """The same people and those they acted for: none of them may be the second person."""
         self.votes: list[Vote] = []
         self.readings: dict[str, Reading] = {}
+        self.title: KeptTitle | None = None
+        self.edited_title: KeptTitle | None = None
+        """The title as it was asked, and after a reviewer's edit."""
+        self._edited = False
         self._second_look = False
         self._queues: list[str] = []
         self._expires_at_ms = 0
@@ -238,6 +255,7 @@ class Entry:
             batch_id=event.batch_id,
         )
         self.votes.append(vote)
+        self._edited = self._edited or bool(event.edited)
         self._still_needed = tuple(event.still_needed)
         self._claims.pop(event.approver_id, None)
         self._happened(event.at_ms, event.verdict, event.approver_id, event.reason)
@@ -254,6 +272,11 @@ class Entry:
                 return None
             ends = [until_ms for until_ms in (*self._claims.values(), *self._snoozed.values()) if until_ms > now_ms]
             self._shown, self._shown_until_ms = self._view(self.asked, now_ms), min(ends, default=FOR_EVER_MS)
+        # "Approved" must never stand beside the title of a payload that was approved only with changes.
+        edited = self._edited and self.ended is not None and self.ended.outcome == "approved"
+        title = _opened(self.edited_title if edited else self.title)
+        if self._shown.title is not title:
+            self._shown = msgspec.structs.replace(self._shown, title=title)
         if self.drawn is not None and self.ended is None and reader not in (None, *self._shown.excluded):
             return msgspec.structs.replace(self._shown, excluded=())  # it would name the first reviewer
         if reader is None or not self.is_blind or any(vote.person == reader for vote in self.votes):
@@ -278,7 +301,15 @@ class Entry:
         moments = [each for each in view.history if each.by not in heard and each.what != "second_review"]
         looks = tuple(look for look in view.looks if look.person not in heard)
         return msgspec.structs.replace(
-            view, votes=(), still_needed=(), by=None, choice=None, history=tuple(moments), looks=looks, blind=True
+            view,
+            votes=(),
+            still_needed=(),
+            by=None,
+            choice=None,
+            history=tuple(moments),
+            looks=looks,
+            blind=True,
+            title=_opened(self.title),
         )
 
     def _view(self, asked: ApprovalRequest, now_ms: int) -> Request:

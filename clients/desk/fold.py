@@ -7,10 +7,10 @@ not see earlier verdicts do not get them.
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
-from sluicegate.clients.desk.entry import Entry
+from sluicegate.clients.desk.entry import Entry, KeptTitle
 from sluicegate.clients.desk.record import People, ReviewerRecord
 from sluicegate.clients.desk.request import VERDICTS, Request, SealedTexts, VerdictAnswer
 from sluicegate.schemas.events import (
@@ -25,6 +25,7 @@ from sluicegate.schemas.events import (
     RequestAnswered,
     RequestEscalated,
     RequestOpened,
+    RequestTitled,
     Resolved,
     Sealed,
     SecondReviewDrawn,
@@ -44,7 +45,9 @@ ALARMS_KEPT_MAX: Final = 200
 class DeskFold:
     """The open and closed requests, people's status, and the desk's answers."""
 
-    def __init__(self) -> None:
+    def __init__(self, decrypt: Callable[[KeptTitle], None] = lambda _: None) -> None:
+        """``decrypt`` is given each encrypted title, and must not wait."""
+        self._decrypt = decrypt
         self._entries: dict[str, Entry] = {}
         self._open: dict[str, Entry] = {}
         self._closed: OrderedDict[str, int] = OrderedDict()
@@ -64,6 +67,8 @@ class DeskFold:
             case RequestOpened():
                 self._entry(event.request_id).see(event)
                 self._sort(event.request_id)
+            case RequestTitled():
+                self._titled(event)
             case SecondReviewDrawn(drawn=True):
                 self._second(event)
             case VerdictAccepted():
@@ -80,6 +85,15 @@ class DeskFold:
             case _:
                 pass
         self._answer(event)
+
+    def _titled(self, event: RequestTitled) -> None:
+        entry, kept = self._entry(event.request_id), KeptTitle(event.title)
+        if event.edited:
+            entry.edited_title = kept
+        else:
+            entry.title = kept
+        if kept.title is None:
+            self._decrypt(kept)
 
     def _decided(self, event: VerdictAccepted) -> None:
         entry = self._entry(event.request_id)
@@ -116,7 +130,7 @@ class DeskFold:
             return
         first.second = second = self._entry(event.second_request_id)
         second.of_request_id, second.judged, first.judged = event.request_id, first.judged, ()
-        second.drawn, second.heard = event, first.heard
+        second.drawn, second.heard, second.title = event, first.heard, first.title
         if first.asked is not None:
             self._ask_again(first.asked, second)
 

@@ -12,10 +12,12 @@ from typing import TYPE_CHECKING, Final, Self
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.record import ReviewerRecord
 from sluicegate.clients.desk.request import DEFAULT_DESK, VERDICTS, Request, VerdictAnswer, with_texts
+from sluicegate.clients.desk.titles import DeskTitles
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError, Unavailable, Undecodable
 from sluicegate.schemas.events import Alarmed, Event, Sealed
-from sluicegate.schemas.sealing import Keyring
+from sluicegate.schemas.sealing import Keyring, NoKeyring
+from sluicegate.schemas.text.titles import KeyringTitles, TitleReader
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.kafka.client import POLL_SEC, Published, Publisher, Start, Tail
@@ -40,14 +42,19 @@ class DeskView:
 
     The constructor connects to Kafka and raises LoginRefused, NotPermitted or Unavailable. If Kafka fails later, the
     view keeps its last state and reconnects; `failure` has the error, and only `refresh` raises it.
+
+    Requests have their titles only with ``titles``, from `sluicegate.streams.keys.titles.title_reader`.
     """
 
-    def __init__(self, settings: Settings, *, desk: str = DEFAULT_DESK, user: str = "reviewer") -> None:
+    def __init__(
+        self, settings: Settings, *, desk: str = DEFAULT_DESK, user: str = "reviewer", titles: TitleReader | None = None
+    ) -> None:
         self.desk = desk
         self._settings, self._user = settings, user
         self._codec = Codec(registry_for(settings.registry_url))
         self._publisher = Publisher(settings, user)
-        self._fold = DeskFold()
+        self._titles = DeskTitles(titles or KeyringTitles(NoKeyring()), self._titles_changed)
+        self._fold = DeskFold(self._titles.add)
         self._changed = threading.Condition()
         self._closing = threading.Event()
         self._version = 0
@@ -57,6 +64,8 @@ class DeskView:
         self._tail = self._open("beginning")
         self._thread = threading.Thread(target=self._run, name=f"desk {desk}", daemon=True)
         self._thread.start()
+        self._decrypting = threading.Thread(target=self._titles.run, name=f"titles {desk}", daemon=True)
+        self._decrypting.start()
 
     def __enter__(self) -> Self:
         return self
@@ -69,7 +78,9 @@ class DeskView:
         self._closing.set()
         with self._changed:
             self._changed.notify_all()
+        self._titles.close()
         self._thread.join()
+        self._decrypting.join()
         self._publisher.close()
 
     # --- the thread
@@ -146,6 +157,11 @@ class DeskView:
                 self._changed.notify_all()
         return bool(events)
 
+    def _titles_changed(self) -> None:
+        with self._changed:
+            self._version += 1
+            self._changed.notify_all()
+
     # --- those who wait
 
     def refresh(self) -> None:
@@ -158,6 +174,7 @@ class DeskView:
                 raise Unavailable(f"the view of desk `{self.desk}` is closed; create a new one")
             if self.failure is not None:
                 raise self.failure
+        self._titles.wait()
 
     def await_change(self, since: int, timeout_sec: float) -> int:
         """Wait up to ``timeout_sec`` for a version after ``since``; returns the current version. They start at 0."""

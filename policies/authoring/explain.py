@@ -94,6 +94,8 @@ class Explanation(Said, frozen=True, kw_only=True):
 
     policy_snapshot: str
     job_hash: str
+    title: str | None
+    """How people see the job named; None if they see its topic."""
     level: int
     agent_class: str
     risk_tags: tuple[str, ...]
@@ -120,10 +122,13 @@ def explain(
     """
     subject = written_subject(policy, intent, given, level=level)
     judgement = policy.judge(subject)
+    template = policy.action(intent.topic).title
+    title = None if template is None else template.fill(intent.payload)
     return Explanation(
         **msgspec.structs.asdict(_said(judgement)),
         policy_snapshot=bundle.snapshot_name,
         job_hash=job_hash(rfc8785.dumps(intent.payload), intent.topic, intent.agent_id, intent.risk_tags, b""),
+        title=None if title is None else title.line,
         level=subject.level,
         agent_class=subject.agent_class,
         risk_tags=subject.risk_tags,

@@ -17,7 +17,9 @@ TOPICS_NAMED_MAX: Final = 3
 
 Json = Mapping[str, Any]
 
-_TABLE: Final = widenings(higher=["reversible"])
+_SHOWN: Final = ("title", "stakes")
+"""These keys change no decision."""
+_TABLE: Final = widenings(higher=["reversible"], none=_SHOWN)
 _BY_TOPIC: Final = ("topics", "risk_tags", "facts")
 """Every matching entry adds to these keys. For all others the first entry with a value applies."""
 
@@ -62,14 +64,15 @@ def action_changes(section: int, old: Json, new: Json, rules: Iterable[Json]) ->
     for index, entry in enumerate(news):
         if index not in kept_new:
             wider = (
-                any(key not in _BY_TOPIC for key in entry)
+                any(key not in (*_BY_TOPIC, *_SHOWN) for key in entry)
                 or any(map(asked.tag, entry.get("risk_tags", ())))
                 or any(map(asked.fact, entry.get("facts", {})))
             )
             yield Change(section, f"{_label(entry)} is new: {_said(entry)}", wider)
     for index, entry in enumerate(olds):
         if index not in kept_old:
-            yield Change(section, f"{_label(entry)} was removed: {_said(entry)}", wider=set(entry) != {"topics"})
+            wider = not set(entry) <= {"topics", *_SHOWN}
+            yield Change(section, f"{_label(entry)} was removed: {_said(entry)}", wider)
     for at_old, at_new in pairs:
         yield from _entry(section, olds[at_old], news[at_new], asked)
     order = [pair[0] for pair in pairs]
@@ -81,6 +84,10 @@ def _label(entry: Json) -> str:
     topics = entry["topics"]
     more = len(topics) - TOPICS_NAMED_MAX
     return f"action {', '.join(map(quoted, topics[:TOPICS_NAMED_MAX]))}" + f" and {more} more" * (more > 0)
+
+
+def _is_only_title(entry: Json) -> bool:
+    return entry.get("title") is not None and set(entry) <= {"topics", *_SHOWN}
 
 
 def _said(entry: Json) -> str:
@@ -101,6 +108,9 @@ def _entry(section: int, old: Json, new: Json, asked: _Asked) -> Iterator[Change
     if canonical(old["topics"]) != canonical(new["topics"]):
         wider = {*old["topics"]} != {*new["topics"]}
         yield Change(section, f"{_label(old)}: the list of topics {list_change(old['topics'], new['topics'])}", wider)
+    if _is_only_title(old) != _is_only_title(new):
+        how = "no longer" if _is_only_title(new) else "now"
+        yield Change(section, f"{subject}: its topics {how} have their own count of jobs", wider=True)
     tags = [entry.get("risk_tags", []) for entry in (old, new)]
     if canonical(tags[0]) != canonical(tags[1]):
         wider = not {*tags[0]} <= {*tags[1]} or any(map(asked.tag, {*tags[1]} - {*tags[0]}))

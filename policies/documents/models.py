@@ -40,8 +40,10 @@ from sluicegate.policies.parsing.fields import (
     Rate,
     RuleId,
     Seconds,
+    Stakes,
     Tag,
     Text,
+    TitleText,
     Version,
 )
 from sluicegate.policies.parsing.hours import Hours
@@ -256,6 +258,9 @@ class ActionEntry(Strict):
     risk_tags: list[Tag] = []
     description: Text | None = None
     """What the action does, for the models that may ask for it."""
+    title: TitleText | None = None
+    stakes: Stakes | None = None
+    """How people see a job named, and the paths of values that they should see first."""
     run_by: Literal["worker", "agent"] | None = None
     pool: PoolName | None = None
     retry: Literal["safe", "ask"] | None = None
@@ -273,6 +278,17 @@ class ActionEntry(Strict):
         if self.pool == AGENT_POOL or (self.pool and self.run_by == "agent"):
             raise Refused("what an agent runs itself has no pool of workers", "write `run_by: agent` without `pool`")
         return self
+
+    @model_validator(mode="after")
+    def _has_title_for_stakes(self) -> Self:
+        if self.stakes and self.title is None:
+            raise Refused("`stakes` are shown with a title, and this entry has none", "add `title`")
+        return self
+
+    @property
+    def is_only_title(self) -> bool:
+        """Whether the entry only names jobs. Such an entry changes no decision."""
+        return self.title is not None and self.model_fields_set <= {"topics", "title", "stakes"}
 
     @property
     def runs_in(self) -> str | None:

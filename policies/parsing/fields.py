@@ -10,6 +10,7 @@ from typing import Annotated, Any, Final, Literal
 from pydantic import AfterValidator, ConfigDict, Field
 
 from sluicegate.policies.parsing.patterns import pattern_problem
+from sluicegate.policies.parsing.titles import STAKES_MAX, template_problem
 from sluicegate.schemas.files.models import Refused, Strict
 from sluicegate.schemas.files.names import AGENT, FACT, NAME, PERSON, POOL, RULE_ID, TAG, VERSION
 from sluicegate.schemas.paths import path_problem
@@ -39,6 +40,13 @@ def _check_path(path: str, *, many: bool = False) -> str:
     if problem is not None:
         raise Refused(*problem)
     return path
+
+
+def _check_title(template: str) -> str:
+    problem = template_problem(template)
+    if problem is not None:
+        raise Refused(*problem)
+    return template
 
 
 def _check_public_key(text: str) -> str:
@@ -72,6 +80,8 @@ Count = Annotated[int, Field(ge=0)]
 Positive = Annotated[int, Field(ge=1)]
 Patterns = Annotated[list[Pattern], Field(min_length=1)]
 Paths = Annotated[list[Path], Field(min_length=1)]
+TitleText = Annotated[str, AfterValidator(_check_title)]
+Stakes = Annotated[list[Path], Field(min_length=1, max_length=STAKES_MAX)]
 Tags = Annotated[list[Tag], Field(min_length=1)]
 Mode = Literal["enforce", "observe"]
 Confidence = Annotated[float, Field(ge=0, le=1)]

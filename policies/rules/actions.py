@@ -12,6 +12,7 @@ import rfc8785
 
 from sluicegate.policies.documents.models import ActionEntry, ActionsDocument
 from sluicegate.policies.parsing.patterns import Glob
+from sluicegate.policies.parsing.titles import TitleTemplate
 from sluicegate.policies.rules.declared import Declared, declared
 from sluicegate.policies.rules.payload_schema import PayloadSchema
 from sluicegate.policies.rules.windows import COUNT
@@ -50,6 +51,7 @@ class Action(msgspec.Struct, frozen=True):
     retry_group: str = ""
     """The entry that defines when two intents are retries of the same action; empty when there is none."""
     target: Steps | None = None
+    title: TitleTemplate | None = None
 
     def fault(self, payload: Any) -> str | None:
         """Where the payload breaks the topic's schema, or None."""
@@ -87,6 +89,8 @@ class Actions:
         facts: dict[str, Declared] = {}
         groups: dict[str, str] = {}
         for entry in reversed(fitting):
+            if entry.is_only_title:  # it must not take its topics out of a shared count
+                continue
             group = group_of(entry.topics)
             facts.update({name: declared(fact) for name, fact in entry.facts.items()})
             groups.update({COUNT: group, **dict.fromkeys(entry.facts, group)})
@@ -106,6 +110,7 @@ class Actions:
             retry_identity=tuple(map(compile_path, _first(fitting, "retry_identity") or ())),
             retry_group=next((group_of(entry.topics) for entry in fitting if entry.retry_identity), ""),
             target=None if target is None else compile_path(target),
+            title=next((TitleTemplate(entry.title, entry.stakes or ()) for entry in fitting if entry.title), None),
         )
 
 

@@ -52,6 +52,8 @@ from sluicegate.schemas.events import (
     Duty,
     Handling,
     RequestAnswered,
+    RequestTitle,
+    RequestTitled,
     RequestWithdrawn,
     TimerFired,
     Verdict,
@@ -119,6 +121,11 @@ def on_answered(turn: Turn, event: RequestAnswered) -> None:
     _, request = asked(turn, event.request_id)
     detail = event.question_id if request else f"{event.question_id}: {event.request_id} is not open"
     note(turn, "answer", detail, request)
+
+
+def on_title(turn: Turn, event: RequestTitle) -> None:
+    """Pass a title on to those who read the journal. Notify may read nothing else."""
+    turn.journal(RequestTitled, request_id=event.request_id, title=event.title, edited=event.edited)
 
 
 # --- time
@@ -241,6 +248,7 @@ HANDLERS: Final[Handlers] = {
     ("approval.requests", ApprovalRequest): on_request,
     ("approval.requests", RequestWithdrawn): on_withdrawn,
     ("approval.requests", RequestAnswered): on_answered,
+    ("approval.requests", RequestTitle): on_title,
     ("approval.requests", Comparison): others.on_comparison,
     ("approval.requests", ActionEnded): others.on_ended,
     ("approval.verdicts", Verdict): on_verdict,

@@ -22,6 +22,7 @@ from sluicegate.schemas.events import (
     JobOutcome,
     RuleRef,
     SameAction,
+    Sealed,
 )
 from sluicegate.schemas.ids import AGENT_POOL, derived_id
 
@@ -169,6 +170,8 @@ class Job(Attempted, kw_only=True, omit_defaults=True):
     job_hash: str
     intent: bytes = b""
     """The intent, exactly as it came, until the job is closed."""
+    title: Sealed | None = None
+    """For requests about the job, until it is closed."""
     since: int = -1
     """The control offset when it came. A later revocation ends what was permitted."""
     scored: Scored = msgspec.field(default_factory=Scored)
@@ -338,7 +341,7 @@ def shut(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome) -> None:
     job.others = None
     job.phase = "closed"
     job.outcome = outcome
-    job.intent = b""
+    job.intent, job.title = b"", None
     job.satisfied = []
     job.features, job.facts, job.rules, job.questions, job.depends = [], [], [], [], {}
     job.forget_at_ms = turn.at_ms + REMEMBERED_MS

@@ -28,9 +28,10 @@ from sluicegate.processors.gate.state import (
     save,
     timer_name,
 )
+from sluicegate.processors.gate.titles import give_title, on_title_wanted, send_title
 from sluicegate.processors.outputs.state import BREACH, DESTROY
 from sluicegate.processors.turn.replies import tell_run
-from sluicegate.processors.turn.requests import withdraw
+from sluicegate.processors.turn.requests import TITLE_WANTED, withdraw
 from sluicegate.processors.turn.turn import REMEMBERED_MS, Handlers, Processor, Turn, approvers, said_by
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import (
@@ -41,6 +42,7 @@ from sluicegate.schemas.events import (
     Incident,
     Intent,
     JobOutcome,
+    Noted,
     Quarantined,
     Question,
     Repeated,
@@ -59,9 +61,11 @@ CLEAN: Final = ("ALLOW", "REDACT")
 
 
 def addressed(topic: str, event: Event) -> bool:
-    """Of resolutions the gate reads its own, of results those that end an attempt or break a constraint."""
+    """Of resolutions the gate reads its own, of results those that end an attempt, break a limit or want a title."""
     if topic == "approval.resolutions":
         return getattr(event, "origin", "gate") == "gate"
+    if topic == "job.results" and isinstance(event, Noted):
+        return event.kind == TITLE_WANTED
     if topic == "job.results":
         return isinstance(event, (Result, AttemptEnded)) or (isinstance(event, Quarantined) and event.rule == BREACH)
     return True
@@ -110,6 +114,7 @@ def on_intent(turn: Turn, intent: Intent) -> None:
         since=turn.control.offset,
         constraints=intent.constraints,
     )
+    give_title(turn, intent, job, payload)
     scope = paused(turn, intent)
     if scope is not None:
         hold(turn, intent, job, scope)
@@ -227,6 +232,8 @@ def _permit_as_edited(turn: Turn, intent: Intent, job: Job, event: Resolution) -
         return
     if now is not intent:
         job.edited_hash, job.intent, job.digest = now.job_hash, turn.codec.encode(now), ""
+        give_title(turn, now, job)
+        send_title(turn, job, event.request_id, edited=True)
     permit(turn, now, job)
 
 
@@ -409,6 +416,7 @@ HANDLERS: Final[Handlers] = {
     ("job.results", Result): on_result,
     ("job.results", AttemptEnded): on_attempt_ended,
     ("job.results", Quarantined): on_breach,
+    ("job.results", Noted): on_title_wanted,
     ("agent.incidents", Incident): on_incident,
     ("timer.fired.gate", TimerFired): on_timer,
 }

@@ -22,7 +22,7 @@ from sluicegate.policies.snapshot.compile import ACTIONS_LAYER, SCHEMA_SAID
 from sluicegate.policies.workflows.course import Course
 from sluicegate.policies.workflows.run import Run
 from sluicegate.policies.workflows.steps import Names
-from sluicegate.processors.gate import edits, facts, judge, limits, others, permits, trust
+from sluicegate.processors.gate import edits, facts, judge, limits, others, permits, titles, trust
 from sluicegate.processors.gate.state import LOST_SAID, Counted, Job
 from sluicegate.processors.outputs import review, reviewed
 from sluicegate.processors.outputs.reviewed import UNREADABLE, Reviewed, held_key, request_id
@@ -120,6 +120,7 @@ class Recalled:
         self.answers: Final[Mapping[Callable[..., Any], Callable[..., Any]]] = {
             limits.checked_payload: self._checked_payload,
             facts.payload_of: self._payload_of,
+            titles.sealed_title: self._sealed_title,
             judge.weigh: self._weigh,
             others.compared_by: self._compared_by,
             permits.has_form: self._has_form,
@@ -153,6 +154,13 @@ class Recalled:
             return facts.payload_of(turn, intent)
         except KeyErased:
             return GONE
+
+    def _sealed_title(self, turn: Turn, intent: ev.Intent, payload: Any) -> ev.Sealed | None:
+        """No decision depends on a title, so this does not set ``taken``."""
+        try:
+            return titles.sealed_title(turn, intent, None if payload is GONE else payload)
+        except KeyErased:
+            return next((_under(event.title, intent.payload.key_id) for event in self._all(ev.Titled)), None)
 
     def _weigh(self, turn: Turn, intent: ev.Intent, job: Job, payload: Any) -> tuple[facts.Computed, Judgement]:
         level = trust.level(turn, intent.topic)

@@ -107,7 +107,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "agent",
         "gate",
         "agent door outputs workflows reviewer web",
-        "Decision Granted Repeated Refused Held Closed Questioned Compared Noted Acknowledged",
+        "Decision Granted Repeated Refused Held Closed Questioned Compared Titled Noted Acknowledged",
     ),
     _spec("job.grants", "job", "gate", "worker door", "Grant", retention_ms=7 * DAY_MS, per="pool"),
     _spec(
@@ -133,7 +133,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "desk",
         "gate outputs workflows",
         "desk reviewer web keys",
-        "ApprovalRequest RequestWithdrawn RequestAnswered Comparison ActionEnded",
+        "ApprovalRequest RequestWithdrawn RequestAnswered RequestTitle Comparison ActionEnded",
     ),
     _spec("approval.verdicts", "desk", "reviewer web oversight", "desk", "Verdict Viewed Handling Duty Alarm"),
     _spec(
@@ -142,7 +142,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "desk",
         "reviewer web notify oversight keys",
         "RequestOpened RequestEscalated VerdictAccepted ViewAccepted Resolved Handled DutyChanged SecondReviewDrawn "
-        "Alarmed Refused Noted",
+        "RequestTitled Alarmed Refused Noted",
     ),
     _spec(
         "approval.resolutions", "reply_key", "desk", "gate outputs workflows", "Resolution Question ComparisonAnswered"

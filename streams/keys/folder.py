@@ -53,7 +53,7 @@ GATE: Final = "gate"
 """The name with which all gates of a tenant sign grants."""
 DESK: Final = "desk"
 """The name with which the desk signs resolutions."""
-SIGNING_SERVICES: Final = (GATE, DESK, "outputs", "workflows", "web", "auditor")
+SIGNING_SERVICES: Final = (GATE, DESK, "outputs", "workflows", "web", "notify", "auditor")
 """The services that have a key, with the id ``name/name``."""
 
 

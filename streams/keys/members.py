@@ -23,8 +23,8 @@ SIGNS_FOR: Final[Mapping[str, tuple[str, ...]]] = {
     "operator": ("operator/{}",),
     "door": (f"agent/{ANY}", f"pool/{AGENT_POOL}"),
     "web": (f"person/{ANY}", "web/web"),
-    **{name: (f"{name}/{name}",) for name in ("gate", "outputs", "desk", "workflows", "oversight")},
-    **dict.fromkeys(("watch", "notify", "keys", "projector"), ()),
+    **{name: (f"{name}/{name}",) for name in ("gate", "outputs", "desk", "workflows", "oversight", "notify")},
+    **dict.fromkeys(("watch", "keys", "projector"), ()),
 }
 """The principals of each role; `{}` is the member's subject. The policy limits agents and people further."""
 LAST_WORDS_MS: Final = 1_000

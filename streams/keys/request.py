@@ -37,7 +37,7 @@ class KeyRefused(SealingError):
         self.code = code
 
 
-Verb = Literal["key", "seed", "status", "erase", "backup"]
+Verb = Literal["key", "seed", "titles", "status", "erase", "backup"]
 
 
 class Erasure(msgspec.Struct, forbid_unknown_fields=True):
@@ -58,6 +58,7 @@ class KeyQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit
     tenant: str
     verb: Verb = "key"
     key_id: str = ""
+    key_ids: list[str] = []
     erasure: Erasure | None = None
     create: bool = False
     request_id: str | None = None
@@ -69,6 +70,16 @@ class Key(msgspec.Struct):
     """The answer with one key."""
 
     key: Annotated[bytes, msgspec.Meta(min_length=SEED_BYTES, max_length=SEED_BYTES)]
+
+
+class TitleKeys(msgspec.Struct):
+    """The keys of titles by the key id of their job, without those that are erased or missing.
+
+    ``generation`` changes when keys are erased or restored.
+    """
+
+    keys: dict[str, bytes]
+    generation: str
 
 
 class Seed(msgspec.Struct, frozen=True):

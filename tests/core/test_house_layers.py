@@ -88,6 +88,7 @@ WITHIN: Final[dict[str, str]] = {
 """Which packages of its own folder a package may import. A module that stands directly in a folder may import all of
 them; of those modules, packages may import those of `SHARED` only."""
 SHARED: Final = (
+    *(f"sluicegate.schemas.{name}" for name in ("codec", "errors", "payload", "records", "sealing")),
     "sluicegate.streams.settings",
     "sluicegate.examples.local",
     "sluicegate.infra.acls",

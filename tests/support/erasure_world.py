@@ -75,14 +75,15 @@ class Erasing(World):
             self.command("erase", f"job:{job}" if job else f"agent:{agent}", reason="asked to")
 
 
-def erasing(folder: Path) -> Erasing:
-    """A world whose key store stands in a folder."""
+def erasing(folder: Path, **action: Any) -> Erasing:
+    """A world whose key store stands in a folder. ``action`` are further keys of its one action."""
 
     class Sealing(Erasing):
         store = KeyStore(folder / "keystore.db", make=True)
         keys = StoreKeyring(store, creates=True)
 
-    return Sealing(policy_files(**FILES), sealing=AES_256_GCM)
+    actions = yaml.safe_dump({"actions": [{**ACTIONS["actions"][0], **action}]})
+    return Sealing(policy_files(**{**FILES, "actions.yaml": actions}), sealing=AES_256_GCM)
 
 
 def pay(world: Erasing, job_id: str = "j1", **payload: Any) -> None:

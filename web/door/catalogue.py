@@ -24,7 +24,8 @@ class Catalogue:
 
     def __init__(self, documents: str) -> None:
         bundle = parse_documents(json.loads(documents))
-        self.policy, self._actions = compile_bundle(bundle), bundle.actions.actions
+        self.policy = compile_bundle(bundle)
+        self._actions = [entry for entry in bundle.actions.actions if not entry.is_only_title]
         self._described = list(dict.fromkeys(topic for entry in self._actions for topic in entry.topics))
         rules = [rule for layer in bundle.layers.values() for rule in layer.document.rules]
         ruled = [topic for rule in rules for topic in rule.match.topics or ()]

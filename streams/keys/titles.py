@@ -1,0 +1,72 @@
+"""Decrypts titles with keys from the key service, many at a time. These keys open no payload."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from sluicegate.schemas.errors import SluicegateError, Unavailable
+from sluicegate.schemas.key_ids import KEY_ID_CHARS_MAX
+from sluicegate.schemas.payload import NONE
+from sluicegate.schemas.records import Sealed
+from sluicegate.schemas.sealing import NoKeyring
+from sluicegate.schemas.text.titles import KeyringTitles, Title, TitleReader, open_title
+from sluicegate.streams.keys.client import KeyClient, key_client
+from sluicegate.streams.keys.identity import Signer
+from sluicegate.streams.keys.request import BODY_BYTES_MAX, TitleKeys
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+ANSWER_SEC_MAX: Final = 2.0
+"""Short, because everything works without titles."""
+BATCH_BYTES_MAX: Final = BODY_BYTES_MAX // 2
+"""The key ids of one question; the rest is room for base64 and the signature."""
+
+
+def title_reader(settings: Settings, signer: Callable[[], Signer]) -> TitleReader:
+    """The reader of a person, the page or notify. ``signer`` is called when the first key is needed."""
+    if settings.sealing == NONE:
+        return KeyringTitles(NoKeyring())
+    return ServiceTitles(lambda: key_client(settings, signer(), ANSWER_SEC_MAX))
+
+
+class ServiceTitles:
+    """A `TitleReader` that asks the key service."""
+
+    def __init__(self, client: Callable[[], KeyClient]) -> None:
+        self._client = cache(client)
+
+    def open(self, sealed: Sequence[Sealed]) -> list[Title | None]:
+        """As `TitleReader.open`."""
+        keys: dict[str, bytes] = {}
+        for batch in _batches({each.key_id for each in sealed if 0 < len(each.key_id) <= KEY_ID_CHARS_MAX}):
+            keys |= self._ask(batch).keys
+        return [open_title(each, keys.get(each.key_id)) for each in sealed]
+
+    def generation(self) -> str:
+        """As `TitleReader.generation`."""
+        return self._ask([]).generation
+
+    def _ask(self, key_ids: list[str]) -> TitleKeys:
+        try:
+            return self._client().ask(TitleKeys, verb="titles", key_ids=key_ids)
+        except SluicegateError as error:  # a refusal may pass, too: the service may be of an older version
+            raise Unavailable(f"titles cannot be shown: {error}") from None
+
+
+def _batches(key_ids: Iterable[str]) -> Iterator[list[str]]:
+    batch: list[str] = []
+    used = 0
+    for key_id in key_ids:
+        size = len(msgspec.json.encode(key_id)) + 1
+        if used + size > BATCH_BYTES_MAX:
+            yield batch
+            batch, used = [], 0
+        batch.append(key_id)
+        used += size
+    if batch:
+        yield batch
