@@ -16,6 +16,7 @@ from starlette.routing import Route
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.web import entrance
 from sluicegate.web.access.guard import App, Guard, name_of
+from sluicegate.web.jobs import job_page, list_page
 from sluicegate.web.live import Changes
 from sluicegate.web.pages import control_pages, job_pages, parts_page, people_pages
 from sluicegate.web.pages.interface import INTERFACE
@@ -54,8 +55,8 @@ PAGES: Final = (
     Way(method="GET", path="/me", answer=people_pages.mine, right="decide"),
     Way(method="POST", path="/me/{word}", answer=people_pages.duty, right="decide"),
     Way(method="GET", path="/board", answer=people_pages.board, right="oversee"),
-    Way(method="GET", path="/jobs", answer=job_pages.search),
-    Way(method="GET", path="/jobs/{job_id:path}", answer=job_pages.job),
+    Way(method="GET", path="/jobs", answer=list_page.show),
+    Way(method="GET", path="/jobs/{job_id:path}", answer=job_page.show),
     Way(method="GET", path="/control", answer=control_pages.show, right="operate"),
     Way(method="POST", path="/control", answer=control_pages.command, right="operate"),
     Way(method="GET", path="/playground", answer=job_pages.playground),

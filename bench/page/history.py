@@ -11,13 +11,22 @@ from typing import Any, Final
 
 from sluicegate.schemas import events as e
 from sluicegate.schemas.payload import seal
+from sluicegate.schemas.sealing import NoKeyring
+from sluicegate.schemas.text.titles import Piece, Title, seal_title
 
 DAY_MS: Final = 86_400_000
 AGENTS: Final = ("supporter", "deployer", "researcher", "cleaner", "apprentice")
 PEOPLE: Final = ("ken", "rosa", "mei")
 FATES: Final = {
-    "allowed": 68, "failed": 3, "denied": 3, "refused": 1, "quarantined": 2,
-    "approved": 17, "rejected": 3, "expired": 2, "timeout": 1,
+    "allowed": 68,
+    "failed": 3,
+    "denied": 3,
+    "refused": 1,
+    "quarantined": 2,
+    "approved": 17,
+    "rejected": 3,
+    "expired": 2,
+    "timeout": 1,
 }
 """How many of 100 jobs end how. `denied` is by policy, `rejected` by a person; a `timeout` approves."""
 ASKED: Final = ("approved", "rejected", "expired", "timeout", "waiting")
@@ -29,6 +38,13 @@ WORK: Final = {
     "job.deploy.web": ("", "change-control/hold-production-changes"),
 }
 """For each topic the rule that allows it and the rule that holds it."""
+TITLES: Final = {
+    "job.support.refund": "Refund order |o-{}|",
+    "job.ledger.transfer": "Transfer to account |Payroll-{}|",
+    "job.mail.send": "Send |Your invoice {}| to a customer",
+    "job.crm.read": "Read customer |c-{}|",
+    "job.deploy.web": "Deploy |checkout| |2.{}| to |production|",
+}
 _REASONS: Final = {"ALLOW": "This is routine", "REQUIRE_APPROVAL": "This is a person's call", "DENY": "Not permitted"}
 
 
@@ -57,15 +73,27 @@ class History:
         person: str = "ken",
         rule: str = "",
         waited_ms: int = 40_000,
+        title: str = "",
     ) -> list[e.Event]:
-        """The events of a job with one of `FATES`, or `waiting`. By default it came a minute ago."""
+        """The events of a job with one of `FATES`, or `waiting`. By default it came a minute ago.
+
+        In ``title``, what the agent wrote stands between `|`.
+        """
         at_ms = at_ms or time.time_ns() // 1_000_000 - 60_000
         word: Any = "REQUIRE_APPROVAL" if fate in ASKED else "DENY" if fate == "denied" else "ALLOW"
         layer, _, name = (rule or WORK.get(topic, ("", ""))[word != "ALLOW"] or "other/rule").partition("/")
         job: dict[str, Any] = {
             **self._policy,
-            "job_id": job_id, "agent_id": agent, "topic": topic, "tenant": "default", "agent_version": "1",
-            "job_hash": "h" * 64, "pool": "default", "retry_safe": False, "attempt": 1, "reason": _REASONS[word],
+            "job_id": job_id,
+            "agent_id": agent,
+            "topic": topic,
+            "tenant": "default",
+            "agent_version": "1",
+            "job_hash": "h" * 64,
+            "pool": "default",
+            "retry_safe": False,
+            "attempt": 1,
+            "reason": _REASONS[word],
             "request_id": f"r-{agent}-{job_id}" if fate in ASKED else None,
             "rules": [e.RuleRef(layer=layer, id=name, content_hash="c", decision=word, reason=_REASONS[word])],
             "facts": [] if amount_usd is None else [e.Fact(name="amount_usd", value=amount_usd, source="payload")],
@@ -74,6 +102,10 @@ class History:
             why = {"subject": "intent", "code": "rate_limited", "message": "too many intents a minute; slow down"}
             return [self._event(e.Refused, at_ms, job, **why, incident=False, authenticated=True)]
         found = [self._event(e.Decision, at_ms, job, decision=word, mode="enforce")]
+        if title:
+            pieces = tuple(Piece(text, quoted=bool(at % 2)) for at, text in enumerate(title.split("|")) if text)
+            job.update(title=seal_title(Title(pieces), NoKeyring(), ""))
+            found.insert(0, self._event(e.Titled, at_ms, job, edited=False))
         if fate in ASKED:
             found += self._request({**job, "kind": "intent"}, at_ms, waited_ms, fate, person)
             at_ms += waited_ms
@@ -96,6 +128,8 @@ class History:
         payload = seal(json.dumps({"id": job["job_id"]}).encode(), b"s" * 16)
         sender = {"origin": "gate", "reply_key": job["agent_id"], "desk": "desk"}
         yield self._event(e.ApprovalRequest, at_ms, job, **sender, payload=payload, created_at_ms=at_ms)
+        if "title" in job:
+            yield self._event(e.RequestTitled, at_ms, job)
         yield self._event(e.RequestOpened, at_ms, job)
         at_ms += waited_ms
         if fate in ("approved", "rejected"):
@@ -137,6 +171,7 @@ def tenant(
             at_ms=now_ms - age_ms,
             amount_usd=usual and float(round(usual * (chance.uniform(1, 12) if held else chance.uniform(0.05, 0.99)))),
             fate=fate,
+            title=TITLES[topic].format(number),
             person=chance.choice(PEOPLE),
             waited_ms=min(1_700_000, int(chance.lognormvariate(11.5, 1))),
         )

@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
-from sluicegate.cli.page.index_feed import fed_index
+from sluicegate.cli.page.index_feed import Fed, fed_index
 from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.operator import Operator, acknowledgements
@@ -40,7 +40,6 @@ from sluicegate.web.site.world import Obeyed, Switched, SwitchWord, World
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
-    from sluicegate.web.index.store import Index
 
 log = logging.getLogger(__name__)
 NAME: Final = "web"
@@ -64,8 +63,8 @@ def _run(settings: Settings, instance: str) -> None:
         titles = title_reader(settings, lambda: service_signer(settings, WEB))
         with page_socket(settings) as listening, DeskView(settings, user=WEB, titles=titles) as view:
             view.refresh()
-            with fed_index(settings) as index:
-                _serve(settings, listening, view, index, control, stop)
+            with fed_index(settings, titles) as fed:
+                _serve(settings, listening, view, fed, control, stop)
     finally:
         control.stop()
 
@@ -88,7 +87,7 @@ def _serve(
     settings: Settings,
     listening: socket.socket,
     view: DeskView,
-    index: Index,
+    fed: Fed,
     control: ControlReader[ControlState],
     stop: threading.Event,
 ) -> None:
@@ -110,7 +109,8 @@ def _serve(
         auditor=Auditor(settings),
         sessions=sessions,
         devices=Devices(settings.run_dir / NAME / "devices", sessions),
-        index=index,
+        index=fed.store,
+        titles=fed.titles,
         logins=Logins(settings.run_dir),
         tenant=settings.tenant,
         web_url=settings.web_url.rstrip("/") or address(settings.run_dir) or "",

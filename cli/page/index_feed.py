@@ -1,4 +1,4 @@
-"""The thread that fills the page's index from Kafka."""
+"""The threads that fill the page's index from Kafka, and decrypt its titles."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError
@@ -16,9 +16,11 @@ from sluicegate.streams.kafka.client import METADATA_TIMEOUT_SEC, Tail
 from sluicegate.streams.keys.logins import WEB
 from sluicegate.web.index.areas import AREAS, TOPICS
 from sluicegate.web.index.store import Index, Offsets
+from sluicegate.web.index.titles import Titles
 from sluicegate.web.site.world import now_ms
 
 if TYPE_CHECKING:
+    from sluicegate.schemas.text.titles import TitleReader
     from sluicegate.streams.settings import Settings
 
 log = logging.getLogger(__name__)
@@ -29,19 +31,35 @@ ASK_SEC: Final = 5.0
 BATCH: Final = 2_000
 """With so many records a transaction is full."""
 STOP_SEC_MAX: Final = 2.0
+TITLES_SEC: Final = 1.0
+
+
+class Fed(NamedTuple):
+    """An index and its titles, both kept up to date."""
+
+    store: Index
+    titles: Titles
 
 
 @contextmanager
-def fed_index(settings: Settings) -> Iterator[Index]:
+def fed_index(settings: Settings, reader: TitleReader) -> Iterator[Fed]:
     """The index in the run folder. It follows the log until the block ends, and waits for a Kafka that is away."""
     index, stop = Index(settings.run_dir / "index", AREAS, now_ms), threading.Event()
     thread = threading.Thread(target=_feed, args=(settings, index, stop), name="index", daemon=True)
     thread.start()
+    titles = Titles(index, reader, now_ms)
+    threading.Thread(target=_decrypt, args=(titles, stop), name="index titles", daemon=True).start()
     try:
-        yield index
+        yield Fed(index, titles)
     finally:
         stop.set()
         thread.join(STOP_SEC_MAX)  # it may be waiting for Kafka; the file is whole at any time
+
+
+def _decrypt(titles: Titles, stop: threading.Event) -> None:
+    while not stop.is_set():
+        if not titles.keep_up():
+            stop.wait(TITLES_SEC)
 
 
 def _feed(settings: Settings, index: Index, stop: threading.Event) -> None:

@@ -80,7 +80,7 @@ def test_a_job_is_decided_run_and_verified() -> None:
     with client("web", 8443) as page:
         origin, code = re.findall(r"(https://\S+)/login\?code=(\S+)", shell(LOGIN))[0]
         page.post("/login", data={"code": code}, headers={"Origin": origin})
-        assert "succeeded" in page.get("/jobs/first").text
+        assert "succeeded" in page.get("/jobs/first?events=yes").text
 
 
 @pytest.mark.usefixtures("token")

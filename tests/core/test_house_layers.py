@@ -82,7 +82,8 @@ WITHIN: Final[dict[str, str]] = {
     "web/site": "access index",
     "web/review": "access site",
     "web/phone": "access site",
-    "web/pages": "access index review site",
+    "web/jobs": "access index site",
+    "web/pages": "access index jobs review site",
     "examples/demo": "",
 }
 """Which packages of its own folder a package may import. A module that stands directly in a folder may import all of

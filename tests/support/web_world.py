@@ -37,6 +37,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import token_sha256
 from sluicegate.schemas.payload import seal
 from sluicegate.schemas.sealing import NoKeyring
+from sluicegate.schemas.text.titles import KeyringTitles
 from sluicegate.streams.control.scopes import covers, scope_fault
 from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
@@ -44,6 +45,7 @@ from sluicegate.web.access.sessions import KEY_BYTES, Sessions
 from sluicegate.web.app import make_app
 from sluicegate.web.index.areas import AREAS
 from sluicegate.web.index.store import Index
+from sluicegate.web.index.titles import Titles
 from sluicegate.web.live import Changes
 from sluicegate.web.site.people import ActivePolicy
 from sluicegate.web.site.world import Obeyed, Switched, World
@@ -307,6 +309,7 @@ class Page:
             switches=self.switches,
             auditor=cast(Any, self.room),
             index=self.index,
+            titles=Titles(self.index, KeyringTitles(NoKeyring()), lambda: self.index_ms),
             sessions=Sessions(b"k" * KEY_BYTES),
             logins=Logins(run_dir),
             devices=Devices(run_dir / "devices", Sessions(b"k" * KEY_BYTES)),

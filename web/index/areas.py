@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from sluicegate.web.index import jobs
+from sluicegate.web.index import jobs, titles
 
 TOPICS: Final = ("job.decisions", "approval.events", "agent.autonomy", "agent.audits")
 """Only the gate and the desk can write these, so their events need no signature check."""
-AREAS: Final = (jobs.AREA,)
+AREAS: Final = (jobs.AREA, titles.AREA)
 """Each event is folded in this order."""

@@ -10,6 +10,7 @@ import sys
 from sqlite3 import Connection
 from typing import Final
 
+from sluicegate.policies.rules.intents import CHARS_MAX
 from sluicegate.schemas.events import (
     Closed,
     Compared,
@@ -23,6 +24,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.web.index.store import HOUR_MS, Area
 
+MESSAGE_CHARS_MAX: Final = 500
 UNREADABLE: Final = sys.float_info.max
 """The `amount_rank` of a job that should have an amount but has none: it may be any. Other jobs have its negative."""
 _TABLES: Final = f"""
@@ -152,12 +154,13 @@ def _closed(db: Connection, event: Closed) -> None:
 
 def _refused(db: Connection, event: Refused) -> None:
     """Anybody can cause a refusal under an agent's name, so only signed ones count. None changes a known job."""
-    if event.authenticated and event.subject == "intent" and event.job_id:
+    if event.authenticated and event.subject == "intent" and 0 < len(event.job_id) <= CHARS_MAX:
+        why = event.message[:MESSAGE_CHARS_MAX]
         db.execute(
             """INSERT INTO jobs(agent, job_id, at_ms, ended_ms, outcome, ended_by, ended_reason)
             SELECT :agent, :job, :at, :at, 'refused', :code, :why
             WHERE NOT EXISTS (SELECT 1 FROM jobs WHERE agent = :agent AND job_id = :job)""",
-            {"agent": event.agent_id, "job": event.job_id, "at": event.at_ms, "code": event.code, "why": event.message},
+            {"agent": event.agent_id, "job": event.job_id, "at": event.at_ms, "code": event.code, "why": why},
         )
 
 

@@ -19,6 +19,7 @@ from sluicegate.clients.desk.request import Request, VerdictAnswer
 from sluicegate.policies.authoring.explain import Explanation
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.schemas.codec import converted
+from sluicegate.web.jobs import job_page, list_page
 from sluicegate.web.pages import control_pages, job_pages, people_pages
 from sluicegate.web.pages.figures import Load, QueueLoad, Wait
 from sluicegate.web.pages.people_pages import DutyChange
@@ -104,7 +105,7 @@ def _board(visit: Visit) -> Response:
 
 
 def _timeline(visit: Visit) -> Response:
-    return visit.json(job_pages.timeline(visit, visit.place("job_id")))
+    return visit.json(job_page.timeline(visit, visit.place("job_id")))
 
 
 def _explain(visit: Visit) -> Response:
@@ -160,6 +161,7 @@ INTERFACE: Final = (
         gives=VerdictAnswer,
     ),
     _way("GET", "/board", _board, "Waiting times, queues and people", right="oversee", gives=Board),
+    _way("GET", "/jobs", list_page.as_json, "Jobs, with the filters of the page `/jobs`", gives=list_page.JobList),
     _way("GET", "/jobs/{job_id:path}/timeline", _timeline, "Every event about a job", gives=list[dict[str, Any]]),
     _way("POST", "/explain", _explain, "What would be decided, and why", takes=Trial, gives=Explanation),
     _way("GET", "/control", control_pages.state, "What is paused", right="operate", gives=Switched),

@@ -1,11 +1,10 @@
-"""A job's timeline, read from ClickHouse, and the playground, where people try a rule on an intent."""
+"""The playground, where people try a rule on an intent."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterable
-from typing import Any, Final
-from urllib.parse import quote
+from typing import Final
 
 from starlette.responses import Response
 
@@ -15,15 +14,10 @@ from sluicegate.policies.rules.intents import read_facts, read_intent
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle
 from sluicegate.schemas.files.faults import Fault
-from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED
 from sluicegate.web.site.visits import Visit
 
 PLAYED: Final = "playground.yaml"
 """The name of the layer that a pasted rule becomes, next to the active ones."""
-TELLING: Final = frozenset(
-    "Verdict VerdictAccepted Resolved Resolution SecondReviewDrawn Handled Handling Granted Closed".split()
-)
-"""Events that would tell a second reviewer how the first one decided."""
 RULE: Final = """version: v1
 rules:
   - id: hold-refunds
@@ -39,36 +33,6 @@ topic: job.support.refund
 payload: { order: { id: "o-1", total_usd: 80 } }
 confidence: 0.9
 """
-
-
-def timeline(visit: Visit, job_id: str) -> list[dict[str, Any]]:
-    """Every event about a job that this person may see, oldest first."""
-    rows = visit.world.auditor.timeline(job_id).dicts()
-    me = visit.me.id
-    blind = any(
-        request.blind or (request.kind == "second_review" and me not in request.excluded)
-        for request in visit.world.desk.requests(reader=me)
-        if request.job_id == job_id
-    )
-    return [row for row in rows if not (blind and row["type"] in TELLING)]
-
-
-def search(visit: Visit) -> Response:
-    """Find a job by its id."""
-    job_id = visit.asked("job")
-    return (
-        visit.go(f"/jobs/{quote(job_id, safe='')}")
-        if job_id
-        else visit.page("job.html", job_id="", rows=[], warning="")
-    )
-
-
-def job(visit: Visit) -> Response:
-    """The timeline of one job."""
-    job_id = visit.place("job_id")
-    rows = timeline(visit, job_id)
-    pools = [json.loads(row["body"])["pool"] for row in rows if row["type"] == "Decision"]
-    return visit.page("job.html", job_id=job_id, rows=rows, warning=NOT_ENFORCED if AGENT_POOL in pools else "")
 
 
 def tried(bundle: Bundle, rules: str, intent: str, facts: str) -> tuple[Explanation, Iterable[str]]:

@@ -53,14 +53,9 @@ def figures(job: Job) -> list[str]:
     return found
 
 
-def why(job: Job) -> str:
-    """What let a job run, or else why it did not."""
-    return _(BASES[job.basis]) if job.basis in BASES else job.ended_reason or job.reason
-
-
 def address(job: Job, **more: str) -> str:
     """The job's page. The time tells it from other jobs of the agent with the same id."""
     query = urlencode({"agent": job.agent, "at": job.at_ms, **more})
-    if job.job_id in (".", ".."):  # in a path, browsers take these for folders
-        return f"/jobs?job={job.job_id}&{query}"
+    if job.job_id in (".", "..") or not job.job_id.isprintable():  # these do not survive in a path
+        return f"/jobs?job={quote(job.job_id, safe='')}&{query}"
     return f"/jobs/{quote(job.job_id, safe='')}?{query}"

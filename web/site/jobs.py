@@ -24,4 +24,7 @@ def hidden_jobs(visit: Visit) -> set[tuple[str, str]]:
 def listed(visit: Visit, wanted: Wanted, count: int = 10, hidden: set[tuple[str, str]] | None = None) -> Found:
     """The first jobs that fit, without the `hidden_jobs`; pass those if you have them. Raises Unavailable."""
     hidden = hidden_jobs(visit) if hidden is None else hidden
-    return search(visit.world.index, wanted, count, now_ms=visit.now_ms, hidden=hidden)
+    titles = visit.world.titles
+    found = search(visit.world.index, wanted, count, now_ms=visit.now_ms, hidden=hidden, titled=titles.having)
+    titles.name(found.jobs)
+    return found

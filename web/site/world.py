@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from sluicegate.web.access.logins import Logins
     from sluicegate.web.access.sessions import Sessions
     from sluicegate.web.index.store import Index
+    from sluicegate.web.index.titles import Titles
     from sluicegate.web.site.people import ActivePolicy
 
 
@@ -95,6 +96,7 @@ class World(msgspec.Struct, kw_only=True):
     switches: Switches
     auditor: Auditor
     index: Index
+    titles: Titles
     sessions: Sessions
     logins: Logins
     devices: Devices

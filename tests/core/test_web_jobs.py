@@ -1,0 +1,279 @@
+"""The list of jobs, a job's story and its evidence."""
+
+from __future__ import annotations
+
+import datetime
+import hashlib
+import json
+import re
+from collections.abc import Iterator
+from contextlib import closing
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from starlette.testclient import TestClient
+from web_world import Page
+from world import CODEC, PEOPLE, World, agent_key, policy_files
+
+from bench.page.history import DAY_MS, History, tenant
+from sluicegate.clients.auditor import Table
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.events import Command, Event, Permit
+from sluicegate.schemas.payload import seal
+from sluicegate.streams.log.tables import body_of
+from sluicegate.web.index.areas import TOPICS
+
+RULES = """
+rules:
+  - { id: never, match: { topics: [job.pay.never] }, decision: deny }
+  - { id: quiet, match: { topics: [job.pay.quiet] }, decision: require_approval, tier: low, on_timeout: approve }
+  - id: ask
+    match: { topics: [job.pay.ask] }
+    decision: require_approval
+    editable: [amount]
+    permit: { uses_max: 1, lasts_sec: 60 }
+  - { id: free, match: { topics: ["*"] }, decision: allow }
+"""
+NOON_MS = 1_798_113_600_000
+"""2026-12-24, 12:00 UTC."""
+
+
+@pytest.fixture
+def page(tmp_path: Path) -> Iterator[Page]:
+    with closing(Page(tmp_path)) as found:
+        yield found
+
+
+@cache
+def payments() -> World:
+    """What the real gate and desk make of payments that take every way. No rule asks for the amount."""
+    people = yaml.safe_load(policy_files()["reviewers.yaml"])
+    people["people"][0]["roles"] = ["commander"]
+    files = {
+        "safety-policy.yaml": RULES,
+        "new.yaml": "mode: observe\nrules: [{ id: watch, match: { topics: [job.pay.new] }, decision: deny }]",
+        "actions.yaml": "actions: [{ topics: ['job.pay.*'], title: 'Pay {amount}', facts: { amount_usd: amount } }]",
+        "reviewers.yaml": yaml.safe_dump(people),
+        "bundle.yaml": "break_glass: { role: commander, max_sec: 3600 }",
+    }
+    world = World(policy_files(**files))
+
+    def pay(job_id: str, topic: str, amount: Any = 9_000, agent: str = "deployer") -> None:
+        world.submit(job_id, f"job.pay.{topic}", json.dumps({"amount": amount, "to": "Secret Ltd"}).encode(), agent)
+
+    pay("twice", "ask")
+    world.decide("twice", "deny", "mia")
+    pay("timeout", "quiet")
+    pay("expired", "ask")
+    world.advance(3 * 86_400)
+    for job_id, amount in (("twice", 9_000), ("policy", 5_000.01), ("exactly", 5_000), ("unreadable", "much")):
+        pay(job_id, "free", amount)
+    world.submit("no-payment", "job.crm.read")
+    pay("observe", "new")
+    pay("denied", "never")
+    pay("waiting", "ask")
+    for job_id, asked, given in (("lowered", 9_000, b'{"amount":10}'), ("raised", 10, b'{"amount":9000}')):
+        pay(job_id, "ask", asked)
+        world.decide(job_id, "approve", edits=seal(given, bytes(16)), edited=["amount"])
+    pay("person", "ask", agent="other")
+    world.decide("person", "deny", "mia", reason="about the other agent")
+    pay("person", "ask")
+    world.decide("person", "approve", permit=Permit(uses_max=1, lasts_sec=60))
+    pay("permit", "ask")
+    for work in (world.start, world.finish):
+        world.advance(1)
+        work(world.grants("person")[0])
+    glass: dict[str, Any] = {"kind": "break_glass", "reason": "fire", "until_ms": world.log.clock_ms + 60_000}
+    command = Command(command_id="g", scope="everything", by="person/ken", **glass)
+    world.signed(PEOPLE["ken"], "control.commands", "everything", command)
+    pay("emergency", "ask")
+    world.decide("emergency", "approve", "mia")  # a review afterwards is no approval
+    pay("policy", "free", 1)  # refused: the id is in use
+    for job_id in ("policy", "forged"):
+        world.signed(agent_key("other"), "job.intents", "deployer", world.intent(job_id, "job.pay.free"))
+    world.command("pause")
+    pay("paused", "free")
+    return world
+
+
+def timeline(job_id: str) -> Table:
+    """The rows of `payments` that name a job, as ClickHouse has them."""
+    rows = []
+    for record in sorted(payments().records(), key=lambda each: each.timestamp_ms):
+        if job_id.encode() in record.value and getattr(event := CODEC.decode(record.value), "job_id", "") == job_id:
+            at, body = datetime.datetime.fromtimestamp(record.timestamp_ms / 1000, datetime.UTC), body_of(event)
+            said = [body.get(name) or "" for name in ("agent_id", "request_id", "outcome", "by", "reason")]
+            place = [at.isoformat(), record.topic, record.partition, record.offset, type(event).__name__]
+            rows.append([*place, *said, json.dumps(body), hashlib.sha256(record.value).hexdigest()])
+    return Table(
+        "timestamp topic partition offset type agent_id request_id outcome by reason body hash".split(), [], rows
+    )
+
+
+@pytest.fixture
+def auditor(page: Page, monkeypatch: pytest.MonkeyPatch) -> TestClient:
+    page.index.see(event for topic in TOPICS for event in payments().events(topic, Event))
+    monkeypatch.setattr(page.room, "timeline", timeline)
+    return page.browser("ada")
+
+
+def found(browser: TestClient, query: str, column: str = "outcome") -> dict[str, Any]:
+    return {job["job_id"]: job[column] for job in browser.get(f"/api/jobs?{query}").json()["jobs"]}
+
+
+def steps(text: str) -> list[str]:
+    return re.findall(r'class="step-head"><b>(.*?)</b>', text)
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_payments_that_nobody_approved_are_exactly_those(page: Page, order: int) -> None:
+    """Whether the gate's journal is read first or the desk's."""
+    page.index.see(event for topic in TOPICS[::order] for event in payments().events(topic, Event))
+    ada = page.browser("ada")
+    assert found(ada, "approved=nobody&amount_above=5,000", "basis") == {
+        **{name: name for name in ("policy", "timeout", "observe", "permit", "emergency")},
+        "twice": "policy",
+        "unreadable": "policy",
+    }
+    assert found(ada, "approved=person&amount_above=5.000", "approved_by") == {"raised": ["ken"], "person": ["ken"]}
+    assert found(ada, "reviewer=mia") == {"twice": "denied", "person": "denied", "emergency": "granted"}
+
+
+def test_no_refusal_changes_a_job(auditor: TestClient) -> None:
+    """One that the agent did not sign makes no job either."""
+    assert (found(auditor, "words=policy"), found(auditor, "outcome=refused")) == ({"policy": "granted"}, {})
+
+
+def test_a_story_tells_each_step_of_this_job_only(auditor: TestClient) -> None:
+    """Not those of another agent's job with the same id."""
+    assert "Several agents" in auditor.get("/jobs/person").text
+    text = auditor.get("/jobs/person?agent=deployer&events=yes").text
+    assert steps(text) == [
+        *("Asked by deployer", "Policy asks for approval", "Sent to reviewers", "Approved by Ken Adeyemi"),
+        *("Permitted to run", "A worker reported the start", "Output reviewed and passed on", "Succeeded"),
+    ]
+    assert "about the other agent" not in text
+    assert re.search("Before this job.*/jobs/raised.*After this job.*/jobs/permit", text, re.DOTALL)
+
+
+def test_every_job_has_evidence_without_its_payload(auditor: TestClient) -> None:
+    """It agrees with the log, also where an id was used twice, and does not claim more."""
+    addresses = re.findall(r'class="name" href="(.*?)"', auditor.get("/jobs").text.replace("&amp;", "&"))
+    assert len(addresses) == 18
+    for address in addresses:
+        document, printed = (auditor.get(f"{address}&as={form}") for form in ("json", "print"))
+        assert document.json()["comparison"] == "same", address
+        assert document.json()["records"]["rows"][0]["hash"] in printed.text
+        assert all(
+            "No signature was checked" in each.text and "Secret" not in each.text for each in (document, printed)
+        )
+
+
+@pytest.mark.parametrize("lost", ["Decision", "VerdictAccepted", "Closed"])
+def test_evidence_says_when_records_lack(page: Page, auditor: TestClient, monkeypatch: Any, lost: str) -> None:
+    """ClickHouse may be behind."""
+    whole = timeline("person")
+    rows = [row for row in whole.rows if lost not in row]
+    monkeypatch.setattr(page.room, "timeline", lambda _: Table(whole.columns, [], rows))
+    assert auditor.get("/jobs/person?agent=deployer&as=json").json()["comparison"] == "different"
+
+
+def test_without_clickhouse_the_story_is_shorter(page: Page, auditor: TestClient, monkeypatch: Any) -> None:
+    """Page and evidence say so."""
+
+    def away(job_id: str) -> Table:
+        raise Unavailable("no audit service")
+
+    monkeypatch.setattr(page.room, "timeline", away)
+    text = auditor.get("/jobs/raised?events=yes").text
+    assert "Approved by Ken Adeyemi" in steps(text)
+    assert "ClickHouse does not answer" in text
+    assert auditor.get("/jobs/raised?as=json").json()["comparison"] == "not_compared"
+
+
+def test_each_filter_finds_its_jobs(page: Page) -> None:
+    """Wildcards of SQL are plain characters, and a day is one of the reader's zone."""
+    job, ken = History().job, page.browser("ken")
+    page.index.see(job("a_1", at_ms=NOON_MS, title="Refund |Große Straße|", amount_usd=5, fate="quarantined"))
+    page.index.see(job("b", at_ms=NOON_MS + DAY_MS, agent="deployer", topic="job.deploy.web", fate="rejected"))
+    page.index.see(job("c", at_ms=NOON_MS + 2 * DAY_MS, fate="refused"))
+    page.world.titles.keep_up()
+    expected = {
+        **dict.fromkeys(("words=STRASSE+a_", "words=_", "quarantined=yes", "day=2026-12-24"), "a_1"),
+        **dict.fromkeys(("agent=deployer", "topic=job.deploy.*", "outcome=denied", "decision=REQUIRE_APPROVAL"), "b"),
+        **dict.fromkeys(("words=%25", "words=strasse+deploy", "topic=job.deploy.we?", "reviewer=ke"), ""),
+        "": "c b a_1",
+        "sort=oldest": "a_1 b c",
+        "sort=waited": "b a_1 c",
+        "amount_above=0": "a_1",
+        "rule=change-control/hold-production-changes": "b",
+        f"from={NOON_MS}&to={NOON_MS + DAY_MS}": "a_1",
+    }
+    assert {query: " ".join(found(ken, query)) for query in expected} == expected
+    ken.cookies.set("sluicegate_zone", "Pacific/Auckland")
+    assert "/jobs/a_1" in ken.get("/jobs?day=2026-12-25").text
+
+
+def test_pages_have_each_job_once_while_new_ones_come(page: Page) -> None:
+    """In every order."""
+    page.index.see(tenant(120))
+    ken = page.browser("ken")
+    for sort in ("newest", "oldest", "waited", "amount"):
+        jobs: list[Any] = []
+        after = ""
+        while after is not None:
+            answer = ken.get("/api/jobs", params={"sort": sort, "after": after}).json()
+            jobs, after = jobs + answer["jobs"], answer["after"]
+            page.index.see(History().job(f"new-{sort}-{len(jobs)}"))
+        assert sorted(int(job["job_id"][2:]) for job in jobs if job["job_id"][0] == "j") == list(range(120))
+    amounts = [job["amount_usd"] or 0 for job in jobs]
+    assert amounts == sorted(amounts, reverse=True)
+
+
+def test_a_bad_filter_is_explained_and_nothing_typed_is_lost(page: Page) -> None:
+    """No filter is ignored, which would give a wrong answer."""
+    ken = page.browser("ken")
+    bad = "outcome=x sort=x approved=x aproved=nobody amount_above=nan day=9999-12-31 day=x from=-1 after=1 rule=a%00"
+    for query in (*bad.split(), f"to={'9' * 30}", f"topic={'x' * 301}"):
+        answer = ken.get(f"/jobs?words=kept&{query}")
+        assert (answer.status_code, 'value="kept"' in answer.text) == (400, True), query
+    odd = (f"?to={'9' * 14}", "?day=0001-01-01&to=1", "?day=9999-12-30&from=1", "/", "/x?at=x", "/%00", "?job=..")
+    assert {ken.get(f"/jobs{path}").status_code for path in odd} == {200}
+
+
+def test_a_second_reviewer_learns_nothing_of_the_first_verdict(page: Page) -> None:
+    """Not from a list, a filter, another job's page or a download. The first reviewer and auditors see it."""
+    history = History()
+    page.desk.see(*history.job("blind", fate="waiting"), *history.job("near"))
+    page.desk.look_again("r-supporter-blind", "s1", "ken", "looks right")
+    marks = {
+        **dict.fromkeys(("/jobs", "/jobs?reviewer=ken", "/api/jobs", "/jobs/near"), r'jobs/blind|"blind"'),
+        **dict.fromkeys((f"/jobs/blind?{each}" for each in ("", "as=json", "as=print&agent=supporter")), "looks right"),
+    }
+    for person, sees in (("mei", False), ("ken", True), ("ada", True)):
+        browser = page.browser(person)
+        assert {bool(re.search(mark, browser.get(path).text)) for path, mark in marks.items()} == {sees}
+
+
+def test_a_list_says_when_it_is_not_complete(page: Page) -> None:
+    """An empty list must not pass for an answer then."""
+    ken = page.browser("ken")
+    assert "No jobs yet" in ken.get("/jobs").text
+    page.index_ms += 60_000
+    assert "The log cannot be read" in ken.get("/jobs").text
+    page.index.alive()
+    assert re.search("Still reading the log.*Nothing found so far", ken.get("/jobs").text, re.DOTALL)
+
+
+def test_what_an_agent_wrote_stays_text(page: Page) -> None:
+    """In a title, and in the id of a refused job, which nothing has checked."""
+    hostile, ken = '<img src=x>\u202e"\r\n/..', page.browser("ken")
+    page.index.see([*History().job(hostile, fate="refused"), *History().job("..", title=f"Pay |{hostile}|")])
+    first, second = re.findall(r'class="name" href="(.*?)"', ken.get("/jobs").text.replace("&amp;", "&"))
+    for path in ("/jobs", first, second, f"{second}&as=print"):
+        text = ken.get(path).text
+        assert ("&lt;img src=x" in text, "<img src=x" in text, "\u202e" in text) == (True, False, False), path
+    assert re.fullmatch(r'attachment; filename="[\w.-]+"', ken.get(f"{second}&as=json").headers["content-disposition"])

@@ -1,0 +1,83 @@
+"""The jobs pages in Chromium."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import web_world
+from browsing import Enter, address, faults_of
+from playwright.sync_api import expect
+from waiting import until
+
+from bench.page.history import History, tenant
+from sluicegate.clients.agent import Agent
+from sluicegate.streams.settings import Settings
+
+
+def test_an_auditor_finds_large_payments_that_nobody_approved(world: web_world.Page, shown: Enter) -> None:
+    """With three clicks after the login; the address keeps the search."""
+    for fate, amount in (("timeout", 7_200), ("approved", 8_000), ("denied", 9_000), ("allowed", 40)):
+        world.index.see(History().job(fate, fate=fate, amount_usd=amount))
+    page = shown("ada")
+    page.get_by_role("link", name="Jobs", exact=True).click()
+    page.get_by_role("link", name="Payments that nobody approved").click()
+    page.wait_for_url("**/jobs?approved=*")
+    page.get_by_label("Above (USD)").fill("5,000")
+    expect(page.locator("#job-said")).to_have_text("1 job")
+    page.reload()
+    expect(page.locator("#jobs .item")).to_contain_text("7,200 USD")
+
+
+def test_new_jobs_appear_but_move_nothing_under_a_reader(world: web_world.Page, shown: Enter) -> None:
+    """And a list that cannot be updated says so."""
+    page = shown("ken")
+    page.goto(f"{address(page)}/jobs")
+    page.mouse.move(0, 0)
+    world.index.see(History().job("first"))
+    page.locator("#jobs .name").focus()
+    world.index.see(History().job("second"))
+    expect(page.locator("#job-news")).to_be_visible()
+    expect(page.locator("#jobs .name")).to_be_focused()
+    page.locator("#job-news").click()
+    expect(page.locator("#jobs .name")).to_have_count(2)
+    page.route("**/jobs?*", lambda route: route.abort())
+    page.get_by_label("Title or id").fill("first")
+    expect(page.locator("#job-stale")).to_be_visible()
+
+
+def test_everybody_can_use_the_jobs_pages(world: web_world.Page, shown: Enter, tmp_path: Path) -> None:
+    """In German, whose words are longer."""
+    world.index.see([*tenant(10, 1), *History().job("paid", fate="approved", amount_usd=7_200, title="Refund |o-7|")])
+    page = shown("ada", locale="de-DE")
+    paths = ("/jobs?sort=amount", "/jobs/paid?events=yes", "/jobs/paid?as=print")
+    assert faults_of([(page, path) for path in paths], tmp_path) == []
+
+
+def test_a_real_job_is_found_by_its_title_until_it_is_erased(play: Settings, deployer: Agent, enter: Enter) -> None:
+    """Its evidence agrees with ClickHouse, and its title is never readable on disk."""
+    job = deployer.submit("job.deploy.web", {"service": "Zanzibar", "version": "2"}, job_id="jobs-1")
+    job.decision()
+    job.cancel()
+    page = enter("mei")
+    search = f"{address(page)}/api/jobs?words=zanzibar&outcome=withdrawn"
+    until(lambda: page.request.get(search).json()["jobs"])
+    until(lambda: page.request.get(f"{address(page)}/jobs/jobs-1?as=json").json()["comparison"] == "same")
+    page.goto(search.replace("/api", ""))
+    page.get_by_role("link", name="Zanzibar").click()
+    expect(page.locator("#job summary")).to_contain_text("raw events")
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Download JSON").click()
+    rows = json.loads(download.value.path().read_text())["records"]["rows"]
+    assert {"Intent", "Decision", "RequestOpened", "Closed"} <= {row["type"] for row in rows}
+    stored = b"".join(file.read_bytes() for file in (play.run_dir / "index").iterdir()).lower()
+    assert (b"jobs-1" in stored, b"zanzibar" in stored) == (True, False)
+
+    erase = [str(Path(sys.executable).with_name("sluicegate")), "erase", "--agent=deployer", "--job=jobs-1", "--yes"]
+    environment = {"SLUICEGATE_RUN_DIR": str(play.run_dir)}
+    subprocess.run([*erase, "--reason=asked"], env=environment, cwd=play.run_dir, check=True, timeout=60)
+    page.reload()
+    expect(page.locator("h1")).to_have_text("job.deploy.web")
+    until(lambda: not page.request.get(search).json()["jobs"])

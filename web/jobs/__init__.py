@@ -1,0 +1,1 @@
+"""The list of jobs, the story of one job, and its evidence."""
