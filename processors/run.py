@@ -27,6 +27,7 @@ from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.engine import EngineStatus, Out, Record
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.topics import APPLICATIONS
+from sluicegate.streams.control.accepted import Listener, telling
 from sluicegate.streams.control.epochs import epoch_key
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.members import until_revoked
@@ -223,7 +224,9 @@ def _epoch_keys(settings: Settings) -> Callable[[int], bytes | None]:
 class StepControl:
     """The `ControlSource` of a step: compiles once per folded state, waits until a policy is active."""
 
-    def __init__(self, settings: Settings, name: str, instance: str, codec: Codec) -> None:
+    def __init__(
+        self, settings: Settings, name: str, instance: str, codec: Codec, listener: Listener | None = None
+    ) -> None:
         self.codec, self._instance, self._tenant = codec, instance, settings.tenant
         check_trust(settings)
         self._master = load_master(settings) if name in KNOWS_AGENTS else None
@@ -247,7 +250,7 @@ class StepControl:
         fold = ControlFold(codec, settings.tenant, self._operators, snapshot_terms)
         self.reader: ControlReader[ControlState] = ControlReader(
             config,
-            until_revoked(fold, settings.enrolment),
+            until_revoked(fold if listener is None else telling(fold, codec, listener), settings.enrolment),
             ControlState(),
             complete=lambda state: state.understood() and state.active is not None,
             acknowledge=self._acknowledge if name == "gate" else None,

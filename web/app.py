@@ -18,7 +18,7 @@ from sluicegate.web import entrance
 from sluicegate.web.access.guard import App, Guard, name_of
 from sluicegate.web.jobs import job_page, list_page
 from sluicegate.web.live import Changes
-from sluicegate.web.pages import control_pages, job_pages, parts_page, people_pages
+from sluicegate.web.pages import agent_pages, board_page, control_pages, job_pages, parts_page, people_pages
 from sluicegate.web.pages.interface import INTERFACE
 from sluicegate.web.phone import settings
 from sluicegate.web.review import answering, queue_page, request_page, several
@@ -54,9 +54,13 @@ PAGES: Final = (
     Way(method="POST", path="/requests/{request_id}/{word}", answer=answering.answer, right="decide"),
     Way(method="GET", path="/me", answer=people_pages.mine, right="decide"),
     Way(method="POST", path="/me/{word}", answer=people_pages.duty, right="decide"),
-    Way(method="GET", path="/board", answer=people_pages.board, right="oversee"),
     Way(method="GET", path="/jobs", answer=list_page.show),
     Way(method="GET", path="/jobs/{job_id:path}", answer=job_page.show),
+    Way(method="GET", path="/board", answer=board_page.show, right="oversee"),
+    Way(method="GET", path="/board/jobs", answer=board_page.behind, right="oversee"),
+    Way(method="GET", path="/agents", answer=agent_pages.show_all),
+    Way(method="GET", path="/agents/{agent_id:path}", answer=agent_pages.show),
+    Way(method="POST", path="/agents/{agent_id:path}", answer=agent_pages.command, right="operate"),
     Way(method="GET", path="/control", answer=control_pages.show, right="operate"),
     Way(method="POST", path="/control", answer=control_pages.command, right="operate"),
     Way(method="GET", path="/playground", answer=job_pages.playground),

@@ -6,7 +6,7 @@ import logging
 import secrets
 import socket
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,7 +20,7 @@ from sluicegate.policies.documents.login import PageEntry
 from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, announced, exit_code_of, stopped_by_signals
 from sluicegate.processors.turn.control import Control
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.errors import BadInput, StaleControl, Unavailable
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.control.pages import pausing_members
 from sluicegate.streams.control.reader import ControlReader
@@ -35,6 +35,7 @@ from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import Sessions
 from sluicegate.web.listening import check_certificate, is_loopback, listen
 from sluicegate.web.server import ENDPOINT, address, serve
+from sluicegate.web.site.commands import Commands
 from sluicegate.web.site.people import ActivePolicy
 from sluicegate.web.site.world import Obeyed, Switched, SwitchWord, World
 
@@ -56,7 +57,8 @@ def run_web(settings: Settings, instance: str) -> int:
 def _run(settings: Settings, instance: str) -> None:
     stop = stopped_by_signals()
     codec = Codec(registry_for(settings.registry_url))
-    control = StepControl(settings, WEB, f"{NAME}-{instance}", codec).reader
+    commands = Commands()
+    control = StepControl(settings, WEB, f"{NAME}-{instance}", codec, commands.accept).reader
     control.start()
     try:
         control.current()  # nobody can log in before the policy is known
@@ -64,7 +66,7 @@ def _run(settings: Settings, instance: str) -> None:
         with page_socket(settings) as listening, DeskView(settings, user=WEB, titles=titles) as view:
             view.refresh()
             with fed_index(settings, titles) as fed:
-                _serve(settings, listening, view, fed, control, stop)
+                _serve(settings, listening, view, fed, control, commands, stop)
     finally:
         control.stop()
 
@@ -89,6 +91,7 @@ def _serve(
     view: DeskView,
     fed: Fed,
     control: ControlReader[ControlState],
+    commands: Commands,
     stop: threading.Event,
 ) -> None:
     policy = _Policy(settings, control)
@@ -106,6 +109,7 @@ def _serve(
         hand=hand,
         policy=policy,
         switches=ControlSwitches(settings, control),
+        commands=commands,
         auditor=Auditor(settings),
         sessions=sessions,
         devices=Devices(settings.run_dir / NAME / "devices", sessions),
@@ -187,6 +191,8 @@ class ControlSwitches:
         speaking = Operator(self._settings, person, person=person if own else "", user=WEB)
         with speaking, acknowledgements(self._settings, WEB) as watching:
             obeyed = watching.wait(speaking.command(word, scope, reason), OBEYED_SEC_MAX)
+        with suppress(StaleControl):  # the command is given in any case
+            self._control.renewed()  # so that the next page shows it
         return Obeyed(
             command_id=obeyed.command_id,
             acknowledged=len(obeyed.acknowledged),

@@ -152,7 +152,7 @@ class AutonomyTerms:
         self.levels = frozenset(int(name.removeprefix("level_")) for name in document.autonomy_levels)
         self._domains = [(name, tuple(map(Glob, document.domains[name]))) for name in sorted(document.domains)]
         criteria = document.promotion_criteria
-        self._criteria = criteria
+        self.criteria = criteria
         said = None if criteria is None else criteria.topics
         self._counted = None if said is None else tuple(map(Glob, said))
         self.period = None if criteria is None else round(_exact(criteria.review_period_days) * DAY_MICROS)
@@ -162,14 +162,16 @@ class AutonomyTerms:
             each.trigger: each.to_level or 0 for each in triggers if each.trigger is not None
         }
         rates = [(_exact(each.error_rate_above), each) for each in triggers if each.error_rate_above is not None]
-        self._rate_above = min([(rate, each.levels_down or 1) for rate, each in rates], default=None)
+        self.rate_above = min([(rate, each.levels_down or 1) for rate, each in rates], default=None)
+        """The error rate above which a level falls, and by how many levels."""
         drifts = [(_cusum(each.drift), each.levels_down or 1) for each in triggers if each.drift is not None]
-        self._drift = drifts[0] if drifts else None
+        self.drift = drifts[0] if drifts else None
+        """The test for drift, and by how many levels it lowers."""
 
     @cached_property
     def evidence(self) -> EProcess | None:
         """The e-process in the document."""
-        said = None if self._criteria is None else self._criteria.evidence
+        said = None if self.criteria is None else self.criteria.evidence
         if said is None:
             return None
         parts = (said.error_rate_ruled_out, said.error_rate_expected, said.confidence)
@@ -190,7 +192,7 @@ class AutonomyTerms:
 
     def lacking(self, score: Score) -> str | None:
         """What is missing for the next level; None when it can be requested."""
-        criteria = self._criteria
+        criteria = self.criteria
         if criteria is None or score.level + 1 not in self.levels:
             return "there is no next level"
         successes, errors = score.successes, score.errors
@@ -214,7 +216,7 @@ class AutonomyTerms:
     @property
     def asks_people(self) -> bool:
         """Whether a person must sign off a promotion."""
-        return self._criteria is None or self._criteria.requires_human_sign_off
+        return self.criteria is None or self.criteria.requires_human_sign_off
 
     def case(self, counted: Counts) -> dict[str, int | str]:
         """The facts for the person who signs off a promotion: counts, exact 95 % bounds and evidence."""
@@ -273,14 +275,14 @@ class AutonomyTerms:
     def _follows(self, score: Score) -> list[Change]:
         """The changes that follow from the counts."""
         finished = score.successes + score.errors
-        if score.level and self._rate_above is not None and finished >= FINISHED_MIN:
-            most, down = self._rate_above
+        if score.level and self.rate_above is not None and finished >= FINISHED_MIN:
+            most, down = self.rate_above
             if _above(score.errors, finished, most):
                 reason = f"{score.errors} errors of {finished} finished, above {float(most)}"
                 return [_moved(score, "demoted", max(0, score.level - down), reason)]
-        if score.level and self._drift is not None and score.drift >= self._drift[0].threshold:
+        if score.level and self.drift is not None and score.drift >= self.drift[0].threshold:
             reason = f"drift: {score.errors} errors of {finished} finished, {score.drift / NATS:.2f} nats"
-            return [_moved(score, "demoted", max(0, score.level - self._drift[1]), reason)]
+            return [_moved(score, "demoted", max(0, score.level - self.drift[1]), reason)]
         if score.asked is None and self.lacking(score) is None:
             reason = f"{score.successes} successes, {score.errors} errors of {finished} finished"
             if not self.asks_people:
@@ -290,8 +292,8 @@ class AutonomyTerms:
         return []
 
     def _drifts(self, score: Score, *, wrong: bool) -> None:
-        if self._drift is not None:
-            score.drift = self._drift[0].next(score.drift, wrong=wrong)
+        if self.drift is not None:
+            score.drift = self.drift[0].next(score.drift, wrong=wrong)
 
     def _forget(self, score: Score, at: int, grain: int) -> None:
         """Drop slices that are older than the review period. Without criteria there is no period."""

@@ -119,15 +119,18 @@ def command(visit: Visit) -> Response:
         return show(visit, status=400, notice=Notice(words.sentence(text), "bad"))
     if visit.field("sure") != "yes":
         return show(visit, found=hit(visit, said.scope))
+    return visit.go("/control", send(visit, said))
+
+
+def send(visit: Visit, said: Switching) -> Notice:
+    """Give a command in this person's name, and say how it went. Raises BadInput or Unavailable."""
+    _checked(visit, said)
     obeyed = visit.world.switches.throw(visit.me.id, said.word, said.scope, said.reason)
     if obeyed.refused:
-        return visit.go("/control", Notice(_("Refused: {why}.", why=obeyed.refused), "bad"))
+        return Notice(_("Refused: {why}.", why=obeyed.refused), "bad")
     if obeyed.missing:
         text = _(
             "Sent, but {count} gate processes have not confirmed it. Check that they are running.", count=obeyed.missing
         )
-        return visit.go("/control", Notice(text, "bad"))
-    return visit.go(
-        "/control",
-        Notice(_("{done}: {scope}. Every gate process confirmed it.", done=_(_DONE[said.word]), scope=said.scope)),
-    )
+        return Notice(text, "bad")
+    return Notice(_("{done}: {scope}. Every gate process confirmed it.", done=_(_DONE[said.word]), scope=said.scope))

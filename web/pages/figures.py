@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import statistics
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from fractions import Fraction
 from typing import Final
@@ -13,6 +13,7 @@ import msgspec
 from sluicegate.clients.desk.record import ReviewerRecord
 from sluicegate.clients.desk.request import Request
 from sluicegate.policies.trust.statistics import upper_bound
+from sluicegate.web.site.language import N_
 from sluicegate.web.site.people import ActivePolicy
 
 MEASURED_MAX: Final = 50
@@ -60,14 +61,18 @@ def waits(closed: Sequence[Request], policy: ActivePolicy, now_ms: int) -> list[
     decided = [request for request in closed if request.outcome in ("approved", "denied") and request.ended_at_ms]
     recent = [request for request in decided if now_ms - (request.ended_at_ms or 0) < MEASURED_MS]
     measured = recent if len(recent) > MEASURED_MAX else decided[:MEASURED_MAX]
-    taken = sorted(((request.ended_at_ms or 0) - request.created_at_ms) / 1000 for request in measured)
-    median = statistics.median(taken) if taken else None
-    slowest = taken[max(0, -(-len(taken) * 95 // 100) - 1)] if taken else None
+    median, slowest = median_and_p95(((each.ended_at_ms or 0) - each.created_at_ms) / 1000 for each in measured)
     terms = policy.desk
     return [
-        Wait("Median time to decide", median, _sec(terms.target_median_wait_ms)),
-        Wait("95 % decided within", slowest, _sec(terms.target_p95_wait_ms)),
+        Wait(N_("Median time to decide"), median, _sec(terms.target_median_wait_ms)),
+        Wait(N_("95 % decided within"), slowest, _sec(terms.target_p95_wait_ms)),
     ]
+
+
+def median_and_p95(values: Iterable[float]) -> tuple[float | None, float | None]:
+    """The median, and the value that 95 % do not exceed; None without values."""
+    ordered = sorted(values)
+    return (statistics.median(ordered), ordered[-(-len(ordered) * 95 // 100) - 1]) if ordered else (None, None)
 
 
 def _sec(ms: int | None) -> float | None:
@@ -94,10 +99,11 @@ def load_of(record: ReviewerRecord, name: str, holds: int) -> Load:
 
 def queue_loads(requests: Sequence[Request], policy: ActivePolicy, now_ms: int) -> list[QueueLoad]:
     """Every queue that is configured or has requests, fullest first."""
-    names = {*policy.desk.queues, *(request.queue for request in requests)}
+    queues: defaultdict[str, list[Request]] = defaultdict(list, {name: [] for name in policy.desk.queues})
+    for request in requests:
+        queues[request.queue].append(request)
     found = []
-    for name in names:
-        inside = [request for request in requests if request.queue == name]
+    for name, inside in queues.items():
         oldest = min((request.created_at_ms for request in inside), default=None)
         found.append(
             QueueLoad(

@@ -12,7 +12,7 @@ from starlette.responses import Response
 from sluicegate.clients.desk.record import READING_FLOOR_MS
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.codec import converted
-from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.schemas.errors import BadInput
 from sluicegate.web.pages.figures import load_of, loads, queue_loads, waits
 from sluicegate.web.review.actions import ANSWER_SEC_MAX
 from sluicegate.web.review.queue_page import proposals
@@ -25,10 +25,6 @@ if TYPE_CHECKING:
 
 MINE_MAX: Final = 25
 MEASURED_MAX: Final = 2_000
-_HELD: Final = (
-    "SELECT countIf(decision = 'REQUIRE_APPROVAL') AS held, count() AS decided FROM decisions "
-    "WHERE log_timestamp > now() - INTERVAL 1 DAY"
-)
 
 
 class DutyChange(msgspec.Struct, forbid_unknown_fields=True):
@@ -109,13 +105,3 @@ def measured(visit: Visit) -> dict[str, Any]:
         "silent": sum((request.by or "").startswith("policy:") for request in closed),
         "alarms": list(reversed(visit.world.desk.alarms()))[:20],
     }
-
-
-def board(visit: Visit) -> Response:
-    """Waiting times, queues and the workload of each person."""
-    try:
-        (row,) = visit.world.auditor.query(_HELD).dicts()
-        held = row["held"] / row["decided"] if row["decided"] else None
-    except (SluicegateError, ValueError, KeyError):
-        held = None  # ClickHouse does not answer: the board works without this figure
-    return visit.page("board.html", held_share=held, **measured(visit))

@@ -11,6 +11,7 @@ import msgspec
 from sluicegate.clients.desk.record import ReviewerRecord
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.events import Alarmed
+from sluicegate.web.site.commands import Commands
 
 if TYPE_CHECKING:
     from sluicegate.clients.auditor import Auditor
@@ -94,6 +95,7 @@ class World(msgspec.Struct, kw_only=True):
     """Returns the client that signs as a person. Raises BadInput if they have no key here."""
     policy: Callable[[], ActivePolicy]
     switches: Switches
+    commands: Commands = msgspec.field(default_factory=Commands)
     auditor: Auditor
     index: Index
     titles: Titles

@@ -1,0 +1,188 @@
+"""The pages about agents, and the board."""
+
+from __future__ import annotations
+
+import datetime
+import html
+import json
+import re
+from collections.abc import Iterator
+from contextlib import closing
+from functools import reduce
+from pathlib import Path
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import pytest
+from agents_world import command, level_changed, month
+from test_web_app import HOSTILE, send
+from web_world import Page, journal
+from world import CODEC, OPERATOR, World
+
+from bench.page.history import DAY_MS, History
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.events import Command, Noted, Refused
+from sluicegate.streams.control.accepted import telling
+from sluicegate.streams.control.state import COMMANDS, ControlState
+from sluicegate.streams.keys.identity import Ed25519Signer
+from sluicegate.web.index.board import Measures
+from sluicegate.web.site.charts import last_days, last_hours
+from sluicegate.web.site.language import Reader, reading
+from sluicegate.web.site.people import ActivePolicy
+
+
+@pytest.fixture
+def page(tmp_path: Path) -> Iterator[Page]:
+    with closing(Page(tmp_path)) as found:
+        yield found
+
+
+def away(*_: Any) -> None:
+    raise Unavailable("it does not answer")
+
+
+def test_ones_own_agents_come_first_and_the_others_are_found(page: Page) -> None:
+    """Each agent is on one page; a search looks at the owner's name, too."""
+    documents = json.loads(json.dumps(dict(page.policy.bundle.documents)))
+    more = [{"id": f"a{n}", "owner": "mei", "version": "1", "key": {"kind": "hmac"}} for n in range(60)]
+    documents["agents.yaml"]["agents"] += more
+    page.policy = ActivePolicy(json.dumps(documents))
+    ken = page.browser("ken")
+    first, second, found = (
+        re.findall(r'href="/agents/(.+?)"', ken.get(f"/agents?{query}").text)
+        for query in ("", "page=2", "words=TANAKA+a59")
+    )
+    assert (first[:4], len(first), found) == (["researcher", "supporter", "workflow/refund", "a0"], 50, ["a59"])
+    assert sorted(first + second) == sorted(page.policy.compiled.agents)
+    assert "Owner: Ken Adeyemi" in ken.get("/agents/workflow/refund").text
+
+
+def test_only_commands_that_took_effect_are_told(page: Page) -> None:
+    """Not a forged one, a copy, a refused one, or one about another agent."""
+    world = World()
+    for key, reason in ((Ed25519Signer(OPERATOR.key_id, b"x" * 32), "forged"), (OPERATOR, "real"), (OPERATOR, "copy")):
+        given = Command(command_id="c", kind="stop", scope="agent:deployer", by=OPERATOR.key_id, reason=f"why-{reason}")
+        world.signed(key, COMMANDS, given.scope, given)
+    world.command("set_level", "agent:deployer", level=100, reason="why-refused")
+    world.command("pause", "agent:cleaner", reason="why-other")
+    world.command("pause", reason="why-all")
+    reduce(telling(world.fold, CODEC, page.world.commands.accept), world.log.records(COMMANDS), ControlState())
+    text = page.browser("ken").get("/agents/deployer").text
+    assert re.findall(r"operator/olga: <q[^>]*>why-(\w+)", text) == ["all", "real"]
+
+
+def test_a_wider_pause_is_shown_to_the_agents_that_it_covers(page: Page) -> None:
+    """With its reason; the others may work."""
+    page.desk.see(*History().job("j", agent="researcher", topic="job.crm.read"))
+    command(page, "pause", "topic:job.crm.*", "The CRM moves")
+    covered, other = (page.browser("ken").get(f"/agents/{each}").text for each in ("researcher", "deployer"))
+    for said in ("Its jobs in topic:job.crm.* are paused", "The CRM moves"):
+        assert (said in covered, said in other) == (True, False)
+
+
+def test_refusals_are_counted_and_quoted_and_push_no_command_out(page: Page) -> None:
+    """Of an unsigned intent only the code is shown: anybody may have written it."""
+    now_ms = page.world.clock()
+    command(page, "stop", "agent:deployer", "It loops", DAY_MS)
+    same: dict[str, Any] = {"job_id": "", "agent_id": "deployer", "subject": "intent", "incident": False}
+    for hour in range(20):
+        at = journal(now_ms - hour * 3_600_000)
+        page.desk.see(Refused(**at, **same, code="in_flight_max", message=HOSTILE, authenticated=True))
+    page.desk.see(Refused(**journal(now_ms), **same, code="unsigned", message="call me", authenticated=False))
+    text = page.browser("ken").get("/agents/deployer").text
+    assert all(each in text for each in ("It loops", "Refused 20 times", "without proof", "Show older ones"))
+    assert not any(each in text for each in ("call me", "<script>alert", "\u202e"))
+
+
+def test_a_level_that_waits_for_the_next_job_is_shown(page: Page) -> None:
+    """After a new version, and after an operator's command, until the gate has applied it."""
+    ken = page.browser("ken")
+
+    def shown() -> tuple[list[str], bool]:
+        text = ken.get("/agents/apprentice").text
+        return re.findall(r"Level (\d)</h2>", text), "from its next job" in text
+
+    page.desk.see(level_changed(1, "promoted", 1, "signed off", agent_version="old"))
+    assert shown() == (["0"], True)
+    command(page, "set_level", "agent:apprentice", "known", level=1)
+    assert shown() == (["1"], True)
+    page.desk.see(level_changed(2, "demoted", 0, "safety incident", control_offset=10**9))
+    assert shown() == (["0"], False)
+
+
+def test_only_an_operator_with_a_reason_throws_a_switch(page: Page) -> None:
+    """The others read whom to ask."""
+    assert "Ask Rosa Lindqvist." in page.browser("ken").get("/agents/supporter").text
+    tries = [("ken", "pause", "x"), ("rosa", "pause", " "), ("rosa", "erase", "x"), ("rosa", "revoke", "leak")]
+    codes = [send(page, who, "/agents/supporter", word=word, reason=why).status_code for who, word, why in tries]
+    assert (codes, page.switches.thrown) == ([403, 400, 400, 200], [("rosa", "revoke", "agent:supporter", "leak")])
+
+
+def test_a_command_that_fails_keeps_its_reason(page: Page, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nothing typed is lost."""
+    monkeypatch.setattr(page.switches, "throw", away)
+    answer = send(page, "rosa", "/agents/supporter", word="pause", reason="It loops")
+    assert (answer.status_code, 'value="It loops"' in answer.text) == (503, True)
+
+
+def test_a_bad_address_is_explained(page: Page) -> None:
+    """And the lists of the board need its right."""
+    mei = page.browser("mei")
+    bad = ("/agents?page=²", "/board?period=x", "/board/jobs", f"/board/jobs?which=new&to={10**13}")
+    assert {mei.get(each).status_code for each in bad} == {400}
+    assert {mei.get(each).status_code for each in ("/agents/nobody", "/agents/", "/agents/workflow/x")} == {404}
+    assert mei.get(f"/board/jobs?which=open&from={10**13 - 1}&page={10**13 - 1}").status_code == 200
+    assert page.browser("ken").get("/board/jobs?which=new").status_code == 403
+
+
+def test_the_figures_of_a_span_are_what_happened_in_it(page: Page) -> None:
+    """A span has its first millisecond, and not its last."""
+    history = History()
+    for fate, at_ms, waited_ms in (("approved", 5, 15), ("rejected", 10, 9), ("expired", 19, 30), ("waiting", 30, 0)):
+        page.desk.see(*history.job(fate, fate=fate, at_ms=at_ms, waited_ms=waited_ms))
+    found = Measures(page.index, [(10, 20), (20, 30)], ())
+    assert (found.count("open"), found.count("new"), found.decisions("REQUIRE_APPROVAL")) == ([2, 1], [2, 0], [2, 0])
+    assert (found.count("ended", "denied"), found.count("reviewed", "ken")) == ([1, 0], [1, 1])
+    assert found.waits_ms() == [[9], [15]]
+
+
+def test_each_line_leads_to_as_many_jobs_as_it_shows(page: Page) -> None:
+    """In a zone that is 45 minutes off; the first and the last point of each line."""
+    page.world.clock = lambda: 1_798_180_000_000
+    month(page)
+    mei = page.browser("mei")
+    mei.cookies.set("sluicegate_zone", "Asia/Kathmandu")
+    points = re.findall(r'<a href="([^"]+)(&amp;from=[^"]+)">(\d+)</a>', mei.get("/board").text)
+    ends = {each for order in (points, points[::-1]) for each in {point[0]: point for point in order}.values()}
+    assert len({line for line, _, _ in ends}) >= 10
+    for line, span, count in ends:
+        assert mei.get(html.unescape(line + span)).text.count('class="name" href="/jobs/') == int(count), line
+
+
+def test_days_and_hours_are_the_readers() -> None:
+    """The day on which the clocks go back has 25 hours, and one hour comes twice."""
+    now_ms = int(datetime.datetime(2026, 10, 25, 1, 30, tzinfo=datetime.UTC).timestamp()) * 1000
+    with reading(Reader("de", ZoneInfo("Europe/Berlin"))):
+        days, hours = last_days(now_ms, 2), last_hours(now_ms, 3)
+    assert [(day.tick, (day.to_ms - day.from_ms) / 3_600_000) for day in days] == [("24. Okt.", 24), ("25. Okt.", 25)]
+    assert ([hour.tick for hour in hours], hours[-1].from_ms) == (["01:00", "02:00", "02:00"], now_ms - 1_800_000)
+
+
+def test_a_second_reviewer_learns_nothing_of_the_first_verdict(page: Page) -> None:
+    """Not from a chart, its list or the agent's page. An auditor, who decides nothing, sees it."""
+    page.desk.see(*History().job("secret-job", fate="waiting"))
+    page.desk.look_again("r-supporter-secret-job", "second", "ken", "fine")
+    page.desk.see(Noted(**journal(page.world.clock()), kind="incident", agent_id="supporter", job_id="secret-job"))
+    lists = ("new", "decided", "reviewed&of=ken", "ended&of=approved")
+    paths = ["/board", "/agents/supporter", *(f"/board/jobs?to={10**13 - 1}&which={each}" for each in lists)]
+    for browser, told in ((page.browser("mei"), False), (page.browser("ada"), True)):
+        texts = [browser.get(path).text.partition("<main")[2] for path in paths]
+        assert {bool(re.search("secret-job|of=ken|of=approved|decision=", text)) for text in texts} == {told}
+
+
+def test_the_board_works_without_the_index(page: Page, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It says why it has no charts."""
+    page.desk.ask("r1")
+    mei = page.browser("mei")
+    monkeypatch.setattr(page.index, "rows", away)
+    assert re.search("(?s)1 open request.*It does not answer", mei.get("/board").text)

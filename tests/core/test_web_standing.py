@@ -1,0 +1,183 @@
+"""What the page says of an agent's level and errors is what the real gate and the real audit report say."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from audit_world import audit_world, broken, lived, of_log
+from test_audits import WRONG
+from test_trust import AUTONOMY, LEAK, OUTPUTS, changes, files, report_incident, run, set_level
+from test_trust_review import ALL
+from world import World, decoded, ids
+
+from sluicegate.policies.trust.autonomy import Score, counts
+from sluicegate.policies.trust.distance import Distance, distance
+from sluicegate.processors.gate.trust import Trust
+from sluicegate.schemas.codec import decoder_of
+from sluicegate.schemas.events import Breached, RequestOpened, Resolved
+from sluicegate.streams.contract.topics import APPLICATIONS
+from sluicegate.web.index import standing
+from sluicegate.web.index.areas import AREAS, TOPICS
+from sluicegate.web.index.store import HOUR_MS, Index
+
+DRIFT = "{ drift: { usual_error_rate: 0.1, feared_error_rate: 0.4 } }"
+EVIDENCE = "  evidence: { levels: [2], error_rate_ruled_out: 0.4, error_rate_expected: 0.05, confidence: 0.9 }\n"
+RICH = AUTONOMY.replace("demotion_triggers: [", f"{EVIDENCE}demotion_triggers: [{DRIFT}, ")
+SECOND = "approval_queue_policy: {}\nfatigue_controls: { sampled_second_review_rate: 1.0 }\n"
+
+
+class Follower:
+    """An index that follows a world, with its topics in any order."""
+
+    def __init__(self, index: Index) -> None:
+        self.index, self._read, self._chance = index, dict.fromkeys(TOPICS, 0), random.Random(0)
+
+    def follow(self, world: World) -> Index:
+        for topic in self._chance.sample(TOPICS, len(TOPICS)):
+            records = world.log.records(topic)
+            self.index.see(filter(None, (decoded(each.value) for each in records[self._read[topic] :])))
+            self._read[topic] = len(records)
+        return self.index
+
+    def score(self, world: World, domain: str = "") -> Score:
+        assert world.policy.autonomy is not None
+        level = standing.levels(self.follow(world), world.policy, ["deployer"])["deployer"][domain].level
+        return standing.standing(self.index, world.policy.autonomy, "deployer", domain, level, world.log.clock_ms).score
+
+    def distance(self, world: World) -> Distance:
+        assert world.policy.autonomy is not None
+        return distance(world.policy.autonomy, self.score(world))
+
+    def check(self, world: World) -> None:
+        """Compare with the gate's own state. The gate drops old jobs at its next input, the page at once."""
+        terms = world.policy.autonomy
+        assert terms is not None
+        (state,) = world.log.group(APPLICATIONS["gate"]).state.values()
+        for name in (name for name in state if name.startswith("trust")):
+            real, shown = decoder_of(Trust).decode(state[name]), self.score(world, name.partition("/")[2])
+            terms._forget(real, world.log.clock_ms * 1000, terms.grain)
+            assert (counts(shown), shown.drift, shown.asked) == (counts(real), real.drift, real.asked)
+
+
+@pytest.fixture
+def page(tmp_path: Path) -> Iterator[Follower]:
+    with closing(Index(tmp_path, AREAS, int)) as index:
+        yield Follower(index)
+
+
+def answer(world: World, chance: random.Random) -> None:
+    """Decide some of the open requests, of whatever kind."""
+    over = {each.request_id for each in world.events("approval.events", Resolved)}
+    for each in world.events("approval.events", RequestOpened):
+        if each.request_id not in over and chance.random() < 0.6:
+            good = chance.random() < (0.6 if each.kind in ("level", "output") else 0.9)
+            said = {"audit": (WRONG, {"choice": "correct"}), "output": ({"choice": "destroy"}, {"choice": "release"})}
+            more = {"request_id": each.request_id, **said.get(each.kind, ({}, {}))[good]}
+            world.decide(each.job_id, "approve" if good else "deny", "mia", **more)
+
+
+@pytest.mark.parametrize("seed", [1, 24])
+def test_the_score_is_the_gates_after_every_step_of_a_random_life(page: Follower, seed: int) -> None:
+    """Two domains, audits, second reviews, held outputs, sign-offs and new versions; much in the same millisecond."""
+    chance = random.Random(seed)
+    levels = (
+        RICH.replace("_days: 1", '_days: 1\n  topics: ["job.crm.*", "job.pay.*"]') + 'domains: {pay: ["job.pay.*"]}'
+    )
+    policy = files(**{"levels.yaml": levels, "audit-policy.yaml": ALL, "contract.yaml": SECOND})
+    world = World(policy)
+    for number in range(36):
+        topic = chance.choices(["job.crm.read", "job.pay.bill", "job.other"], [8, 3, 1])[0]
+        run(world, f"j{number}", topic, LEAK if chance.random() < 0.2 else b"{}", succeeded=chance.random() < 0.9)
+        answer(world, chance)
+        match chance.randrange(30):
+            case 0:
+                report_incident(world, f"i{number}")
+            case 1:
+                world.submit(f"no{number}", "job.forbidden")
+            case 2 | 3:
+                set_level(world, chance.randrange(3))
+            case 4:
+                world.activate({**policy, "agents.yaml": policy["agents.yaml"].replace("'1'", f"'{number}'")})
+            case 5 | 6 | 7:
+                world.advance(13 * 3600)
+        page.check(world)
+    assert {"requested", "set"} <= {change for change, _, _ in changes(world)}
+
+
+def test_rare_ends_of_a_job_count_as_at_the_gate(page: Follower) -> None:
+    """Emergency access that was wrong is an error. A breach and an output that nobody decided count as nothing."""
+    free = RICH.replace("require_approval", "allow")
+    world = audit_world(**{"levels.yaml": free, "output-policy.yaml": OUTPUTS})
+    broken(world)
+    world.submit("breach", "job.x")
+    (grant,) = world.grants("breach")
+    world.start(grant)
+    breach = Breached(**ids(grant), worker_id="w1", constraint="network_allowlist", detail="x", prevented=True)
+    world.plain("job.starts", "deployer", breach)
+    world.finish(grant)
+    world.decide("breach", "approve", choice="release")
+    run(world, "left", content=LEAK)
+    world.advance((world.request("left").expires_at_ms - world.log.clock_ms) / 1000)
+    page.check(world)
+    assert (page.score(world).successes, page.score(world).errors) == (1, 1)
+
+
+@pytest.mark.parametrize(("level", "failures", "needed"), [(0, 1, (3, 0)), (0, 2, (6, 0)), (1, 0, (3, 6))])
+def test_the_gate_asks_for_the_promotion_after_exactly_the_jobs_that_the_page_names(
+    page: Follower, level: int, failures: int, needed: tuple[int, int]
+) -> None:
+    """Whichever is furthest: the number of successes, the error rate, or the evidence."""
+    world = World(files(**{"levels.yaml": RICH}))
+    set_level(world, level)
+    world.submit("first", "job.x")
+    for number in range(failures):
+        run(world, f"bad{number}", succeeded=False)
+    far = page.distance(world)
+    assert (far.successes, far.labels) == needed
+    for number in range(max(needed)):
+        assert ("requested", level, far.next_level) not in changes(world)
+        run(world, f"j{number}", "job.crm.write")
+    assert changes(world)[-1] == ("requested", level, far.next_level)
+
+
+@pytest.mark.parametrize("levels", [AUTONOMY, RICH], ids=["rate", "drift"])
+def test_the_gate_demotes_after_exactly_the_errors_that_the_page_names(page: Follower, levels: str) -> None:
+    """By the error rate, which needs twenty jobs, or by drift."""
+    world = World(files(**{"levels.yaml": levels}))
+    set_level(world, 2)
+    for number in range(4):
+        run(world, f"j{number}", succeeded=number != 2)
+    far = page.distance(world)
+    assert (far.next_level, far.after_violation, far.after_incident) == (None, 0, 0)
+    for number in range(far.errors or 0):
+        assert changes(world)[-1][0] == "set"
+        run(world, f"bad{number}", succeeded=False)
+    assert changes(world)[-1] == ("demoted", 2, far.after_errors)
+
+
+def test_the_error_estimate_is_the_audit_reports(page: Follower, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With too many samples it is the report's for a shorter period."""
+    world = lived(30)
+    world.log.advance(HOUR_MS)
+    run(world, "late", "job.deploy")
+    for samples_max, begins in ((500, 0), (0, world.log.clock_ms // HOUR_MS * HOUR_MS)):
+        monkeypatch.setattr(standing, "SAMPLES_MAX", samples_max)
+        found, since_ms = standing.error_rate(page.follow(world), "deployer", 0)
+        real = of_log(world.records(), begins, agent="deployer").whole
+        assert found is not None
+        assert (since_ms, found.population, found.judged, found.waiting) == (
+            begins,
+            real.jobs,
+            real.judged,
+            real.waiting,
+        )
+        assert (found.rate and float(found.rate), float(found.low), float(found.high)) == (
+            real.rate,
+            real.low,
+            real.high,
+        )
+        assert real.wrong or begins

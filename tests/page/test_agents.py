@@ -1,0 +1,92 @@
+"""Agents and the board in Chromium."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import web_world
+from agents_world import month
+from browsing import Enter, address, faults_of
+from playwright.sync_api import Locator, Page, expect
+
+from bench.page.history import DAY_MS, History
+
+PAINTED = """() => {
+  const canvas = document.querySelector("[aria-labelledby=quarantines] canvas"), { width, height } = canvas;
+  const [r, g, b] = getComputedStyle(canvas.closest(".chart").querySelector("svg")).color.match(/\\d+/g).map(Number);
+  const all = canvas.getContext("2d").getImageData(0, 0, width, height).data;
+  return all.some((_, at) => all[at] === r && all[at + 1] === g && all[at + 2] === b);
+}"""
+
+
+def quarantines(world: web_world.Page, page: Page) -> Locator:
+    """The chart of a week with one quarantine three days ago, and one a day later."""
+    now_ms, history = world.world.clock(), History()
+    world.world.clock = lambda: now_ms  # so that midnight does not move the days
+    for name, days in (("earlier", 3), ("later", 2)):
+        world.desk.see(*history.job(name, fate="quarantined", at_ms=(now_ms // DAY_MS - days) * DAY_MS))
+    page.goto(f"{address(page)}/board")
+    page.wait_for_function(PAINTED)
+    return page.get_by_role("region", name="Quarantines")
+
+
+def test_an_owner_finds_in_two_clicks_why_the_agent_was_stopped(world: web_world.Page, shown: Enter) -> None:
+    """Who, why, and what led to it."""
+    month(world, 30)
+    page = shown("rosa")
+    page.get_by_role("link", name="Agents", exact=True).click()
+    page.get_by_role("link", name="apprentice", exact=True).click()
+    told = ["Rosa Lindqvist: Until its prompt leaves out names", "Demoted from level 1 to 0", "named a customer"]
+    expect(page.locator(".timeline > li")).to_contain_text(told)
+    assert page.evaluate("typeof uPlot") == "undefined"
+
+
+def test_an_agent_is_paused_and_resumed_for_real(enter: Enter) -> None:
+    """The gate confirms both, and the history has them from the log."""
+    page = enter("rosa")
+    page.goto(f"{address(page)}/agents/cleaner")
+    for button, reason, state in (("Pause", "Checking its list", "Paused"), ("Resume", "It is fine", "May work")):
+        page.get_by_label("Reason").fill(reason)
+        page.get_by_role("button", name=button, exact=True).click()
+        expect(page.locator("h1")).to_contain_text(state)
+        expect(page.locator("#notice")).to_contain_text("Every gate process confirmed it")
+        expect(page.locator(".timeline")).to_contain_text(f"Rosa Lindqvist (operator/rosa): {reason}")
+
+
+def test_the_keyboard_reaches_a_point_and_a_live_update_leaves_it(world: web_world.Page, shown: Enter) -> None:
+    """Arrow keys choose the day, and its figure is read out. Dark mode is drawn at once."""
+    page = shown("mei", timezone_id="UTC")
+    plot = quarantines(world, page).get_by_role("slider")
+    page.emulate_media(color_scheme="dark")
+    page.wait_for_function(PAINTED)
+    plot.press("ArrowLeft")
+    assert (plot.get_attribute("aria-valuetext") or "").endswith("Quarantined results 1")
+    world.desk.ask("new", queue="night-shift")
+    expect(page.locator("#workload")).to_contain_text("night-shift")
+    expect(page.locator("h1")).to_have_text("1 open request")
+    page.keyboard.press("Tab")
+    page.keyboard.press("Enter")
+    expect(page.locator("main .item")).to_contain_text(["earlier"])
+    expect(page.locator("main .item")).to_have_count(1)
+
+
+def test_a_thumb_and_a_mouse_reach_a_point(world: web_world.Page, shown: Enter) -> None:
+    """A tap chooses the day and a second one its jobs; a click on the point goes there at once."""
+    page = shown("mei", timezone_id="UTC", has_touch=True, viewport={"width": 390, "height": 800})
+    chart = quarantines(world, page)
+    area = chart.locator(".u-over")
+    area.tap()
+    chart.locator(".legend a").tap()
+    expect(page.locator("main .item")).to_contain_text(["earlier"])
+    page.go_back()
+    page.wait_for_function(PAINTED)
+    area.click(position={"x": area.evaluate("area => area.clientWidth / 2"), "y": 12})
+    expect(page.locator("main .item")).to_contain_text(["earlier"])
+
+
+def test_agents_and_board_meet_wcag(world: web_world.Page, shown: Enter, tmp_path: Path) -> None:
+    """Light, dark and on a phone; in German, whose words are longer."""
+    month(world)
+    rosa, mei = shown("rosa", locale="de-DE"), shown("mei", locale="de-DE")
+    pages = [(rosa, "/agents"), (rosa, "/agents/apprentice"), (mei, "/board"), (mei, "/board/jobs?which=quarantined")]
+    assert faults_of(pages, tmp_path) == []
