@@ -17,6 +17,7 @@ import rfc8785
 
 from sluicegate.policies.authoring.recorded import RecordedIntent
 from sluicegate.policies.rules.evaluate import Judgement
+from sluicegate.policies.rules.facts import DONE_BEFORE
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.processors.gate.facts import Past, facts_of, learn
 from sluicegate.processors.gate.judge import with_ask
@@ -29,7 +30,9 @@ from sluicegate.schemas.events import (
     Cause,
     Closed,
     Command,
+    Compared,
     Decision,
+    Fact,
     Held,
     Intent,
     LevelChanged,
@@ -101,17 +104,23 @@ class Replay:
         self.policy = policy
         self._agents: defaultdict[str, _Agent] = defaultdict(_Agent)
 
-    def judge(self, intent: Intent, payload: Any, at_ms: int | None, level: int | None = None) -> Judgement | str:
+    def judge(
+        self, intent: Intent, payload: Any, at_ms: int | None, level: int | None = None, then: Sequence[Fact] = ()
+    ) -> Judgement | str:
         """The decision on an intent, or why it would be refused. Without a time, the agent has no past.
 
-        ``level`` is the level that the agent had earned; by default its initial level in the policy.
+        ``level`` is the level that the agent had earned; by default its initial level in the policy. Each agent is
+        judged alone, so facts about the jobs of others are taken from ``then``, the facts of the real decision.
         """
         policy = self.policy
         if policy.agents and policy.agent(intent.agent_id) is None:
             return _NOT_ENROLLED
         agent = _Agent() if at_ms is None else self._agents[intent.agent_id]
         job = agent.jobs.setdefault(intent.job_id, Counted())
-        return policy.judge(facts_of(agent.past(policy, at_ms or 0, level), intent, job, payload).subject)
+        subject = facts_of(agent.past(policy, at_ms or 0, level), intent, job, payload).subject
+        names = policy.facts_of_others(intent.topic) & subject.facts.keys()
+        known = {f.name: bool(f.value) if f.name == DONE_BEFORE else f.value for f in then if f.name in names}
+        return policy.judge(msgspec.structs.replace(subject, facts={**subject.facts, **known}) if known else subject)
 
     def learn(self, result: Result, at_ms: int) -> None:
         """Learn from a finished job, as the gate did."""
@@ -169,7 +178,7 @@ class _Log:
                 self._inputs[record.topic, record.partition, record.offset] = record
             elif record.topic == "job.decisions":
                 event = self._codec.decode_or_none(record.value)
-                if isinstance(event, (Decision, Held, Closed, Noted)):
+                if isinstance(event, (Decision, Held, Compared, Closed, Noted)):
                     journals[record.key].append(event)
             elif record.topic == "approval.resolutions":
                 event = self._codec.decode_or_none(record.value)
@@ -232,6 +241,9 @@ class _Journal:
         for event in events:
             if isinstance(event, Held):
                 self._held(event)
+            elif isinstance(event, Compared):
+                if event.cause.topic == "job.intents":
+                    self._came[event.job_id] = event.cause
             elif isinstance(event, Decision):
                 self._decision(event)
             elif isinstance(event, Closed):
@@ -264,7 +276,7 @@ class _Journal:
             self._skipped[found] += since
             return
         intent, payload = found
-        after = self._replay.judge(intent, payload, event.at_ms, self._level(event))
+        after = self._replay.judge(intent, payload, event.at_ms, self._level(event), event.facts)
         entry = _judged(event.at_ms, intent, after, event.observed is not None)
         entry.before = _before(event, intent)
         self._people(event, entry)
