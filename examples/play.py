@@ -185,6 +185,7 @@ def _say(settings: Settings, waiting: int) -> None:
     print(f"\n{waiting} requests wait for a person at {address(settings.run_dir)}\n")
     print(f"  log in as Mei, who may decide all of them:           {login_link(settings, REVIEWER)}")
     print(f"  log in as Rosa, who may not: she owns some agents:   {login_link(settings, OWNER)}\n")
+    print("Rosa can change the policy. If she adds `sign_off: {people: 1}` to bundle.yaml, Mei can sign it off.")
     print("Each link works once. Open the second one in a private window. Ctrl-C ends everything.", flush=True)
 
 

@@ -21,6 +21,7 @@ from sluicegate.web.live import Changes
 from sluicegate.web.pages import agent_pages, board_page, control_pages, job_pages, parts_page, people_pages
 from sluicegate.web.pages.interface import INTERFACE
 from sluicegate.web.phone import settings
+from sluicegate.web.policy import change_pages, editing, rules_page
 from sluicegate.web.review import answering, queue_page, request_page, several
 from sluicegate.web.site.language import _
 from sluicegate.web.site.rendering import static_file
@@ -61,6 +62,19 @@ PAGES: Final = (
     Way(method="GET", path="/agents", answer=agent_pages.show_all),
     Way(method="GET", path="/agents/{agent_id:path}", answer=agent_pages.show),
     Way(method="POST", path="/agents/{agent_id:path}", answer=agent_pages.command, right="operate"),
+    Way(method="GET", path="/policy", answer=rules_page.show),
+    Way(method="GET", path="/policy/draft", answer=change_pages.draft, right="operate"),
+    Way(method="POST", path="/policy/draft", answer=change_pages.draft, right="operate"),
+    Way(method="GET", path="/policy/file", answer=editing.editor, right="operate"),
+    Way(method="POST", path="/policy/file", answer=editing.save, right="operate"),
+    Way(method="POST", path="/policy/files", answer=editing.arrange, right="operate"),
+    Way(method="GET", path="/policy/files.zip", answer=editing.download, right="operate"),
+    Way(method="POST", path="/policy/upload", answer=editing.upload, right="operate"),
+    Way(method="POST", path="/policy/publish", answer=change_pages.publish, right="operate"),
+    Way(method="GET", path="/policy/proposal", answer=change_pages.proposal),
+    Way(method="POST", path="/policy/proposal", answer=change_pages.proposal),
+    Way(method="GET", path="/policy/proposal.zip", answer=change_pages.download),
+    Way(method="POST", path="/policy/sign-off", answer=change_pages.sign_off, right="decide"),
     Way(method="GET", path="/control", answer=control_pages.show, right="operate"),
     Way(method="POST", path="/control", answer=control_pages.command, right="operate"),
     Way(method="GET", path="/playground", answer=job_pages.playground),

@@ -10,7 +10,9 @@ from contextlib import ExitStack, suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
+from sluicegate.cli.page.impacts import Impacts, report_apart
 from sluicegate.cli.page.index_feed import Fed, fed_index
+from sluicegate.cli.page.publishing import LogPublishing
 from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.operator import Operator, acknowledgements
@@ -108,6 +110,7 @@ def _serve(
         desk=view,
         hand=hand,
         policy=policy,
+        publishing=LogPublishing(settings, control, Impacts(lambda bundle: report_apart(settings, bundle))),
         switches=ControlSwitches(settings, control),
         commands=commands,
         auditor=Auditor(settings),

@@ -52,7 +52,7 @@ def publish(
         shown = {"git_commit": commit, "git_dirty": dirty, "pools_without_topic": topicless_pools(found, bundle)}
         said = f"published {new.name} from {visible(str(place))}"
         _warn(out, bundle, place, shown["pools_without_topic"] if administered(found) else [])
-        shown["kafka"] = [] if administered(found) else _kafka_gaps(found, state, bundle)
+        shown["kafka"] = [] if administered(found) else kafka_gaps(found, state, bundle)
     check_signers(found, state, new, operator)
     told = compared(state, bundle, step_settings)
 
@@ -79,7 +79,7 @@ def _warn(out: Output, bundle: Bundle, place: Path, poolless: list[str]) -> None
         out.note(f"warning: pool `{visible(pool)}` {why}")
 
 
-def _kafka_gaps(found: Settings, state: ControlState, bundle: Bundle) -> list[str]:
+def kafka_gaps(found: Settings, state: ControlState, bundle: Bundle) -> list[str]:
     """Check the topics, and the logins that are new. It only warns: a stricter policy must not wait for an admin."""
     from sluicegate.cli.policy.kafka_gaps import warn_of_gaps
     from sluicegate.cli.policy.prepare import planned

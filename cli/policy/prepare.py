@@ -147,7 +147,13 @@ def read_bundle(settings: Settings, folder: Path, *, make_keys: bool = False) ->
 
     ``make_keys`` creates the missing key files of people. Raises PolicyUnreadable and PolicyFaults.
     """
-    bundle = parse_bundle(read_folder(folder))
+    bundle = with_public_keys(settings, parse_bundle(read_folder(folder)), make_keys=make_keys)
+    compile_bundle(bundle)
+    return bundle
+
+
+def with_public_keys(settings: Settings, bundle: Bundle, *, make_keys: bool = False) -> Bundle:
+    """As `read_bundle`, for policies that are parsed already. Raises PolicyFaults."""
     documents: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(dict(bundle.documents)))
     filled = False
     for person in _entries(documents, "reviewers", "people"):
@@ -159,7 +165,6 @@ def read_bundle(settings: Settings, folder: Path, *, make_keys: bool = False) ->
             keys.new_operator(settings, person["id"])  # signs their commands on the page
     if filled:
         bundle = parse_documents(documents)
-    compile_bundle(bundle)
     return bundle
 
 

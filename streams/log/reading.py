@@ -139,11 +139,12 @@ def read_from(
 
 
 def spans(
-    settings: Settings, places: Iterable[Place], user: str = READER, *, committed: bool = False
+    settings: Settings, places: Iterable[Place], user: str = READER, *, committed: bool = False, since_ms: int = 0
 ) -> tuple[dict[Place, int], dict[Place, int]]:
     """The first offset and the end of each place, in two requests.
 
-    With ``committed`` the end is where the first open transaction begins.
+    With ``committed`` the end is where the first open transaction begins. With ``since_ms`` the first offset is that of
+    the first record from this time on, or the end.
     """
     from confluent_kafka import IsolationLevel, KafkaException, TopicPartition
     from confluent_kafka.admin import AdminClient, OffsetSpec
@@ -155,7 +156,7 @@ def spans(
     wanted = {place: TopicPartition(physical(settings.tenant, place[0]), place[1]) for place in places}
     found = []
     try:
-        for spec in (OffsetSpec.earliest(), OffsetSpec.latest()):
+        for spec in (OffsetSpec.for_timestamp(since_ms) if since_ms else OffsetSpec.earliest(), OffsetSpec.latest()):
             asked = client.list_offsets(
                 dict.fromkeys(wanted.values(), spec), isolation_level=level, request_timeout=METADATA_TIMEOUT_SEC
             )
@@ -163,7 +164,7 @@ def spans(
             found.append({place: answers[each.topic, each.partition] for place, each in wanted.items()})
     except KafkaException as error:
         raise error_for(error.args[0], user, "ask where the log ends") from None
-    return found[0], found[1]
+    return {place: found[1][place] if at < 0 else at for place, at in found[0].items()}, found[1]
 
 
 def _to_ends(tail: Tail, ends: Mapping[Place, int], progress: Callable[[int], Any]) -> Iterator[Record]:

@@ -84,6 +84,7 @@ WITHIN: Final[dict[str, str]] = {
     "web/phone": "access site",
     "web/jobs": "access index site",
     "web/pages": "access index jobs review site",
+    "web/policy": "access index site",
     "examples/demo": "",
 }
 """Which packages of its own folder a package may import. A module that stands directly in a folder may import all of

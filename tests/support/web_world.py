@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import msgspec
+from policy_world import keyless_publishing
 from starlette.testclient import TestClient
 
 from sluicegate.cli.printing.configuration import shipped_policies
@@ -306,6 +307,7 @@ class Page:
             desk=self.desk,
             hand=lambda person: cast(Any, Hand(person, self)),
             policy=lambda: self.policy,
+            publishing=keyless_publishing(run_dir, lambda: self.policy),
             switches=self.switches,
             auditor=cast(Any, self.room),
             index=self.index,

@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from sluicegate.web.index import agents, board, jobs, titles
+from sluicegate.web.index import agents, board, jobs, rules, titles
 
 TOPICS: Final = ("job.decisions", "approval.events", "agent.autonomy", "agent.audits")
 """Only the gate and the desk can write these, so their events need no signature check."""
-AREAS: Final = (jobs.AREA, titles.AREA, agents.AREA, board.AREA)
+AREAS: Final = (jobs.AREA, titles.AREA, agents.AREA, board.AREA, rules.AREA)
 """Each event is folded in this order."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
+from functools import cached_property
 from http import HTTPStatus
 from typing import Any, Final, Literal
 from urllib.parse import parse_qs, unquote, urlencode, urlsplit
@@ -22,6 +23,7 @@ from sluicegate.web.access.sessions import Session
 from sluicegate.web.site.language import Reader, _, reader_of, reading
 from sluicegate.web.site.people import SAID, Person, Right
 from sluicegate.web.site.rendering import render
+from sluicegate.web.site.uploads import parts_of
 from sluicegate.web.site.world import World
 
 log = logging.getLogger(__name__)
@@ -118,11 +120,23 @@ class Visit:
     def form(self) -> Mapping[str, list[str]]:
         """The fields of the form by name. Raises Refusal if it cannot be read."""
         if self.request.headers.get("content-type", "").partition(";")[0] != "application/x-www-form-urlencoded":
-            return {}
+            return self._parts[0]
         try:
             return parse_qs(
                 self.body.decode(), keep_blank_values=True, strict_parsing=bool(self.body), max_num_fields=FIELDS_MAX
             )
+        except ValueError:
+            raise Refusal(HTTPStatus.BAD_REQUEST, _("the form cannot be read; open the page again")) from None
+
+    @property
+    def uploads(self) -> Mapping[str, bytes]:
+        """The files of the form by their names, which the sender chose. Raises Refusal if it cannot be read."""
+        return self._parts[1]
+
+    @cached_property
+    def _parts(self) -> tuple[dict[str, list[str]], dict[str, bytes]]:
+        try:
+            return parts_of(self.request.headers.get("content-type", ""), self.body, FIELDS_MAX)
         except ValueError:
             raise Refusal(HTTPStatus.BAD_REQUEST, _("the form cannot be read; open the page again")) from None
 

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from sluicegate.web.index.store import Index
     from sluicegate.web.index.titles import Titles
     from sluicegate.web.site.people import ActivePolicy
+    from sluicegate.web.site.publishing import Publishing
 
 
 class Desk(Protocol):
@@ -94,6 +95,7 @@ class World(msgspec.Struct, kw_only=True):
     hand: Callable[[str], Reviewer]
     """Returns the client that signs as a person. Raises BadInput if they have no key here."""
     policy: Callable[[], ActivePolicy]
+    publishing: Publishing
     switches: Switches
     commands: Commands = msgspec.field(default_factory=Commands)
     auditor: Auditor

@@ -1,0 +1,112 @@
+"""The page's real publishing, with key files, on a tenant in memory: the real fold judges what it signs."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from world import OPERATORS, World
+
+from sluicegate.cli.page.impacts import Impacts
+from sluicegate.cli.page.publishing import LogPublishing
+from sluicegate.cli.policy.control_log import snapshot_of
+from sluicegate.clients.operator import Obeyed, Operator
+from sluicegate.policies.snapshot.compile import compile_bundle
+from sluicegate.policies.snapshot.load import Bundle
+from sluicegate.processors.reports.replay import impact_of_log
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.control.state import ControlState
+from sluicegate.streams.keys import folder as keys
+from sluicegate.streams.keys.identity import Signer
+from sluicegate.streams.settings import Settings
+from sluicegate.testing.tenant import CODEC
+from sluicegate.web.site.people import ActivePolicy
+from sluicegate.web.site.publishing import Report
+from sluicegate.web.site.world import now_ms
+
+_policy = lru_cache(maxsize=8)(ActivePolicy)
+_snapshot = lru_cache(maxsize=8)(lambda policy: snapshot_of(policy.bundle))
+
+
+class Reading:
+    """A control state that is always up to date."""
+
+    def __init__(self, state: Callable[[], ControlState]) -> None:
+        self._state = state
+
+    @property
+    def latest(self) -> ControlState:
+        return self._state()
+
+    def renewed(self) -> ControlState:
+        return self._state()
+
+
+def keyless_publishing(run_dir: Path, policy: Callable[[], ActivePolicy]) -> LogPublishing:
+    """For a page without a log, in a run folder without keys."""
+
+    def no_report(bundle: Bundle) -> Report:
+        raise Unavailable("there is no log")
+
+    control = Reading(lambda: ControlState(active=_snapshot(policy())))
+    return LogPublishing(Settings(run_dir=run_dir), control, Impacts(no_report))
+
+
+class Tenancy(World):
+    """Takes over a `web_world.Page`. Rosa has an operator's key in its run folder; she, Ken and Mei have their own."""
+
+    def __init__(self, page: Any) -> None:
+        self.settings = Settings(run_dir=page.run_dir)
+        keys.new_operator(self.settings, "rosa")
+        self.trusted = {**OPERATORS, **keys.trusted_operators(self.settings)}
+        documents = json.loads(json.dumps(page.policy.bundle.documents))
+        for person in documents["reviewers.yaml"]["people"]:
+            if "public_key" in person:
+                person["public_key"] = keys.new_person(self.settings, person["id"])
+        self.files = {name: json.dumps(document) for name, document in documents.items()}
+        super().__init__(self.files)
+        self.log.advance(max(0, now_ms() - self.log.clock_ms))
+        self.before_sending: Callable[[], None] = lambda: None
+        page.world.policy, page.world.publishing = self.active, InMemory(self, self.settings)
+
+    def active(self) -> ActivePolicy:
+        found = self.state().active
+        assert found is not None
+        return _policy(found.documents)
+
+    def decide(self, job_id: str, word: Any, person: str = "ken", **changes: Any) -> None:
+        verdict = self.verdict(job_id, word, person, **changes)
+        self.signed(keys.person_signer(self.settings, person), "approval.verdicts", verdict.desk, verdict)
+        self.run()
+
+    def report(self, bundle: Bundle) -> Report:
+        found = impact_of_log(self.records(), CODEC, compile_bundle(bundle))
+        return msgspec.json.decode(msgspec.json.encode(found), type=Report)
+
+
+class InMemory(LogPublishing):
+    """No gate process answers it."""
+
+    def __init__(self, tenant: Tenancy, settings: Settings) -> None:
+        super().__init__(settings, Reading(tenant.state), Impacts(tenant.report))
+        self._tenant = tenant
+
+    def _send(self, write: Callable[[Operator], str], *, operator: str = "", person: str = "") -> Obeyed:
+        signer = (keys.person_signer if person else keys.operator_signer)(self._settings, person or operator)
+        self._tenant.before_sending()
+        return Obeyed(write(_Speaking(self._tenant, signer)), [], [], {}, 0)
+
+    def _lacks(self, state: ControlState, bundle: Bundle) -> list[str]:
+        return []
+
+
+class _Speaking(Operator):
+    def __init__(self, tenant: Tenancy, signer: Signer) -> None:
+        self._tenant, self._key, self._settings, self._by = tenant, signer, tenant.settings, signer.key_id
+
+    def _write(self, topic: str, key: str, event: Any, *more: Any, **named: Any) -> Any:
+        return self._tenant.signed(self._key, topic, key, event)
