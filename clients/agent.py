@@ -33,11 +33,13 @@ from sluicegate.schemas.errors import BadInput, RecordTooLarge
 from sluicegate.schemas.events import Ask, Event, Withdrawal
 from sluicegate.schemas.ids import derived_id
 from sluicegate.schemas.sealing import Keyring
+from sluicegate.schemas.text.titles import KeyringTitles
 from sluicegate.schemas.tracing.traceparent import current_traceparent
 from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Headers, Out, size_bytes
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.kafka.client import Published, signed_headers
 from sluicegate.streams.keys.folder import agent_signer
+from sluicegate.streams.keys.titles import TITLE_SEC_MAX
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -59,6 +61,8 @@ class Agent(SigningClient):
         super().__init__(settings, f"agent.{agent_id}", signer or agent_signer(settings, agent_id))
         self.keys: Keyring = keyring_of(settings, self._signer, creates=True, patience_sec=PATIENCE_SEC)
         """Encrypts this agent's payloads and decrypts its results; it has no keys for jobs of other agents."""
+        self.titles = KeyringTitles(keyring_of(settings, self._signer, answer_sec_max=TITLE_SEC_MAX))
+        """Decrypts the titles of its jobs, without waiting for a key service that is away."""
         self._answers: Answers | None = None
         self._lock = threading.Lock()
 

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from sluicegate.clients.jobs.answers import Answers
 from sluicegate.clients.jobs.outcomes import Handle, JobFold, Judged, NotCancelled, OpenQuestion, Outcome
-from sluicegate.schemas.errors import SluicegateError
+from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
+from sluicegate.schemas.text.titles import Title
 
 if TYPE_CHECKING:
     from sluicegate.clients.agent import Agent
@@ -45,6 +46,17 @@ class Pending:
         """The state, for people: submitted, held, waiting for approval, decided, granted, or the outcome."""
         with self._changed:
             return self._fold.state
+
+    def title(self) -> Title | None:
+        """How people see the job named; None if it has no title yet, or if that cannot be decrypted now."""
+        with self._changed:
+            titled = self._fold.titled if self._fold.accepted else None
+        if titled is None or titled.title is None:
+            return None
+        try:
+            return self._agent.titles.open([titled.title])[0]
+        except Unavailable:
+            return None
 
     def see(self, event: Event) -> None:
         """Take an event; called by the thread that reads."""

@@ -55,7 +55,7 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "person": ("key", "titles"),
     **dict.fromkeys(("web", "notify"), ("titles",)),
     **dict.fromkeys(("gate", "outputs", "workflows"), ("seed",)),
-    "auditor": ("seed", "backup"),
+    "auditor": ("seed", "titles", "backup"),
     "operator": ("erase",),
 }
 """What each kind of principal may ask for, besides `status`."""

@@ -45,6 +45,7 @@ OPEN: Final[Columns] = {
     "time left": lambda each: left(each.expires_at_ms),
     "claimed by": lambda each: ", ".join([claim.person for claim in each.claims]) or "nobody",
     "reason": "reason",
+    "title": lambda each: "" if each.title is None else each.title.line,
 }
 RequestArgument = Annotated[str, Argument(metavar="REQUEST", help="The request's id.", show_default=False)]
 RequestsArgument = Annotated[list[str], Argument(metavar="REQUEST...", help="The requests' ids.", show_default=False)]

@@ -89,6 +89,8 @@ def _told(values: Iterable[Told]) -> Iterator[str]:
 def _lines(found: Request) -> Iterator[tuple[str, str]]:
     chosen = f" ({found.choice})" if found.choice else ""
     ended = f"{found.outcome}{chosen}{f' by {found.by}' if found.by else ''}"
+    if found.title is not None:
+        yield "title", found.title.line
     yield "request", f"{found.request_id} ({found.kind}), queue {found.queue}"
     yield "state", "open" if found.outcome is None else ended
     if found.kind == "audit":

@@ -14,7 +14,7 @@ from sluicegate.cli.printing import output
 from sluicegate.cli.printing.configuration import settings
 from sluicegate.cli.printing.output import Output
 from sluicegate.cli.printing.visible import visible
-from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.errors import BadInput, Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 PAGE: Final = "explanation.html"
 SUMS: Final = "SHA256SUMS"
 EVENTS: Final = "events.jsonl"
+TITLE: Final = "title.json"
 DIGEST_CHARS: Final = 12
 """How much of a snapshot's digest names its folder."""
 PEM: Final = "-----BEGIN PUBLIC KEY-----\n{}\n-----END PUBLIC KEY-----\n"
@@ -56,17 +57,30 @@ def write_evidence(out: Output, job: str, to: Path, agent: str, log: Path | None
         out.result({"job_id": job, "events": 0, "folder": None})
         out.say(f"the log holds nothing about job `{visible(job)}`")
         raise typer.Exit(output.NEGATIVE)
+    case = _titled(out, found, case)
     files = files_of(case)
     gone = gone_of(starts)
     files[PAGE] = page_of(case, tenant, gone).encode()
     sums = [f"{hashlib.sha256(content).hexdigest()}  {name}\n" for name, content in sorted(files.items())]
     files[SUMS] = "".join(sums).encode()
     _write(to, files)
-    out.result({"job_id": job, "events": len(case.pieces), "folder": str(to)})
+    out.result({"job_id": job, "events": len(case.pieces), "folder": str(to), "title": case.title})
     if gone:
         out.note(f"warning: the beginning of the log is missing ({gone[0]}); if there is an archive, set `archive_dir`")
     out.say(f"{len(case.pieces)} events of job {visible(job)} written to {visible(str(to))}")
     out.next(f"open {to / PAGE}")
+
+
+def _titled(out: Output, found: Settings, case: JobEvidence) -> JobEvidence:
+    from sluicegate.processors.verify.evidence import with_title
+    from sluicegate.streams.keys.folder import service_signer
+    from sluicegate.streams.keys.titles import title_reader
+
+    try:
+        return with_title(case, title_reader(found, lambda: service_signer(found, "auditor")))
+    except Unavailable as error:
+        out.note(f"warning: {error}")
+        return case
 
 
 def gone_of(starts: Mapping[Place, int]) -> list[str]:
@@ -101,6 +115,8 @@ def files_of(case: JobEvidence) -> dict[str, bytes]:
             files[key_name(piece)] = PEM.format(key).encode()
     for snapshot in case.snapshots.values():
         files |= _policy(snapshot)
+    if case.title is not None:
+        files[TITLE] = output.json_text(case.title).encode() + b"\n"
     return files
 
 

@@ -23,6 +23,7 @@ from sluicegate.schemas.errors import BadInput
 if TYPE_CHECKING:
     from sluicegate.clients.jobs.outcomes import Handle, Judged, NotCancelled, Outcome
     from sluicegate.clients.pending import Pending
+    from sluicegate.schemas.text.titles import Title
     from sluicegate.streams.settings import Settings
 
 app = typer.Typer(no_args_is_help=True, help="Submit, follow and cancel jobs as an agent.")
@@ -124,13 +125,13 @@ def _say_ended(out: Output, ended: Outcome) -> None:
         out.say(json.dumps(ended.value, ensure_ascii=True, indent=2))
 
 
-def _answer(out: Output, agent: str, pending: Pending) -> None:
+def _answer(out: Output, agent: str, pending: Pending, title: Title | None = None) -> None:
     state, handle, question = pending.state, pending.handle, pending.question()
     decided, over = pending.decision(0.0), pending.result(0.0)  # after the state, so that they are at least as new
     judged: Judged | None = decided if decided.done else None  # type: ignore[assignment]  # only a handle is not done
     ended: Outcome | None = over if over.done else None  # type: ignore[assignment]  # as above
     shown = {"job_id": pending.job_id, "state": state, "decision": judged, "outcome": ended, "question": question}
-    out.result({**shown, "handle": handle.text})
+    out.result({**shown, "handle": handle.text, **({} if title is None else {"title": title})})
     if ended is not None:
         _say_ended(out, ended)
         out.next(f"sluicegate audit job {pending.job_id}")
@@ -179,9 +180,12 @@ def status(
         pending = client.resume(handle)
         judged = pending.decision(max(wait, BEHIND_SEC_MAX))
         pending.result(max(wait, BEHIND_SEC_MIN))
+        title = pending.title()
+        if title is not None:
+            out.say(f"title: {visible(title.line, 2_000)}")
         if judged.done:
             _say_judged(out, judged)  # type: ignore[arg-type]  # only a handle is not done
-        _answer(out, handle.agent_id, pending)
+        _answer(out, handle.agent_id, pending, title)
 
 
 def _handle(found: Settings, text: str, agent: str) -> Handle:

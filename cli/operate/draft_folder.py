@@ -51,7 +51,8 @@ def draft_into(folder: Path, server: str, tools: Sequence[Mapping[str, Any] | dr
     before, person = read_folder(folder) if in_use else {}, _user()
     texts = dict(before or drafting.first_texts(agent, person))
     bundle = parse_bundle(texts)
-    known = {topic: entry for entry in reversed(bundle.actions.actions) for topic in entry.topics}
+    described = [entry for entry in bundle.actions.actions if not entry.is_only_title]
+    known = {topic: entry for entry in reversed(described) for topic in entry.topics}
     schemas = {each.topic: payload_schema_of(each.tool.get("inputSchema")) for each in guessed}
     added = [each for each in guessed if each.topic not in known]
     blocks = [drafting.action_text(each, schemas[each.topic]) for each in added]

@@ -23,6 +23,7 @@ STAYS: Final = (
     "hashes, decisions, facts, verdicts and resolutions, from which `sluicegate verify` still checks every decision",
     "what a handler did outside, and what an agent or a person has read and written down",
     "copies of `keystore.db` in backups: delete them, because an old copy makes the data readable again",
+    "titles in notifications that were sent, and in evidence that was written",
     "keys in the memory of running clients, for up to 60 s",
 )
 

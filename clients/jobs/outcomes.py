@@ -31,6 +31,7 @@ from sluicegate.schemas.events import (
     Repeated,
     Result,
     SafetyWord,
+    Titled,
 )
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 
@@ -154,6 +155,7 @@ class JobFold:
         self._keys: Keyring = NoKeyring() if keys is None else keys
         self._opened: tuple[Result, Any, str | None] | None = None
         self._decision: Decision | None = None
+        self.titled: Titled | None = None
         self._repeated: Repeated | None = None
         self._refused: Refused | None = None
         self._closed: Closed | None = None
@@ -174,7 +176,7 @@ class JobFold:
         self._withdrawals.setdefault((partition, offset), None)
 
     def see(self, event: Event) -> bool:
-        """Process one event; returns whether it was about this job."""
+        """Process one event; returns whether it is news of this job."""
         if getattr(event, "job_id", None) != self.handle.job_id or event.agent_id != self.handle.agent_id:  # type: ignore[attr-defined]
             return False
         match event:
@@ -182,6 +184,9 @@ class JobFold:
                 if self._is_ours(event):
                     newer = self._decision is None or event.seq >= self._decision.seq
                     self._decision, self._held = (event, None) if newer else (self._decision, self._held)
+            case Titled():
+                self.titled = event if self.titled is None or event.seq > self.titled.seq else self.titled
+                return False  # nobody waits for it
             case Repeated() if self._mine(event.cause):
                 self._repeated = event
             case Refused():

@@ -10,6 +10,8 @@ actions:
     reversible: false
 
   - topics: ["job.deploy.*", "job.migrate.*"]     # yours: everything that changes production
+    title: "Change {service} to {version}"        # yours: what people see; braces hold paths in the payload
+    stakes: [environment]
     risk_tags: [prod, write]
     category: security_actions
     retry: ask

@@ -209,7 +209,7 @@ def _enforces(taker: _Taker, name: str, kind: ConstraintType, constraints: Mappi
 
 
 def _cells(bundle: Bundle, match: Match) -> list[_Cell]:
-    entries = bundle.actions.actions
+    entries = [entry for entry in bundle.actions.actions if not entry.is_only_title]
     wanted = [set(match.risk_tags or ()), *({tag} for tag in match.risk_tags_all or ())]
     carriers = [entry for entry in entries if all(not tags or tags & set(entry.risk_tags) for tags in wanted)]
     tagged = any(wanted)
@@ -253,7 +253,7 @@ def _check_taken(sources: Mapping[str, Source], bundle: Bundle, workers: Sequenc
     file = next((each for each in bundle.documents if docs.stem_of(each) == "actions"), None)
     entries = bundle.actions.actions
     for index, entry in enumerate(entries if file is not None else ()):
-        for number, action in enumerate(entry.topics):
+        for number, action in enumerate(() if entry.is_only_title else entry.topics):
             pool = _pool(entries, entry, action, action)
             if not _takers(_Cell(action, action, pool), workers):
                 message = f"no handler in pool `{pool}` handles `{action}`"

@@ -29,6 +29,7 @@ USUAL_TAGS: Final = HIGH_TAGS | LOW_TAGS | {"write", "money", "outbound"}
 def check_unknown(sources: Iterable[Source], models: Mapping[str, BaseModel | None]) -> None:
     """Record the warnings in each source. Without any action, or with a broken document, nothing is known."""
     actions = [entry for model in models.values() if isinstance(model, docs.ActionsDocument) for entry in model.actions]
+    actions = [entry for entry in actions if not entry.is_only_title]
     if not actions or None in models.values():
         return
     patterns = tuple(sorted({pattern for entry in actions for pattern in entry.topics}))

@@ -199,7 +199,8 @@ class MailChannel:
     def mail(self, news: News, notice_id: str) -> EmailMessage:
         """The mail. All mails about one request form a thread."""
         found, domain = EmailMessage(), self._entry.sender.partition("@")[2]
-        found["Subject"] = plain(f"{news.title}: {news.topic}" if news.topic else news.title, 200)
+        # `=?` begins an encoded word (RFC 2047), with which a value could write any character.
+        found["Subject"] = plain(news.heading, 200).replace("=?", "= ?")
         found["From"], found["To"] = self._entry.sender, ", ".join(self._to)
         found["Message-ID"] = f"<{notice_id}@{domain}>"
         if news.request_id:

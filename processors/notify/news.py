@@ -1,7 +1,7 @@
 """Turns events of the desk into notifications. Pure.
 
 Notifications contain topics, agents and reasons, which are partly text from others, but never the payload: it is
-encrypted, and people read it on the web page.
+encrypted, and people read it on the web page. Only a channel that asks for titles gets the values in those.
 """
 
 from __future__ import annotations
@@ -20,8 +20,11 @@ from sluicegate.schemas.events import (
     Handled,
     RequestEscalated,
     RequestOpened,
+    RequestTitled,
     Resolved,
+    Sealed,
     SecondReviewDrawn,
+    VerdictAccepted,
 )
 from sluicegate.schemas.records import RequestKind, TierWord
 from sluicegate.streams.contract.plain_text import plain
@@ -56,15 +59,23 @@ class News(msgspec.Struct, frozen=True, kw_only=True):
     tier: TierWord | None = None
     agent_id: str | None = None
     topic: str | None = None
+    job_title: str | None = None
     reason: str | None = None
     expires_at_ms: int | None = None
     outcome: str | None = None
     by: str | None = None
     url: str | None = None
 
+    @property
+    def heading(self) -> str:
+        """What happened, and to which job."""
+        job = self.job_title or self.topic
+        return f"{self.title}: {job}" if job else self.title
+
     def lines(self) -> list[tuple[str, str]]:
         """The details, as names and values."""
         found = [
+            ("Job", self.job_title),
             ("Agent", self.agent_id),
             ("Topic", self.topic),
             ("Queue", self.queue),
@@ -88,6 +99,7 @@ class Newsroom:
     def __init__(self, web_url: str = "") -> None:
         self._web_url = web_url.rstrip("/")
         self._opened: OrderedDict[str, RequestOpened] = OrderedDict()
+        self._titles: OrderedDict[str, Sealed] = OrderedDict()
 
     def see(self, event: Event) -> None:
         """Remember a request."""
@@ -96,6 +108,22 @@ class Newsroom:
             self._opened.move_to_end(event.request_id)
             while len(self._opened) > REQUESTS_KEPT_MAX:
                 self._opened.popitem(last=False)
+        elif isinstance(event, RequestTitled) and not event.edited:
+            self._titles[event.request_id] = event.title
+            while len(self._titles) > REQUESTS_KEPT_MAX:
+                self._titles.popitem(last=False)
+        elif isinstance(event, VerdictAccepted) and event.edited:
+            # The old title was not approved, and the new one would tell a second reviewer what the first one changed.
+            self._titles.pop(event.request_id, None)
+
+    def opened_at_ms(self, news: News) -> int:
+        """When the request of a notification was opened, in ms since the epoch; 0 if that is not known."""
+        opened = self._opened.get(news.request_id or "")
+        return 0 if opened is None else opened.at_ms
+
+    def sealed_title(self, news: News) -> Sealed | None:
+        """The encrypted title for a notification, if that names its job."""
+        return self._titles.get(news.request_id or "") if news.topic else None
 
     def news(self, event: Event, cause: Cause) -> News | None:
         """The notification for an event; None for most events. ``cause`` is the offset of the event."""

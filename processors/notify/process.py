@@ -27,6 +27,7 @@ from faust.types import EventT
 from sluicegate.processors.notify.channels import Answer, Channel, channels_of
 from sluicegate.processors.notify.ledger import BEGIN, CHANNEL, WARNING, Ledger, notice_id
 from sluicegate.processors.notify.news import News, Newsroom
+from sluicegate.processors.notify.titles import NewsTitles
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable, Undecodable
 from sluicegate.schemas.events import Cause, Notice
@@ -37,7 +38,9 @@ from sluicegate.streams.engines.faust_app import SEND_SEC_MAX, SESSION_TIMEOUT_S
 from sluicegate.streams.engines.faust_process import STOP_SEC_MAX, serve
 from sluicegate.streams.kafka.client import POLL_SEC, Tail, event_headers
 from sluicegate.streams.kafka.connection import await_broker
+from sluicegate.streams.keys.folder import service_signer
 from sluicegate.streams.keys.logins import faust_credentials, kafka_config
+from sluicegate.streams.keys.titles import title_reader
 from sluicegate.streams.process.notify_file import ChannelEntry, NotifyDocument, RetryEntry, load_notify, notify_path
 
 if TYPE_CHECKING:
@@ -99,6 +102,7 @@ class Lane:
         self.queue: asyncio.Queue[tuple[News, str, Receipt | None]] = asyncio.Queue(WAITING_MAX)
         self.turn = asyncio.Lock()
         """Held from writing an intention to writing its outcome."""
+        self.wants_titles = entry.titles
         self.failures = 0
         self.trouble = ""
         self._rest_sec = 0.0
@@ -140,8 +144,9 @@ class Notify:
         channels: Mapping[str, Channel],
         newsroom: Newsroom,
         read: Callable[[Ledger, Newsroom], dict[int, int]],
+        titles: NewsTitles,
     ) -> None:
-        self.app = app
+        self.app, self._titles = app, titles
         self.ready = asyncio.Event()
         self._codec, self._tenant, self._newsroom, self._read = codec, tenant, newsroom, read
         self._attempts_max = document.retry.attempts_max
@@ -301,12 +306,13 @@ class Notify:
         while attempt is not None and attempt < self._attempts_max:
             attempt += 1
             await lane.rested()
+            told = await self._titles.added(news) if lane.wants_titles else news
             async with lane.turn:
                 notice = self._notice(lane, found_id, subject, "intended", attempt, news.cause)
                 notice = msgspec.structs.replace(notice, request_id=news.request_id, ref=ref)
                 await self._write(notice)
                 self._check_time()  # after a suspension, another instance may be sending it, too
-                answer = await lane.channel.send(news, found_id, ref)
+                answer = await lane.channel.send(told, found_id, ref)
                 outcome = msgspec.structs.replace(
                     notice, word=answer.word, detail=answer.detail, ref=answer.ref or notice.ref
                 )
@@ -423,10 +429,11 @@ def main(settings: Settings, instance: str, on_start: Callable[[Notify], None] |
 
     def make() -> Notify:
         newsroom = Newsroom(settings.web_url)
+        titles = NewsTitles(newsroom, title_reader(settings, lambda: service_signer(settings, "notify")))
 
         def read(ledger: Ledger, room: Newsroom) -> dict[int, int]:
             return read_record(settings, codec, ledger, room)
 
-        return Notify(make_app(config), codec, settings.tenant, document, channels, newsroom, read)
+        return Notify(make_app(config), codec, settings.tenant, document, channels, newsroom, read, titles)
 
     asyncio.run(serve(make, on_start))

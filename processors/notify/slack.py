@@ -16,14 +16,16 @@ HEADER_CHARS_MAX: Final = 150
 FIELD_CHARS_MAX: Final = 2_000
 TEXT_CHARS_MAX: Final = 3_000
 REASON_CHARS_MAX: Final = 500
-_APART: Final = ("Reason", "Decide before", "Request")
+_APART: Final = ("Job", "Reason", "Decide before", "Request")
 """Details with their own block."""
 
 
 def message(news: News, *, in_place: bool) -> dict[str, Any]:
     """The text and blocks of a message; ``in_place`` means that its buttons work."""
-    title = plain(f"{news.title}: {news.topic}" if news.topic else news.title, HEADER_CHARS_MAX)
+    title = plain(news.heading, HEADER_CHARS_MAX)
     blocks: list[dict[str, Any]] = [{"type": "header", "text": _plain(title)}]
+    if news.job_title and len(news.heading) > HEADER_CHARS_MAX:
+        blocks.append({"type": "section", "text": _plain(news.job_title)})
     fields = [_plain(plain(f"{name}: {value}", FIELD_CHARS_MAX)) for name, value in news.lines() if name not in _APART]
     if fields:
         blocks.append({"type": "section", "fields": fields})

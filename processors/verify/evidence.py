@@ -21,8 +21,10 @@ from sluicegate.schemas.events import (
     MemberEnrolled,
     SnapshotPublished,
     TimerRequest,
+    Titled,
     VerdictAccepted,
 )
+from sluicegate.schemas.text.titles import Title, TitleReader
 from sluicegate.streams.contract.engine import Position, Record, position_of
 from sluicegate.streams.contract.topics import COPIES, physical
 from sluicegate.streams.control.fold import ControlFold
@@ -78,6 +80,8 @@ class JobEvidence(msgspec.Struct, frozen=True):
     agent_id: str
     pieces: list[Piece]
     snapshots: dict[str, SnapshotPublished]
+    title: Title | None = None
+    """Set by `with_title`."""
 
     def of(self, *kinds: str) -> list[Piece]:
         """The records of these event classes, in order, without the copies for workflow runs."""
@@ -128,6 +132,12 @@ def evidence_of(
     ]
     snapshots = {event.name: event for _, event in judged.values()}
     return JobEvidence(job_id, agents[0] if agents else "", pieces, snapshots)
+
+
+def with_title(case: JobEvidence, reader: TitleReader) -> JobEvidence:
+    """The evidence with the job's latest title, unless it has none or is erased. Raises Unavailable."""
+    sealed = next((piece.event.title for piece in reversed(case.pieces) if isinstance(piece.event, Titled)), None)
+    return case if sealed is None else msgspec.structs.replace(case, title=reader.open([sealed])[0])
 
 
 Found = Iterator[tuple[Position, tuple[Record, Event]]]

@@ -21,17 +21,17 @@ from sluicegate.streams.keys.request import BODY_BYTES_MAX, TitleKeys
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-ANSWER_SEC_MAX: Final = 2.0
-"""Short, because everything works without titles."""
+TITLE_SEC_MAX: Final = 2.0
+"""How long the key service may take. Short, because everything works without titles."""
 BATCH_BYTES_MAX: Final = BODY_BYTES_MAX // 2
 """The key ids of one question; the rest is room for base64 and the signature."""
 
 
 def title_reader(settings: Settings, signer: Callable[[], Signer]) -> TitleReader:
-    """The reader of a person, the page or notify. ``signer`` is called when the first key is needed."""
+    """The reader of a person, the page, notify or the auditor. ``signer`` is called when the first key is needed."""
     if settings.sealing == NONE:
         return KeyringTitles(NoKeyring())
-    return ServiceTitles(lambda: key_client(settings, signer(), ANSWER_SEC_MAX))
+    return ServiceTitles(lambda: key_client(settings, signer(), TITLE_SEC_MAX))
 
 
 class ServiceTitles:

@@ -119,6 +119,8 @@ class ChannelEntry(Strict):
     webhook: WebhookEntry | None = None
     mail: Annotated[list[Address], Field(min_length=1, max_length=50)] | None = None
     tell: Annotated[list[TellEntry], Field(min_length=1)]
+    titles: bool = False
+    """Whether messages name jobs by their titles. These hold values of payloads, which nobody can erase there."""
 
     @model_validator(mode="after")
     def _one(self) -> Self:

@@ -14,10 +14,13 @@ from clients_events import journal
 from notify_process import opened, resolved
 from notify_world import CHANNEL, WEBHOOK_SECRET, World, block_faults, world
 
-from sluicegate.processors.notify.channels import Answer, Channel, channels_of
+from sluicegate.processors.notify.channels import Answer, Channel, MailChannel, channels_of
 from sluicegate.processors.notify.news import News, Newsroom
 from sluicegate.processors.notify.slack import message
-from sluicegate.schemas.events import Cause, Handled, SecondReviewDrawn
+from sluicegate.processors.notify.titles import NewsTitles
+from sluicegate.schemas.events import Cause, Handled, RequestTitled, SecondReviewDrawn
+from sluicegate.schemas.sealing import NoKeyring
+from sluicegate.schemas.text.titles import KeyringTitles, Piece, Title, seal_title
 from sluicegate.streams.contract.plain_text import plain
 from sluicegate.streams.process.notify_file import NotifyDocument
 from sluicegate.streams.process.slack import APPROVE, DENY, OPEN
@@ -186,3 +189,28 @@ def test_without_a_connection_nobody_was_told(outside: World) -> None:
             answer = send(channel)
             assert answer.word == "refused"
             assert "no connection" in (answer.detail or "")
+
+
+def test_a_title_is_only_text_in_slack_and_mail(outside: World) -> None:
+    """A value mentions nobody, and cannot end its quotation through an encoded word. What is cut is repeated whole."""
+    line = f"Pay “<!channel> =?utf-8?q?=E2=80=9D?= x” {'now ' * 40}!"
+    titled, mail = msgspec.structs.replace(news(), job_title=line), channels(outside)["mail"]
+    assert isinstance(mail, MailChannel)
+    assert mail.mail(titled, "n")["Subject"].count("”") == 1
+    said = message(titled, in_place=False)
+    assert said["text"].startswith("Approval needed: Pay “&lt;!channel&gt;")
+    assert said["blocks"][1]["text"] == {"type": "plain_text", "text": line, "emoji": False}
+
+
+def test_the_message_about_a_held_output_waits_for_its_title() -> None:
+    """That title comes after the request."""
+    room, sealed = Newsroom(), seal_title(Title((Piece("List all"),)), NoKeyring(), "")
+    event = opened("r1", kind="output")
+    told = room.news(msgspec.structs.replace(event, at_ms=event.expires_at_ms), CAUSE)
+    assert told is not None
+
+    async def late() -> News:
+        asyncio.get_running_loop().call_soon(room.see, RequestTitled(**journal(CAUSE), request_id="r1", title=sealed))
+        return await NewsTitles(room, KeyringTitles(NoKeyring())).added(told)
+
+    assert asyncio.run(late()).job_title == "List all"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import sys
 import unicodedata
@@ -15,16 +16,27 @@ from erasure_world import Erasing, changed, erasing, finish, pay, quarantined
 from key_log import ledger_of
 from world import CODEC, TENANT
 
+from sluicegate.cli.audit.evidence import files_of
+from sluicegate.cli.audit.evidence_page import page_of
+from sluicegate.cli.printing.configuration import shipped_policies
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.titles import DeskTitles
+from sluicegate.examples import play
+from sluicegate.policies.authoring.explain import explain
 from sluicegate.policies.changes.actions import action_changes
 from sluicegate.policies.documents.models import ActionsDocument
 from sluicegate.policies.parsing.titles import TitleTemplate
 from sluicegate.policies.rules.actions import Actions
+from sluicegate.policies.rules.intents import IntentDocument
+from sluicegate.policies.snapshot.compile import compile_bundle
+from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.processors.key_ledger import now_ms
 from sluicegate.processors.key_service import KeyAnswers, KeyService
+from sluicegate.processors.notify.news import Newsroom
+from sluicegate.processors.notify.titles import NewsTitles
+from sluicegate.processors.verify.evidence import evidence_of, with_title
 from sluicegate.schemas.errors import SealingError, Unavailable
-from sluicegate.schemas.events import RequestTitled, SecondReviewDrawn, Titled
+from sluicegate.schemas.events import Cause, RequestTitled, SecondReviewDrawn, Titled
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.sealing import open_with
 from sluicegate.schemas.text.titles import UNCONFIRMED_SEC_MAX, Piece, Title, seal_title
@@ -82,6 +94,15 @@ def test_a_title_changes_no_decision() -> None:
     assert any(wider([titled], [{**titled, "risk_tags": ["x"]}]))
 
 
+def test_every_job_of_play_has_a_whole_title() -> None:
+    """The shipped titles fit the shipped payloads, and `policy explain` shows them."""
+    bundle = parse_bundle(read_folder(shipped_policies()))
+    policy = compile_bundle(bundle)
+    for job in (*play.NOW, *play.ROUTINE):
+        intent = IntentDocument(job_id="j", agent_id=job.agent, topic=job.topic, payload=job.payload)
+        assert "?" not in (explain(bundle, policy, intent, {}).title or "?"), job.topic
+
+
 class Office:
     """The steps, a real key service, and what the page keeps of the desk."""
 
@@ -113,6 +134,12 @@ class Office:
     def of_jobs(self) -> list[str | None]:
         sealed = [event.title for event in self.world.events("job.decisions", Titled) if event.title]
         return list(map(line_of, self.reader.open(sealed)))
+
+    def headings(self) -> list[str]:
+        room, cause = Newsroom(), Cause(topic="approval.events", partition=0, offset=0)
+        titles = NewsTitles(room, self.reader)
+        events = [CODEC.decode(record.value) for record in self.world.records() if record.topic == cause.topic]
+        return [asyncio.run(titles.added(news)).heading for event in events if (news := room.news(event, cause))]
 
     def edit(self) -> None:
         key_id = self.world.request("j1").payload.key_id
@@ -224,3 +251,25 @@ def test_many_titles_are_opened_at_once(office: Office) -> None:
     names = ("", "x", "x" * 20_000, key_ids[1], key_ids[0].replace("deployer", "nobody"))
     wrong = [msgspec.structs.replace(sealed[0], key_id=name) for name in names]
     assert office.reader.open([*wrong, *sealed]) == [*[None] * len(wrong), *titles]
+
+
+def test_a_message_has_the_title_while_it_is_true(office: Office) -> None:
+    """After an edit, and without the key service, it names the topic."""
+    pay(office.world)
+    office.edit()
+    assert office.headings() == [f"Approval needed: {ASKED}", "Approved: job.pay.out"]
+    office.away = True
+    assert office.headings()[0] == "Approval needed: job.pay.out"
+
+
+def test_evidence_has_the_latest_title(office: Office) -> None:
+    """As a quotation on its page, and as JSON; not after an erasure."""
+    pay(office.world, to="<b>")
+    office.edit()
+    case = evidence_of(office.world.records(), CODEC, TENANT, "j1")
+    assert case is not None
+    titled = with_title(case, office.reader)
+    assert 'Pay <q dir="auto">40</q> to <q dir="auto">&lt;b&gt;</q>' in page_of(titled, TENANT)
+    assert msgspec.json.decode(files_of(titled)["title.json"], type=Title).text == "Pay 40 to <b>"
+    office.world.erase("j1")
+    assert with_title(case, office.reader).title is None

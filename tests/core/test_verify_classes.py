@@ -77,7 +77,10 @@ def lives() -> list[World]:
     pay(twice, "j1")
     pay(twice, "j2")
     twice.decide("j2", "deny")
-    return [jobs, leaking, trusted, again, desk, flow, twice, lived(12)]
+
+    titled = World(policy_files(**{"actions.yaml": 'actions: [{ topics: ["*"], title: Read }]'}))
+    titled.submit("j1", "job.crm.read", ask=Ask(reason="unsure"))
+    return [jobs, leaking, trusted, again, desk, flow, twice, titled, lived(12)]
 
 
 class Specimen:

@@ -1084,6 +1084,29 @@ cases:
       - 'actions.yaml:12:7: error: `Nine` is not valid here; use lower case letters, digits and `_`, a letter first, at most 64'
       - 'actions.yaml:13:21: error: `retry_identity` is empty; add an entry or remove the key'
       - 'actions.yaml:14:13: error: `a.` is not a valid path; write keys joined by dots, like `order.lines[0].price`; `#` at the end counts the entries'
+  - name: titles that are not valid
+    files:
+      a.yaml: |
+        rules: [{ id: all, match: { topics: ["*"] }, decision: allow }]
+      actions.yaml: |
+        actions:
+          - { topics: [a], title: "Pay {amount" }
+          - { topics: [a], title: "Pay {amount:>9999}" }
+          - { topics: [a], title: "{text}" }
+          - { topics: [a], title: "Mail {to[*]}" }
+          - { topics: [a], title: "Pay {}" }
+          - { topics: [a], title: "Pay\nnow" }
+          - { topics: [a], title: "Do {a}{b}{c}{d}{e}{f}{g}" }
+          - { topics: [a], stakes: [region] }
+    faults:
+      - 'actions.yaml:2:27: error: the title has a brace that is not around a path; write each value like `{order.id}`'
+      - 'actions.yaml:3:27: error: `{amount:>9999}` has a format, and titles have none; write only the path, like `{order.total}`'
+      - 'actions.yaml:4:27: error: the title has no words of its own; say what the job does, like `Refund order {order.id}`'
+      - 'actions.yaml:5:27: error: `to[*]` finds many values; name one entry, like `{to[0]}`, or count them, like `{to.#}`'
+      - 'actions.yaml:6:27: error: a path has 1 to 200 characters; write keys joined by dots, like `order.total`'
+      - 'actions.yaml:7:27: error: the title has a line break or an invisible character; write one line of plain text'
+      - 'actions.yaml:8:27: error: the title has more than 6 values; keep those that tell jobs apart'
+      - 'actions.yaml:9:5: error: `stakes` are shown with a title, and this entry has none; add `title`'
   - name: a fact that is read from the first entry of a list only
     files:
       a.yaml: |

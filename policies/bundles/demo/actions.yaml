@@ -23,6 +23,7 @@ actions:
 
   # Paths in the payload that rules can use. Two intents about the same order count as retries.
   - topics: ["job.support.refund"]
+    title: "Refund order {order.id}"
     risk_tags: [money, write]
     category: financial_actions
     facts:
@@ -41,6 +42,7 @@ actions:
     retry: ask          # a second letter is worse than a late one
 
   - topics: ["job.ledger.transfer"]
+    title: "Transfer {amount_usd} USD"
     risk_tags: [money, write]
     category: financial_actions
     facts:
@@ -68,3 +70,40 @@ actions:
     risk_tags: [read]
     retry: safe         # reading twice does no harm
     reversible: true
+
+  # These entries only say how people see a job named. Braces hold paths in the payload.
+  - topics: ["job.deploy.banner"]
+    title: "Show the banner {text}"
+  - topics: ["job.deploy.*"]
+    title: "Deploy {service} {version}"
+    stakes: [environment, region]
+  - topics: ["job.migrate.invoices"]
+    title: "Migrate the invoices to version {to}"
+  - topics: ["job.migrate.*"]
+    title: "Migrate the table {table}"
+  - topics: ["job.storage.delete"]
+    title: "Delete the bucket {bucket}"
+  - topics: ["job.crm.purge"]
+    title: "Purge {customers} customers older than {older_than_days} days"
+  - topics: ["job.crm.read"]
+    title: "Read customer {customer}"
+  - topics: ["job.crm.list"]
+    title: "List customers: {customer}"
+  - topics: ["job.ledger.read"]
+    title: "Read the ledger of {customer}"
+  - topics: ["job.mail.write"]
+    title: "Write a letter to {customer.name}"
+  - topics: ["job.mail.send"]
+    title: "Send a letter to {customer.name}"
+  - topics: ["job.kb.publish"]
+    title: "Publish the article {article}"
+  - topics: ["job.analysis.churn"]
+    title: "Analyse the churn of {quarter}"
+  - topics: ["job.partner.invite"]
+    title: "Invite {partner} with {seats} seats"
+  - topics: ["job.partner.external-api"]
+    title: "Call the partner {partner}"
+  - topics: ["job.status.external-api"]
+    title: "Call the status page {page}"
+  - topics: ["job.support.assess"]
+    title: "Assess a refund"

@@ -3,6 +3,7 @@ actions:
   # One entry for all topics that pay, so that time windows add up over all of them. A batch needs its total here: facts
   # cannot add up a list.
   - topics: ["job.finance.pay", "job.finance.pay.*", "job.finance.transfer"]
+    title: "Pay invoice {payment.invoice_id} to {payment.payee_id}"
     risk_tags: [write, money]
     category: financial_actions
     pool: payments
@@ -29,3 +30,7 @@ actions:
     risk_tags: [read]
     retry: safe
     reversible: true
+
+  # These entries only say how people see a job named. Braces hold paths in the payload.
+  - topics: ["job.finance.payee.update"]
+    title: "Change the payee {payee.id}"

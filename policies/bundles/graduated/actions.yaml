@@ -12,6 +12,8 @@ actions:
     retry: ask
 
   - topics: ["job.deploy.*"]
+    title: "Deploy {service} {version}"
+    stakes: [environment]
     risk_tags: [prod, write]
     category: security_actions
     retry: ask
@@ -28,3 +30,9 @@ actions:
     risk_tags: [read]
     retry: safe
     reversible: true
+
+  # These entries only say how people see a job named. Braces hold paths in the payload.
+  - topics: ["job.*.update"]
+    title: "Update {change.record}"
+  - topics: ["job.*.create"]
+    title: "Create {change.record}"

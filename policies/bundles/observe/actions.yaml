@@ -1,6 +1,7 @@
 version: v1
 actions:
   - topics: ["job.*.delete", "job.*.purge"]
+    title: "Delete the data of {selection.people} people"
     risk_tags: [delete, write]
     category: security_actions
     retry: ask
@@ -9,6 +10,7 @@ actions:
       affected_users: selection.people
 
   - topics: ["job.mail.send"]
+    title: "Send mail {mail.message_id} to {mail.to.#} recipients"
     risk_tags: [write, outbound]
     audience: customer
     retry: ask

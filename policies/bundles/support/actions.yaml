@@ -4,6 +4,7 @@ version: v1
 actions:
   # One entry for all refund topics, so that `amount_usd_24h` adds up over all of them.
   - topics: ["job.support.refund", "job.support.refund.*", "job.support.process-refund"]
+    title: "Refund order {order.id} to {customer.id}"
     risk_tags: [write, money]
     category: financial_actions     # decides the queue of requests; see `routing` in the reviewers' contract
     pool: payments
@@ -17,6 +18,7 @@ actions:
     target: customer.id
 
   - topics: ["job.support.reply", "job.support.reply.*"]
+    title: "Reply to ticket {ticket.id}"
     risk_tags: [write, outbound]
     audience: customer
     retry: ask                      # nobody wants the same letter twice

@@ -17,6 +17,7 @@ actions:
     reversible: true
 
   - topics: ["job.records.delete"]
+    title: "Delete {ids.#} records"
     risk_tags: [delete, write]
     category: security_actions
     retry: ask
@@ -34,3 +35,17 @@ actions:
     audience: internal
     retry: safe
     reversible: true
+
+  # These entries only say how people see a job named. Braces hold paths in the payload.
+  - topics: ["job.refund.pay"]
+    title: "Refund order {order}"
+  - topics: ["job.transfer.send"]
+    title: "Transfer money to {account}"
+  - topics: ["job.release.deploy"]
+    title: "Deploy version {version}"
+  - topics: ["job.release.roll-back"]
+    title: "Roll back version {version}"
+  - topics: ["job.mail.send"]
+    title: "Send a mail to {to}"
+  - topics: ["job.report.publish"]
+    title: "Publish the report {text}"

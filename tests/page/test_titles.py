@@ -1,0 +1,64 @@
+"""One title through the real processes: page, shell, Slack and evidence, until it is erased."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from browsing import Enter, address, ask
+from notify_process import notifying
+from notify_world import CHANNEL
+from notify_world import world as outside_world
+from waiting import until
+
+from sluicegate.cli.main import run
+from sluicegate.clients.agent import Agent
+from sluicegate.streams.settings import Settings
+
+JOB, SERVICE = "with-title", "zebra-checkout"
+LINE = f"Deploy “{SERVICE}” “2.4” (“production”)"
+
+
+def test_a_title_is_shown_until_its_job_is_erased(
+    play: Settings,
+    deployer: Agent,
+    enter: Enter,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """The running page drops it, too."""
+    monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(play.run_dir))
+    monkeypatch.chdir(tmp_path)
+    payload = {"service": SERVICE, "version": "2.4", "environment": "production"}
+    pending, page = deployer.submit("job.deploy.web", payload, job_id=JOB), enter("ken")
+
+    def said(*words: str) -> str:
+        run(list(words))
+        return capsys.readouterr().out
+
+    def listed() -> str:
+        return page.request.get(f"{address(page)}/api/requests").text()
+
+    until(lambda: SERVICE in listed())
+    assert LINE in said("approvals", "list", "--as", "ken")
+    assert LINE in said("job", "status", JOB, "--as", "deployer")
+    said("audit", "job", JOB, "--evidence", "evidence")
+    assert SERVICE in (tmp_path / "evidence" / "title.json").read_text()
+    assert "erased for" in said("erase", "--agent", "deployer", "--job", JOB, "--reason", "asked to", "--yes")
+    until(lambda: SERVICE not in (found := listed()) and JOB in found)
+    pending.cancel()
+
+
+def test_only_a_channel_that_asks_gets_titles(play: Settings, deployer: Agent, tmp_path: Path) -> None:
+    """Notify gets their keys from the key service."""
+    with outside_world(tmp_path) as outside:
+        tell = [{"kinds": ["opened"]}]
+        outside.write(ops={"slack": CHANNEL, "titles": True, "tell": tell}, all={"mail": ["a@b.example"], "tell": tell})
+        with notifying(play.model_copy(update={"notify_file": tmp_path / "notify.yaml"}), tmp_path):
+            request = ask(deployer, "told")
+            until(lambda: any(each["text"] == "Approval needed: Deploy “told” “2”" for each in outside.slack.posted))
+            (mail,) = until(lambda: [each for each in outside.mail.mails if request in each])
+    assert "Subject: Approval needed: job.deploy.web" in mail
+    assert "Job:" not in mail
+    deployer.find("told").cancel()
