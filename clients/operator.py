@@ -209,8 +209,8 @@ def acknowledgements(settings: Settings, user: str = "") -> Iterator[Acknowledge
         watching.close()
 
 
-def gate_members(settings: Settings, user: str = OPERATOR) -> list[str]:
-    """The gate processes that run now, by Kafka's consumer group. Raises Unavailable if Kafka does not answer.
+def gate_members(settings: Settings, user: str = OPERATOR, *, application: str = "gate") -> list[str]:
+    """The running processes of the gate, or of another ``application``. Raises Unavailable if Kafka does not answer.
 
     Kafka creates the coordinator of groups when it is asked for one for the first time, and moves it when a broker
     goes. Until that is done it answers with an error, and is asked again.
@@ -222,7 +222,7 @@ def gate_members(settings: Settings, user: str = OPERATOR) -> list[str]:
     from sluicegate.streams.kafka.connection import LOGGER
     from sluicegate.streams.keys.logins import kafka_config
 
-    group = physical(settings.tenant, "gate")
+    group = physical(settings.tenant, application)
     client = AdminClient(kafka_config(settings, user), logger=LOGGER)
     passing = {
         KafkaError.COORDINATOR_LOAD_IN_PROGRESS,

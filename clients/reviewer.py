@@ -200,10 +200,11 @@ class Reviewer(Deskwork):
         return self._decide_many("deny", self._batch(request_ids), reason, timeout_sec)
 
     def approve_many(
-        self, request_ids: Iterable[str], reason: str, timeout_sec: float = WAIT_SEC
+        self, request_ids: Iterable[str], reason: str, timeout_sec: float = WAIT_SEC, *, summary_only: bool = True
     ) -> list[VerdictAnswer]:
         """Approve several requests of one kind; returns an answer for each, in the same order.
 
+        Set ``summary_only`` to False if you showed each of them in full; the verdicts record that.
         Raises BadInput, before anything is sent, if their topics or rules differ, or if one of them is high-risk.
         """
         found = self._batch(request_ids)
@@ -212,7 +213,7 @@ class Reviewer(Deskwork):
         high = next((request.request_id for request in found if request.tier == "high"), None)
         if high is not None:
             raise BadInput(f"request `{high}` is high-risk; approve it on its own")
-        return self._decide_many("approve", found, reason, timeout_sec)
+        return self._decide_many("approve", found, reason, timeout_sec, summary_only)
 
     def _batch(self, request_ids: Iterable[str]) -> list[Request]:
         wanted = list(dict.fromkeys(request_ids))
@@ -222,14 +223,14 @@ class Reviewer(Deskwork):
         return [self._found(request_id) for request_id in wanted]
 
     def _decide_many(
-        self, word: VerdictWord, requests: list[Request], reason: str, timeout_sec: float
+        self, word: VerdictWord, requests: list[Request], reason: str, timeout_sec: float, summary_only: bool = True
     ) -> list[VerdictAnswer]:
         at_ms = now_ms()
         batch_id = derived_id("batch", self.person_id, at_ms, *[request.request_id for request in requests])
         verdicts = [self._verdict(request, word, reason, at_ms) for request in requests]
         for verdict in verdicts:
             verdict.batch_id = batch_id
-            if verdict.shown_whole:  # with many requests, people see only one line of each
+            if verdict.shown_whole and summary_only:
                 verdict.shown_whole = None
         places = [self.desk_view.say(self._signer, each, each.verdict_id, at_ms) for each in verdicts]
         until_ms = now_ms() + int(timeout_sec * 1000)

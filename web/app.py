@@ -22,7 +22,7 @@ from sluicegate.web.pages import agent_pages, board_page, control_pages, job_pag
 from sluicegate.web.pages.interface import INTERFACE
 from sluicegate.web.phone import settings
 from sluicegate.web.policy import change_pages, editing, rules_page
-from sluicegate.web.review import answering, queue_page, request_page, several
+from sluicegate.web.review import answering, queue_page, request_page, sending, several
 from sluicegate.web.site.language import _
 from sluicegate.web.site.rendering import static_file
 from sluicegate.web.site.visits import Refusal, Visit, Way, body_of, endpoint
@@ -48,8 +48,13 @@ PAGES: Final = (
     Way(method="POST", path="/settings/push", answer=settings.subscribe, right="decide"),
     Way(method="GET", path="/parts", answer=parts_page.show),
     Way(method="GET", path="/", answer=queue_page.show),
+    Way(method="GET", path="/next", answer=queue_page.onward, right="decide"),
+    Way(method="GET", path="/outbox", answer=sending.show),
+    Way(method="POST", path="/outbox/{decision_id}/{word}", answer=sending.change, right="decide"),
+    Way(method="GET", path="/several", answer=several.show, right="decide"),
     Way(method="POST", path="/several", answer=several.answer, right="decide"),
     Way(method="GET", path="/requests/{request_id}", answer=request_page.show),
+    Way(method="GET", path="/requests/{request_id}/images/{digest}", answer=request_page.image),
     Way(method="POST", path="/requests/{request_id}/look", answer=answering.looked, right="decide"),
     Way(method="POST", path="/requests/{request_id}/view", answer=answering.viewed, right="decide"),
     Way(method="POST", path="/requests/{request_id}/{word}", answer=answering.answer, right="decide"),

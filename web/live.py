@@ -9,7 +9,7 @@ from typing import Final
 
 from starlette.responses import StreamingResponse
 
-from sluicegate.web.site.world import Desk
+from sluicegate.web.site.world import World
 
 LOOK_SEC: Final = 0.2
 SIGN_OF_LIFE_SEC: Final = 15.0
@@ -21,10 +21,10 @@ GAP_SEC: Final = 0.1
 
 
 class Changes:
-    """One thread waits for the desk, however many pages are open."""
+    """One thread watches the desk, the outbox and what is away, however many pages are open."""
 
-    def __init__(self, desk: Desk) -> None:
-        self._desk = desk
+    def __init__(self, world: World) -> None:
+        self._world = world
         self._ending = threading.Event()
         self.version = 0
         self._open = 0
@@ -32,8 +32,13 @@ class Changes:
         self._thread.start()
 
     def _run(self) -> None:
+        world = self._world
+        known: tuple[int, int, tuple[str, ...]] = (0, 0, ())
         while not self._ending.is_set():
-            self.version = self._desk.await_change(self.version, AWAIT_SEC)
+            desk = world.desk.await_change(known[0], AWAIT_SEC)
+            found = desk, world.outbox.version, world.away() if self._open else ()
+            if found != known:
+                known, self.version = found, self.version + 1
 
     def close(self) -> None:
         """End every stream."""

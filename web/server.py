@@ -14,6 +14,7 @@ from sluicegate.web.door.connection import OPTIONS
 from sluicegate.web.listening import last_address, serving
 from sluicegate.web.live import Changes
 from sluicegate.web.phone.push import Pusher
+from sluicegate.web.review.sending import Sender
 from sluicegate.web.site.world import World
 
 ENDPOINT: Final = "web-endpoint"
@@ -35,9 +36,9 @@ def serve(
     key: Path | None = None,
 ) -> None:
     """Serve until told to stop, with TLS if there are its two files. Raises why the page cannot read its data."""
-    changes = Changes(world.desk)
+    changes = Changes(world)
     options = {**OPTIONS, "ssl_certfile": cert, "ssl_keyfile": key}
-    with serving(make_app(world, changes), listening, **options) as check, closing(changes):
+    with closing(Sender(world)), serving(make_app(world, changes), listening, **options) as check, closing(changes):
         on_start()
         threading.Thread(target=Pusher(world).run, args=(stop,), name="push", daemon=True).start()
         while not stop.wait(1.0):

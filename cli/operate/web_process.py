@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.cli.page.impacts import Impacts, report_apart
 from sluicegate.cli.page.index_feed import Fed, fed_index
+from sluicegate.cli.page.presence import Presence
 from sluicegate.cli.page.publishing import LogPublishing
 from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.desk.view import DeskView
@@ -38,6 +39,7 @@ from sluicegate.web.access.sessions import Sessions
 from sluicegate.web.listening import check_certificate, is_loopback, listen
 from sluicegate.web.server import ENDPOINT, address, serve
 from sluicegate.web.site.commands import Commands
+from sluicegate.web.site.outbox import Outbox
 from sluicegate.web.site.people import ActivePolicy
 from sluicegate.web.site.world import Obeyed, Switched, SwitchWord, World
 
@@ -67,6 +69,7 @@ def _run(settings: Settings, instance: str) -> None:
         titles = title_reader(settings, lambda: service_signer(settings, WEB))
         with page_socket(settings) as listening, DeskView(settings, user=WEB, titles=titles) as view:
             view.refresh()
+            view.requests()  # builds what lists show of each request, so that the first visitor does not wait for it
             with fed_index(settings, titles) as fed:
                 _serve(settings, listening, view, fed, control, commands, stop)
     finally:
@@ -119,6 +122,8 @@ def _serve(
         index=fed.store,
         titles=fed.titles,
         logins=Logins(settings.run_dir),
+        outbox=Outbox(settings.run_dir / NAME / "outbox"),
+        away=Presence(settings),
         tenant=settings.tenant,
         web_url=settings.web_url.rstrip("/") or address(settings.run_dir) or "",
         clicks=clicks,

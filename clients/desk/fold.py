@@ -185,10 +185,14 @@ class DeskFold:
         views = [entry.view(now_ms, reader) for entry in self._open.values()]
         return [view for view in views if view is not None and queue in (None, view.queue)]
 
-    def closed(self, *, topic: str | None = None, now_ms: int = 0, reader: str | None = None) -> Iterator[Request]:
-        """The closed requests, latest first; otherwise like `open`."""
+    def closed(
+        self, *, topic: str | None = None, now_ms: int = 0, reader: str | None = None, voter: str | None = None
+    ) -> Iterator[Request]:
+        """The closed requests, latest first, with ``voter`` only those that they decided; otherwise like `open`."""
         for request_id in reversed(self._closed):
             entry = self._entries[request_id]
+            if voter is not None and voter not in [vote.person for vote in entry.votes]:
+                continue
             if entry.asked is not None and topic in (None, entry.asked.topic):
                 view = entry.view(now_ms, reader)
                 if view is not None:

@@ -210,11 +210,12 @@ class DeskView:
         *,
         topic: str | None = None,
         reader: str | None = None,
+        voter: str | None = None,
         count_max: int = CLOSED_SHOWN_MAX,
     ) -> list[Request]:
         """The latest closed requests that match ``wanted``; otherwise like `requests`."""
         with self._changed:
-            found = self._fold.closed(topic=topic, now_ms=now_ms(), reader=reader)
+            found = self._fold.closed(topic=topic, voter=voter, now_ms=now_ms(), reader=reader)
             return list(islice(filter(wanted, found), count_max))
 
     def find(self, request_id: str, keys: Keys | None = None, *, reader: str | None = None) -> Request | None:

@@ -39,8 +39,12 @@ def token_of(text: str) -> str:
 
 
 def send(page: Page, person: str, path: str, **fields: Any) -> Any:
+    """Send a form, and press "Send now" if it was a decision."""
     browser = page.browser(person)
-    return browser.post(path, data={"token": token_of(browser.get("/").text), **fields})
+    token = token_of(browser.get("/").text)
+    answer = browser.post(path, data={"token": token, **fields})
+    now = re.search(r"/outbox/\w+/send", answer.text)
+    return answer if now is None else browser.post(now[0], data={"token": token})
 
 
 # --- who gets in
@@ -257,7 +261,7 @@ def test_what_cannot_be_shown_whole_cannot_be_approved(page: Page) -> None:
     assert refused.status_code == 400
     assert "cannot be approved" in refused.text
     assert send(page, "ken", "/requests/r1/deny", reason="cannot be read").url.path == "/"
-    assert [done[1] for done in page.done] == ["deny"]
+    assert [done[1] for done in page.done] == ["claim", "deny"]
 
 
 def test_a_payload_is_set_against_the_last_approved_of_its_kind(page: Page) -> None:
@@ -266,8 +270,8 @@ def test_a_payload_is_set_against_the_last_approved_of_its_kind(page: Page) -> N
     page.desk.decide("old", "mei")
     page.desk.ask("r1", {"service": "web", "version": "2"})
     text = page.browser("ken").get("/requests/r1").text
-    assert re.search(r'class="gone".*before: .*version&#34;: &#34;1', text)
-    assert re.search(r'class="new".*new: .*version&#34;: &#34;2', text)
+    assert re.search(r'(?s)<dt>version</dt>.*class="gone".*before: .*<mark>1</mark>', text)
+    assert re.search(r'class="new".*new: .*<mark>2</mark>', text)
 
 
 def test_a_changed_policy_is_said(page: Page) -> None:
@@ -289,7 +293,7 @@ def test_an_approval_may_only_tighten(page: Page) -> None:
     same = send(page, "ken", "/requests/r1/approve", **{"limit.max_runtime_sec": "900", "limit.max_amount_usd": ""})
     assert same.url.path == "/"
     tighter = send(page, "ken", "/requests/r1/approve", reason="now", **{"limit.max_runtime_sec": "60"})
-    assert "Approved: deployer, job.deploy.web." in tighter.text
+    assert re.search(r"Approved\.</b>\s*<a [^>]*><code>job.deploy.web", tighter.text)
     done = [each for each in page.done if each[1] == "approve"]
     assert [each[4] for each in done] == [{}, {"max_runtime_sec": 60}]
     assert done[1][:4] == ("ken", "approve", "r1", "now")
@@ -318,6 +322,7 @@ def test_edits_and_permits_go_with_an_approval(page: Page) -> None:
 def test_the_loser_of_two_is_told_who_was_first(page: Page) -> None:
     """Nobody believes that they have decided what somebody else has."""
     page.desk.ask("r1")
+    page.desk.decide("r1", "mei")
     page.answer = VerdictAnswer(
         request_id="r1", verdict_id="v", status="refused", code="already_resolved", winner="person/mei", winner_at_ms=1
     )
@@ -330,8 +335,12 @@ def test_several_are_answered_at_once_each_with_its_reason(page: Page) -> None:
         page.desk.ask(name)
     assert page.browser("ken").get("/?several=yes").text.count('name="id"') == 3
     assert "Enter a reason" in send(page, "ken", "/several", id=["r1"], word="deny").text
-    assert "Denied: 2 of 2." in send(page, "ken", "/several", id=["r1", "r3"], word="deny", reason="a storm").text
-    assert page.done == [("ken", "deny_many", ["r1", "r3"], "a storm")]
+    assert "Denied." in send(page, "ken", "/several", id=["r1", "r3"], word="deny", reason="a storm").text
+    assert page.done == [
+        ("ken", "claim", "r1", 0),
+        ("ken", "claim", "r3", 0),
+        ("ken", "deny_many", ["r1", "r3"], "a storm"),
+    ]
 
 
 def test_people_take_breaks_and_delegate_on_the_page(page: Page) -> None:

@@ -60,7 +60,8 @@ def test_what_no_page_shows_is_not_approved_among_others(page: Page) -> None:
     page.desk.ask("r2", {"text": "x" * 300_001}, tier="medium")
     assert "cannot be approved" in send(page, "ken", "/several", id=["r1", "r2"], word="approve", reason="fine").text
     assert page.done == []
-    assert "Denied: 2 of 2." in send(page, "ken", "/several", id=["r1", "r2"], word="deny", reason="too long").text
+    assert "Denied." in send(page, "ken", "/several", id=["r1", "r2"], word="deny", reason="too long").text
+    assert page.done[-1] == ("ken", "deny_many", ["r1", "r2"], "too long")
 
 
 @pytest.mark.parametrize("own", [True, False])

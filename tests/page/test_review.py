@@ -3,15 +3,14 @@ from __future__ import annotations
 import json
 import os
 import signal
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import pytest
 from browsing import WAIT_MS, Enter, address, ask, faults_of, outcome
 from playwright.sync_api import Page, expect
-from playwright.sync_api import TimeoutError as TooLate
 
+from sluicegate.cli.page.presence import missing
 from sluicegate.clients.agent import Agent
 from sluicegate.streams.settings import Settings
 
@@ -33,32 +32,34 @@ def test_everybody_can_use_every_screen(enter: Enter, tmp_path: Path) -> None:
     assert faults_of(shown, tmp_path) == []
 
 
+def send_now(page: Page, said: str) -> None:
+    page.get_by_role("button", name="Send now").click()
+    expect(page.locator("#outbox")).to_contain_text(said)
+
+
 def a_request(page: Page) -> str:
     """The path of one that waits."""
-    return page.locator(".line h3 a", has_text="job.deploy.web").first.get_attribute("href") or ""
+    return page.locator(".line", has_text="deployer").locator(".name").first.get_attribute("href") or ""
 
 
 def test_a_reviewer_clears_a_request_with_the_keyboard_and_the_worker_runs_it(deployer: Agent, enter: Enter) -> None:
     """Log in, go to it, take it, tighten its limit, approve: the worker gets the tighter limit."""
-    ask(deployer, "by-keys", "job.deploy.by-keys")
+    request_id = ask(deployer, "by-keys", "job.deploy.by-keys")
     page = enter("ken")
-    line = page.locator(".line h3 a", has_text="job.deploy.by-keys")
-    expect(line).to_be_visible(timeout=WAIT_MS)  # it comes by itself
-    for _ in range(60):
-        page.keyboard.press("j")
-        if "by-keys" in page.evaluate("document.activeElement.textContent"):
-            page.keyboard.press("Enter")
-            with suppress(TooLate):  # the list may be drawn anew between the two keys
-                page.wait_for_url("**/requests/**", timeout=WAIT_MS)
-                break
-    page.get_by_role("button", name="Claim").click()
+    page.goto(f"{address(page)}/?words=by-keys")
+    expect(page.locator(f"#open-{request_id}")).to_be_visible()  # it comes by itself
+    page.keyboard.press("j")
+    page.keyboard.press("Enter")
+    page.wait_for_url("**/requests/**")
+    page.keyboard.press("c")
+    expect(page.locator("#notice")).to_contain_text("Claimed")
     expect(page.get_by_text("You have claimed it")).to_be_visible(timeout=WAIT_MS)
     page.get_by_label("Maximum run time").fill("120")
     page.locator("#reason").fill("the window is open")
     page.locator("#reason").blur()
     page.keyboard.press("a")
     page.keyboard.press("Enter")
-    expect(page.locator("#notice")).to_contain_text("Approved: deployer, job.deploy.by-keys", timeout=WAIT_MS)
+    send_now(page, "Approved.")
     assert outcome(deployer, "by-keys").value == {"done": True, "had_to_end_within_sec": 120}
 
 
@@ -70,10 +71,11 @@ def test_of_two_who_decide_at_once_the_loser_is_told(deployer: Agent, enter: Ent
     for page in (ken, late, onlooker):
         page.goto(f"{address(page)}/requests/{request_id}")
     ken.get_by_role("button", name="Approve").click()
+    ken.close()  # the server sends it after its ten seconds
     expect(onlooker.get_by_role("heading", name="Closed")).to_be_visible(timeout=WAIT_MS)
     expect(onlooker.get_by_role("button", name="Approve")).to_be_hidden()
     late.get_by_role("button", name="Approve").click()
-    expect(late.locator("#notice")).to_contain_text("Ken Adeyemi decided first")
+    expect(late.locator("#outbox")).to_contain_text("Ken Adeyemi decided first")
 
 
 def test_offline_nothing_is_lost_and_nothing_pretended(deployer: Agent, enter: Enter) -> None:
@@ -89,7 +91,7 @@ def test_offline_nothing_is_lost_and_nothing_pretended(deployer: Agent, enter: E
     page.context.set_offline(False)
     expect(page.locator("#offline")).to_be_hidden(timeout=WAIT_MS)
     page.get_by_role("button", name="Deny").click()
-    expect(page.locator("#notice")).to_contain_text("Denied")
+    send_now(page, "Denied.")
     assert outcome(deployer, "tunnel").reason == "not today"
 
 
@@ -122,5 +124,24 @@ def test_a_page_that_was_killed_comes_back_where_it_was(play: Settings, deployer
     expect(page.locator("#offline")).to_be_visible(timeout=WAIT_MS)
     expect(page.locator("#offline")).to_be_hidden(timeout=3 * WAIT_MS)
     page.get_by_role("button", name="Deny").click()
-    expect(page.locator("#notice")).to_contain_text("Denied", timeout=WAIT_MS)
+    send_now(page, "Denied.")
     assert outcome(deployer, "killed").reason == "after all"
+
+
+def test_the_page_may_ask_kafka_whether_gate_and_desk_run(play: Settings) -> None:
+    """With its own login."""
+    assert missing(play) == ()
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("name", ["gate", "desk"])
+def test_a_frozen_processor_is_said_until_it_is_back(play: Settings, enter: Enter, name: str) -> None:
+    """Kafka drops it from its group, and open pages say so by themselves."""
+    said = enter("ken").locator("#outbox").get_by_text(f"The {name} is not running")
+    pid = json.loads((play.run_dir / "run" / f"{name}.0.json").read_text())["pid"]
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        expect(said).to_be_visible(timeout=3 * WAIT_MS)
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    expect(said).to_be_hidden(timeout=3 * WAIT_MS)

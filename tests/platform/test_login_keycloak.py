@@ -162,7 +162,7 @@ def test_a_group_lets_somebody_review_until_they_are_taken_out(company: Company,
     picture(page, "request")
     assert all(cookie["secure"] and cookie["httpOnly"] for cookie in page.context.cookies(company.url))
     page.get_by_role("button", name="Approve").first.click()
-    page.locator("#notice", has_text="Approved").wait_for()
+    page.locator("#outbox", has_text="Approved.").wait_for()  # after the ten seconds for an undo
     company.keycloak.admin("DELETE", membership)
     until(lambda: company.get(page, "/me") == 401)
     run(company.tenant.environment, "audit", "job", "by-noor", "--evidence", str(tmp_path / "case"))

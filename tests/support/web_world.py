@@ -48,6 +48,8 @@ from sluicegate.web.index.areas import AREAS
 from sluicegate.web.index.store import Index
 from sluicegate.web.index.titles import Titles
 from sluicegate.web.live import Changes
+from sluicegate.web.review.sending import Sender
+from sluicegate.web.site.outbox import Outbox
 from sluicegate.web.site.people import ActivePolicy
 from sluicegate.web.site.world import Obeyed, Switched, World
 
@@ -204,9 +206,12 @@ class FoldedDesk:
         *,
         topic: str | None = None,
         reader: str | None = None,
+        voter: str | None = None,
         count_max: int = 50,
     ) -> list[Request]:
-        return list(islice(filter(wanted, self._fold.closed(topic=topic, now_ms=0, reader=reader)), count_max))
+        return list(
+            islice(filter(wanted, self._fold.closed(topic=topic, voter=voter, now_ms=0, reader=reader)), count_max)
+        )
 
     def find(self, request_id: str, keys: Any = None, *, reader: str | None = None) -> Request | None:
         found = self._fold.find(request_id, now_ms=time.time_ns() // 1_000_000, reader=reader)
@@ -241,6 +246,10 @@ class Hand:
 
     def deny_many(self, ids: list[str], reason: str, timeout_sec: float) -> list[VerdictAnswer]:
         self._page.done.append((self._person, "deny_many", ids, reason))
+        return [self._page.answer for _ in ids]
+
+    def approve_many(self, ids: list[str], reason: str, timeout_sec: float, **more: Any) -> list[VerdictAnswer]:
+        self._page.done.append((self._person, "approve_many", ids, reason, more))
         return [self._page.answer for _ in ids]
 
     def __getattr__(self, word: str) -> Any:
@@ -315,8 +324,10 @@ class Page:
             sessions=Sessions(b"k" * KEY_BYTES),
             logins=Logins(run_dir),
             devices=Devices(run_dir / "devices", Sessions(b"k" * KEY_BYTES)),
+            outbox=Outbox(run_dir / "outbox"),
         )
-        self.changes = Changes(self.desk)
+        self.changes = Changes(self.world)
+        self.sender = Sender(self.world)
         self.app = make_app(self.world, self.changes)
 
     def browser(self, person: str = "") -> TestClient:
@@ -331,6 +342,7 @@ class Page:
         """End the thread that waits for changes."""
         self.changes.close()
         self.index.close()
+        self.sender.close()
 
 
 POLICY = policy()

@@ -75,9 +75,7 @@ def mine(visit: Visit) -> Response:
     """One's own claims, decisions and figures."""
     me = visit.me.id
     held = [request for request in visit.world.desk.requests(reader=me) if request.held_by(me)]
-    decided = visit.world.desk.closed(
-        lambda request: any(vote.person == me for vote in request.votes), reader=me, count_max=MINE_MAX
-    )
+    decided = visit.world.desk.closed(voter=me, reader=me, count_max=MINE_MAX)
     return visit.page(
         "me.html",
         held=held,

@@ -9,16 +9,17 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 import msgspec
 
 from sluicegate.clients.desk.request import VerdictAnswer
+from sluicegate.clients.reviewer import Reviewer, check_edits
 from sluicegate.schemas.codec import converted
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.records import Permit, Severity
-from sluicegate.web.access.limits import limits_said
 from sluicegate.web.review import request_page
+from sluicegate.web.review.limits import limits_said
+from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.world import now_ms
 
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import Request
-    from sluicegate.clients.reviewer import Reviewer
     from sluicegate.web.site.visits import Visit
 
 ANSWER_SEC_MAX: Final = 20.0
@@ -88,9 +89,8 @@ class Action(msgspec.Struct, frozen=True):
     about: str
     takes: type[Any]
     do: Callable[[Reviewer, Request, Any], VerdictAnswer]
-    done: str
-    ends: bool = False
-    """Whether this can close the request, so that the page returns to the queue."""
+    done: str = ""
+    """Empty for a decision: see `words.DECISIONS`."""
     approves: bool = False
 
 
@@ -108,8 +108,6 @@ def _approve(hand: Reviewer, request: Request, said: Approving) -> VerdictAnswer
 
 def _find(word: Literal["correct", "wrong", "harmful"]) -> Callable[..., VerdictAnswer]:
     def find(hand: Reviewer, request: Request, said: Finding) -> VerdictAnswer:
-        if word != "correct" and not (said.reason and said.error_class and said.severity):
-            raise BadInput("to report an error, enter a reason, the kind of error and its severity")
         return hand.find(
             request.request_id,
             word,
@@ -130,59 +128,49 @@ def _release(*, redacted: bool) -> Callable[..., VerdictAnswer]:
 
 
 ACTIONS: Final[Mapping[str, Action]] = {
-    "approve": Action("Approve it", Approving, _approve, "Approved", ends=True, approves=True),
+    "approve": Action("Approve it", Approving, _approve, approves=True),
     "deny": Action(
         "Deny it; the agent sees the reason",
         Reasoned,
         lambda hand, request, said: hand.deny(request.request_id, said.reason, ANSWER_SEC_MAX),
-        "Denied",
-        ends=True,
     ),
     "release-redacted": Action(
         "Release a held output without its masked parts",
         Reasoned,
         _release(redacted=True),
-        "Released, redacted",
-        ends=True,
         approves=True,
     ),
     "release": Action(
         "Release a held output in full",
         Reasoned,
         _release(redacted=False),
-        "Released in full",
-        ends=True,
         approves=True,
     ),
     "destroy": Action(
         "Destroy a held output; the agent sees the reason",
         Reasoned,
         lambda hand, request, said: hand.destroy(request.request_id, said.reason, ANSWER_SEC_MAX),
-        "Destroyed",
-        ends=True,
     ),
-    "correct": Action(
-        "Mark a finished job as correct", Finding, _find("correct"), "Marked as correct", ends=True, approves=True
-    ),
-    "wrong": Action("Mark a finished job as wrong", Finding, _find("wrong"), "Marked as wrong", ends=True),
-    "harmful": Action("Mark a finished job as harmful", Finding, _find("harmful"), "Marked as harmful", ends=True),
+    "correct": Action("Mark a finished job as correct", Finding, _find("correct"), approves=True),
+    "wrong": Action("Mark a finished job as wrong", Finding, _find("wrong")),
+    "harmful": Action("Mark a finished job as harmful", Finding, _find("harmful")),
     "claim": Action(
         "Claim it for some minutes; claim again to renew",
         Nothing,
         lambda hand, request, _: hand.claim(request.request_id, ANSWER_SEC_MAX),
-        "Claimed",
+        N_("Claimed"),
     ),
     "give-back": Action(
         "Return it to the queue",
         Returning,
         lambda hand, request, said: hand.release_claim(request.request_id, said.person, ANSWER_SEC_MAX),
-        "Returned to the queue",
+        N_("Returned to the queue"),
     ),
     "hand-over": Action(
         "Hand it over to somebody else, with a note",
         Handing,
         lambda hand, request, said: hand.hand_over(request.request_id, said.to, said.note, ANSWER_SEC_MAX),
-        "Handed over",
+        N_("Handed over"),
     ),
     "snooze": Action(
         "Snooze it: return it to the queue and do not offer it to me for a while",
@@ -190,7 +178,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
         lambda hand, request, said: hand.snooze(
             request.request_id, min(now_ms() + said.minutes * 60_000, request.expires_at_ms - 1), ANSWER_SEC_MAX
         ),
-        "Snoozed",
+        N_("Snoozed"),
     ),
     "extend": Action(
         "Extend the deadline, as far as the rule allows",
@@ -198,33 +186,47 @@ ACTIONS: Final[Mapping[str, Action]] = {
         lambda hand, request, said: hand.extend(
             request.request_id, min(request.expires_at_ms + said.minutes * 60_000, request.latest_ms), ANSWER_SEC_MAX
         ),
-        "Deadline extended",
+        N_("Deadline extended"),
     ),
     "escalate": Action(
         "Escalate it to the next queue",
         Noted,
         lambda hand, request, said: hand.escalate(request.request_id, said.note, ANSWER_SEC_MAX),
-        "Escalated",
+        N_("Escalated"),
     ),
     "ask": Action(
         "Ask the agent; the answer appears on the request",
         Noted,
         lambda hand, request, said: hand.ask(request.request_id, said.note, ANSWER_SEC_MAX),
-        "Question sent. The answer will appear here",
+        N_("Question sent. The answer will appear here"),
     ),
 }
 
 
 def act(visit: Visit, word: str, said: Any) -> tuple[Request, VerdictAnswer]:
     """Do it, and wait for the desk. Raises BadInput for an invalid answer."""
-    action = ACTIONS[word]
     request = request_page.found(visit, visit.place("request_id"))
-    if action.approves and request_page.hidden(request):
-        raise BadInput("you cannot see the whole request, so it cannot be approved here; you can still deny it")
-    loose = visit.policy.compiled.is_tighter_or_equal(getattr(said, "constraints", {}), request.constraints)
+    check(visit, request, word, said)
+    return request, ACTIONS[word].do(visit.world.hand(visit.me.id), request, said)
+
+
+def check(visit: Visit, request: Request, word: str, said: Any) -> None:
+    """Raise BadInput for an invalid answer, while the person still has the form before them."""
+    if ACTIONS[word].approves and request_page.hidden(request):
+        raise BadInput(_("you cannot see the whole request, so it cannot be approved here; you can still deny it"))
+    if word in ("deny", "destroy") and not said.reason.strip():
+        raise BadInput(_("a denial needs a reason; the agent sees it"))
+    if word in ("wrong", "harmful") and not (said.reason and said.error_class and said.severity):
+        raise BadInput(_("to report an error, enter a reason, the kind of error and its severity"))
+    compiled = visit.policy.compiled
+    loose = compiled.is_tighter_or_equal(getattr(said, "constraints", {}), request.constraints)
     if loose:
-        raise BadInput(f"limits can only be tightened; `{loose[0]}` is looser than the policy allows, or unknown")
-    return request, action.do(visit.world.hand(visit.me.id), request, said)
+        raise BadInput(
+            _("limits can only be tightened; `{name}` is looser than the policy allows, or unknown", name=loose[0])
+        )
+    if getattr(said, "edits", None):
+        payload = json.loads(request.payload)
+        check_edits(request.topic, payload, said.edits, lambda topic, edited: compiled.action(topic).fault(edited))
 
 
 def said_in_form(visit: Visit, request: Request, word: str) -> Any:
@@ -236,7 +238,7 @@ def said_in_form(visit: Visit, request: Request, word: str) -> Any:
         try:
             return converted({name: plain[name] for name in known if plain.get(name)}, kind, strict=False)
         except msgspec.ValidationError as error:
-            raise BadInput(f"a field is missing or invalid: {error}") from None
+            raise BadInput(_("a field is missing or invalid: {error}", error=error)) from None
     edits = {name.removeprefix(EDIT): _json(text) for name, text in plain.items() if name.startswith(EDIT) and text}
     return Approving(
         reason=plain.get("reason", ""),
@@ -259,7 +261,7 @@ def _permit(plain: Mapping[str, str], request: Request) -> Permit | None:
     uses, minutes = plain.get("uses", ""), plain.get("minutes", "")
     if request.permit is None or not (uses or minutes):
         return None
-    if not (uses.isdigit() and minutes.isdigit()):
-        raise BadInput("to approve repeats, enter both how many times and for how many minutes")
+    if not (request_page.NUMBER.fullmatch(uses) and request_page.NUMBER.fullmatch(minutes)):
+        raise BadInput(_("to approve repeats, enter both how many times and for how many minutes"))
     lasts_sec = min(int(minutes) * 60, request.permit.lasts_sec)
     return Permit(uses_max=int(uses), lasts_sec=lasts_sec, budget_usd=request.permit.budget_usd)

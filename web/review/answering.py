@@ -7,12 +7,14 @@ from typing import Any
 
 from starlette.responses import Response
 
-from sluicegate.clients.desk.request import Request, VerdictAnswer
+from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.errors import BadInput
-from sluicegate.web.access.limits import PREFIX
-from sluicegate.web.review import request_page
-from sluicegate.web.review.actions import ACTIONS, ANSWER_SEC_MAX, EDIT, act, said_in_form
+from sluicegate.web.review import request_page, sending
+from sluicegate.web.review.actions import ACTIONS, ANSWER_SEC_MAX, EDIT, act, check, said_in_form
+from sluicegate.web.review.limits import PREFIX
+from sluicegate.web.review.queue_page import filters
 from sluicegate.web.site import words
+from sluicegate.web.site.language import _
 from sluicegate.web.site.visits import Notice, Refusal, Visit
 
 
@@ -20,46 +22,50 @@ def answer(visit: Visit) -> Response:
     """Do what a button says. A form with an error comes back as it was typed, with the error."""
     word = visit.place("word")
     if word not in ACTIONS:
-        raise Refusal(HTTPStatus.NOT_FOUND, f"unknown action `{word}`")
+        raise Refusal(HTTPStatus.NOT_FOUND, _("unknown action `{word}`", word=word))
     request = request_page.found(visit, visit.place("request_id"))
     try:
-        request, said = act(visit, word, said_in_form(visit, request, word))
+        said = said_in_form(visit, request, word)
+        if word in words.DECISIONS:
+            return _decide(visit, request, word, said)
+        answered = act(visit, word, said)[1]
     except BadInput as error:
-        notice = Notice(words.sentence(str(error)), "bad")
-        return request_page.page(visit, request, status=HTTPStatus.BAD_REQUEST, notice=notice, given=_given(visit))
-    return _said(visit, word, request, said)
+        return _again(visit, request, words.sentence(str(error)))
+    if visit.is_part:  # the script renews a claim
+        return Response(status_code=HTTPStatus.NO_CONTENT)
+    if answered.status == "refused":
+        return _again(visit, request, words.refusal(answered, ""))
+    notice = Notice(f"{_(ACTIONS[word].done)}.")
+    if answered.status == "unanswered":
+        notice = Notice(_("Sluicegate has not answered yet. What you sent is saved and will be processed."), "bad")
+    return visit.go(f"/requests/{request.request_id}{filters(visit)}", notice)
 
 
-def _said(visit: Visit, word: str, request: Request, said: VerdictAnswer) -> Response:
-    action, here = ACTIONS[word], f"/requests/{request.request_id}"
-    if said.status == "unanswered":
-        text = "Sluicegate has not answered yet. Your decision is saved and will be processed."
-        return visit.go(here, Notice(text, "bad"))
-    if said.status == "refused":
-        return visit.go(here, Notice(refused(visit, said), "bad"))
-    if not action.ends:
-        return visit.go(here, Notice(f"{action.done}."))
-    what = f"{action.done}: {request.agent_id}, {request.topic}."
-    if said.still_needed:
-        return visit.go("/", Notice(f"{what} One more approval is needed."))
-    return visit.go("/", Notice(what))
+def _again(visit: Visit, request: Request, why: str) -> Response:
+    given = {**_given(visit), "word": visit.place("word")}
+    return request_page.page(visit, request, status=HTTPStatus.BAD_REQUEST, notice=Notice(why, "bad"), given=given)
 
 
-def refused(visit: Visit, said: VerdictAnswer) -> str:
-    """Why an answer did not count, and who was first."""
-    if said.winner:
-        first = visit.policy.name_of(said.winner.removeprefix("person/"))
-        took_sec = (visit.now_ms - (said.winner_at_ms or visit.now_ms)) / 1000
-        return f"{first} decided first, {words.lasting(took_sec)} ago. Your answer did not count."
-    return words.sentence(said.message)
+def _decide(visit: Visit, request: Request, word: str, said: Any) -> Response:
+    action, me = ACTIONS[word], visit.me.id
+    check(visit, request, word, said)
+    if action.approves and visit.world.desk.record(me).rests_until_ms and not request.held_by(me):
+        return _again(visit, request, _(words.RESTING))
+    hand = visit.world.hand(me)
+    outgoing = sending.hold(visit, [request], word, _given(visit), lambda: [action.do(hand, request, said)])
+    if outgoing.state == "refused":
+        return visit.go(f"/requests/{request.request_id}{filters(visit)}")
+    # The ten seconds are no reading time. The script reports that time itself, and leaves this field out.
+    opened_ms = visit.field("opened_ms")
+    if outgoing.state == "waiting" and request_page.NUMBER.fullmatch(opened_ms):
+        request_page.look(visit, [request.request_id], max(0, visit.now_ms - int(opened_ms)))
+    return visit.go(f"/{filters(visit)}")
 
 
 def _given(visit: Visit) -> dict[str, Any]:
     """The values of a form, for the page that shows it again."""
     form = visit.form
-    plain: dict[str, Any] = {
-        name: values[-1] for name, values in form.items() if not name.startswith((PREFIX, EDIT)) and name != "token"
-    }
+    plain = {name: form[name][-1] for name in request_page.FIELDS if name in form}
     limits: dict[str, Any] = {name: [] for name in form.get("listed", ())}
     for name, values in form.items():
         if name.startswith(PREFIX) and values[-1]:
@@ -81,6 +87,6 @@ def viewed(visit: Visit) -> Response:
 def looked(visit: Visit) -> Response:
     """Record how long a request was on the screen, as the page's script says."""
     shown_ms = visit.field("shown_ms")
-    if shown_ms.isdigit():
-        request_page.look(visit, visit.place("request_id"), int(shown_ms))
+    if request_page.NUMBER.fullmatch(shown_ms):
+        request_page.look(visit, [visit.place("request_id")], int(shown_ms))
     return Response(status_code=HTTPStatus.NO_CONTENT)

@@ -13,6 +13,7 @@ import msgspec
 from sluicegate.clients.desk.record import Acting
 from sluicegate.clients.desk.request import Request
 from sluicegate.policies.people.offers import has_room, may_decide, offered
+from sluicegate.web.site.language import _
 from sluicegate.web.site.people import ActivePolicy, Person
 
 SOON_SHARE: Final = 0.2
@@ -55,9 +56,9 @@ class Proposals:
         free = []
         if self._person.may("decide"):
             free = offered(self._policy.desk, requests, me, self._acts_for, self._now_ms)
-        taken = {request.request_id for request in free}
-        mine = [request for request in requests if request.held_by(me)]
-        rest = [request for request in requests if request.request_id not in taken and not request.held_by(me)]
+        mine = [request for request in requests if request.claims and request.held_by(me)]
+        taken = set(map(id, free + mine))
+        rest = [request for request in requests if id(request) not in taken]
         return Groups(_by_deadline(mine), free, _by_deadline(rest))
 
     def item(self, request: Request) -> Item:
@@ -69,20 +70,20 @@ class Proposals:
     def _bar(self, request: Request) -> str:
         person = self._person.id
         if not self._person.may("decide"):
-            return "you can read but not decide"
+            return _("you can read but not decide")
         if person == request.agent_owner:
-            return "you own this agent, so somebody else must decide"
+            return _("you own this agent, so somebody else must decide")
         if person == request.on_behalf_of:
-            return "this is done on your behalf, so somebody else must decide"
+            return _("this is done on your behalf, so somebody else must decide")
         if person in request.approved_by or person in request.excluded:
-            return "you were involved earlier, so somebody else must decide"
+            return _("you were involved earlier, so somebody else must decide")
         if any(person in (vote.person, vote.acting_for) for vote in request.votes):
-            return "you have decided; it needs one more person"
+            return _("you have decided; it needs one more person")
         if request.outcome is None and request.queues:
             if not may_decide(self._policy.desk, request, person, self._acts_for, self._now_ms):
-                return f"you do not serve the queue {request.queue}"
+                return _("you do not serve the queue {queue}", queue=request.queue)
             if not request.held_by(person) and not has_room(self._policy.desk, request):
-                return f"{self._policy.name_of(request.claims[0].person)} has claimed it"
+                return _("{name} has claimed it", name=self._policy.name_of(request.claims[0].person))
         return ""
 
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -12,19 +13,19 @@ from starlette.responses import Response
 
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.schemas.ids import NOT_ENFORCED
-from sluicegate.web.access.limits import limits_of
-from sluicegate.web.review.payloads import compared
-from sluicegate.web.review.queue_page import proposals
+from sluicegate.web.review.limits import limits_of
+from sluicegate.web.review.payloads import laid_out
+from sluicegate.web.review.queue_page import filters, proposals
 from sluicegate.web.site import words
+from sluicegate.web.site.language import _
+from sluicegate.web.site.outbox import UNDER_WAY
 from sluicegate.web.site.visits import Notice, Refusal, Visit, log
 
 SIMILAR_MAX: Final = 5
 TEXT_CHARS_MAX: Final = 300_000
 """A longer text is not shown in full, so a request with one cannot be approved on the page."""
-
-
-FIELDS: Final = ("reason", "uses", "minutes", "error_class", "severity")
+NUMBER: Final = re.compile(r"[0-9]{1,15}")
+FIELDS: Final = ("reason", "note", "uses", "minutes", "error_class", "severity")
 """The fields of the form, besides limits and edits."""
 
 
@@ -52,35 +53,40 @@ def found(visit: Visit, request_id: str) -> Request:
     if request is None:
         raise Refusal(
             HTTPStatus.NOT_FOUND,
-            f"there is no request `{request_id}`, or it is old; search for its job",
+            _("there is no request `{id}`, or it is old; search for its job", id=request_id),
         )
     return request
 
 
+def length(request: Request) -> int:
+    """How many characters its texts have."""
+    return sum(len(text or "") for text in (request.payload, request.context, request.output))
+
+
 def too_long(request: Request) -> bool:
     """Whether it is too long for a page."""
-    return sum(len(text or "") for text in (request.payload, request.context, request.output)) > TEXT_CHARS_MAX
+    return length(request) > TEXT_CHARS_MAX
 
 
 def hidden(request: Request) -> str:
     """Why a request cannot be shown in full, and so not approved here; empty if it can."""
     if too_long(request):
-        return "This request is too long for a page. Read and decide it with `sluicegate approvals show`."
+        return _("This request is too long for a page. Read and decide it with `sluicegate approvals show`.")
     if request.whole:
         return ""
     if not request.payload:
-        return "The content is encrypted, and you have no key for it."
-    return "Some of the content cannot be decrypted: the key service does not answer, or the key was erased."
+        return _("The content is encrypted, and you have no key for it.")
+    return _("Some of the content cannot be decrypted: the key service does not answer, or the key was erased.")
 
 
 def past(visit: Visit, request: Request) -> Past:
     """Earlier requests for the same topic under the same rules."""
 
-    def alike(other: Request) -> bool:
+    def is_similar(other: Request) -> bool:
         same_kind = other.kind == request.kind and set(other.rules) == set(request.rules)
-        return same_kind and other.request_id != request.request_id
+        return same_kind and other.request_id != request.request_id and not other.blind
 
-    similar = visit.world.desk.closed(alike, topic=request.topic, reader=visit.me.id, count_max=100)
+    similar = visit.world.desk.closed(is_similar, topic=request.topic, reader=visit.me.id, count_max=100)
     outcomes = [other.outcome for other in similar]
     last = next((other for other in similar if other.outcome == "approved"), None)
     before = None
@@ -90,30 +96,46 @@ def past(visit: Visit, request: Request) -> Past:
         similar=similar[:SIMILAR_MAX],
         approved=outcomes.count("approved"),
         denied=outcomes.count("denied"),
-        before=before if before is not None and before.whole else None,
+        before=before if before is not None and not hidden(before) else None,
     )
 
 
 def show(visit: Visit) -> Response:
     """The page of one request; opening it is recorded."""
     request = found(visit, visit.place("request_id"))
-    sent = visit.request.headers
-    is_part = "hx-request" in sent and "hx-boosted" not in sent
-    if request.outcome is None and visit.me.may("decide") and not is_part:
-        look(visit, request.request_id)
+    waits = request.outcome is None and request.request_id not in visit.world.outbox.under_way(visit.me.id)
+    if waits and visit.me.may("decide") and not visit.is_part:
+        look(visit, [request.request_id])
     return page(visit, request)
 
 
-def look(visit: Visit, request_id: str, shown_ms: int | None = None) -> None:
-    """Record that somebody opened a request, or how long they had it open, in the background."""
+def image(visit: Visit) -> Response:
+    """An image inside a request, for those who can read that request."""
+    request = found(visit, visit.place("request_id"))
+    for text in () if too_long(request) else (request.payload, request.context, request.output):
+        for field in laid_out(text or ""):
+            if field.image is not None and field.image.digest == visit.place("digest"):
+                return Response(field.image.content, media_type=field.image.media_type)
+    raise Refusal(HTTPStatus.NOT_FOUND, _("this request has no such image; open the request again"))
+
+
+def look(visit: Visit, request_ids: Sequence[str], shown_ms: int | None = None) -> None:
+    """Record that somebody opened requests, or how long they had each open, in the background."""
 
     def say() -> None:
         try:
-            visit.world.hand(visit.me.id).look(request_id, shown_ms)
+            for request_id in request_ids:
+                visit.world.hand(visit.me.id).look(request_id, shown_ms)
         except SluicegateError as error:
-            log.warning("could not record that request `%s` was viewed: %s", request_id, error)
+            log.warning("could not record that `%s` was viewed: %s", ", ".join(request_ids), error)
 
     threading.Thread(target=say, name="look", daemon=True).start()
+
+
+def alike(one: Request, other: Request) -> bool:
+    """Whether two requests can be approved together."""
+    same = one.topic == other.topic and one.rules == other.rules and one.kind == other.kind
+    return same and all(each.tier != "high" and not each.choices for each in (one, other))
 
 
 def page(
@@ -128,7 +150,10 @@ def page(
     """The page. ``given`` are the values of a form that had an error, ``raw`` is an unmasked output."""
     item = proposals(visit).item(request)
     earlier = past(visit, request)
-    approved = None if earlier.before is None else earlier.before.payload
+    last = next((each for each in visit.world.outbox.all(visit.me.id) if request.request_id in each.request_ids), None)
+    if not given and last is not None and last.state not in ("done", *UNDER_WAY):
+        given = last.given
+    others = visit.world.desk.requests(reader=visit.me.id) if alike(request, request) and not visit.is_part else []
     held, more = limits_of(request.constraints, visit.policy.compiled.constraint_types, given.get("limits"))
     too_large = too_long(request)
     return visit.page(
@@ -137,16 +162,18 @@ def page(
         request=request,
         item=item,
         past=earlier,
-        lines=[] if too_large else compared(request.payload, approved),
+        laid_out=laid_out,
+        is_part=visit.is_part,
+        state=last.state if last else "",
+        has_alike=any(each.request_id != request.request_id and alike(request, each) for each in others),
+        filters=lambda **more: filters(visit, **more),
         hidden=hidden(request),
         too_large=too_large,
-        stale=request.outcome is None and request.policy_snapshot != visit.policy.bundle.snapshot_name,
         limits=held,
         more_limits=more,
         answers=words.answers(request),
         colleagues={person: name for person, name in visit.policy.names.items() if person != visit.me.id},
-        given={**dict.fromkeys(FIELDS, ""), "limits": {}, "edits": {}, **given},
+        given={**dict.fromkeys(FIELDS, ""), "word": "", "limits": {}, "edits": {}, **given},
         notice=notice or visit.notice,
         raw=raw,
-        not_enforced=NOT_ENFORCED,
     )

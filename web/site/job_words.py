@@ -6,7 +6,8 @@ from typing import Final
 from urllib.parse import quote, urlencode
 
 from sluicegate.web.index.search import Job
-from sluicegate.web.site.language import N_, _, ngettext, number
+from sluicegate.web.site.language import N_, _, ngettext
+from sluicegate.web.site.words import dollars
 
 OUTCOMES: Final = {
     "held": N_("On hold"),
@@ -47,7 +48,7 @@ def figures(job: Job) -> list[str]:
     """What is at stake: the amount and the number of people, where the action names them."""
     found = [_("Amount unreadable")] if job.amount_unreadable else []
     if job.amount_usd is not None:
-        found.append(_("{amount} USD", amount=number(job.amount_usd)))
+        found.append(dollars(job.amount_usd))
     if job.affected_users is not None:
         found.append(ngettext("{count} person", "{count} people", round(job.affected_users)))
     return found

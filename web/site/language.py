@@ -16,6 +16,7 @@ from babel.messages.pofile import read_po
 from babel.numbers import format_decimal
 
 LANGUAGES: Final = {"en": "English", "de": "Deutsch"}
+WRITTEN_OUT_MAX: Final = 1e18
 ZONE_CHARS_MAX: Final = 64
 
 
@@ -82,9 +83,12 @@ def N_(text: str) -> str:  # noqa: N802  # gettext's tools know it by this name
     return text
 
 
-def number(value: float, decimals_max: int = 2) -> str:
+def number(value: float, decimals_max: int = 2, decimals_min: int = 0) -> str:
     """A number as the reader writes it: `5,000.5` or `5.000,5`."""
-    return format_decimal(value, f"#,##0.{'#' * decimals_max}".rstrip("."), locale=reader().language)
+    if not abs(value) < WRITTEN_OUT_MAX:  # an agent may have chosen it, and babel fails on very many digits
+        return f"{value:g}"
+    decimals = ("0" * decimals_min).ljust(decimals_max, "#")
+    return format_decimal(value, f"#,##0.{decimals}".rstrip("."), locale=reader().language)
 
 
 def clock(at_ms: int, seconds: bool = False) -> str:

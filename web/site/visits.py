@@ -20,6 +20,7 @@ from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.web.access.accounts import AT_PROVIDER
 from sluicegate.web.access.guard import BODY_BYTES_MAX, LOOPBACK, name_of
 from sluicegate.web.access.sessions import Session
+from sluicegate.web.site import words
 from sluicegate.web.site.language import Reader, _, reader_of, reading
 from sluicegate.web.site.people import SAID, Person, Right
 from sluicegate.web.site.rendering import render
@@ -81,7 +82,9 @@ class Visit:
         self._doubt: Unavailable | None = None
         """Why nobody can tell whether the login is still valid."""
         self.session, self.person = self._who()
-        self.notice = self._notice()
+        self.is_part = "hx-request" in request.headers and "hx-boosted" not in request.headers
+        """Whether a script asks, to renew parts of a page that is open."""
+        self.notice = None if self.is_part else self._notice()
 
     def _who(self) -> tuple[Session | None, Person | None]:
         scheme, _, token = self.request.headers.get("authorization", "").partition(" ")
@@ -185,9 +188,16 @@ class Visit:
             policy=self.policy,
             tenant=self.world.tenant,
             theme=theme if (theme := self.request.cookies.get(THEME)) in THEMES else "",
+            away=self.world.away() if self.person else (),
+            outbox=[
+                (each, self.world.desk.find(each.request_ids[0], reader=each.person))
+                for each in (self.world.outbox.all(self.person.id) if self.person else ())
+            ],
             **more,
         )
         response = HTMLResponse(text, status)
+        if self.request.method == "POST":  # the address of a form is no page to reload or to go back to
+            response.headers["hx-push-url"] = "false"
         if self.notice is not None:
             response.delete_cookie(self.cookies[NOTICE], path="/")
         return response
@@ -267,6 +277,16 @@ def _reader(request: Request) -> Reader:
     return reader_of(chosen, request.headers.get("accept-language", ""), zone)
 
 
+def _unsent(visit: Visit, status: HTTPStatus, error: SluicegateError) -> Response:
+    """A reviewer's form has failed: give back what they typed, and the way to where they were."""
+    try:
+        typed, names = visit.field("reason") or visit.field("note"), visit.form.get("id", [])
+    except Refusal:
+        typed, names = "", []
+    back = words.address([visit.place("request_id")] if "request_id" in visit.request.path_params else names)
+    return visit.page("unsent.html", status=status, message=str(error), code=int(status), typed=typed, back=back)
+
+
 def _failed(visit: Visit, error: SluicegateError) -> Response:
     status = HTTPStatus.SERVICE_UNAVAILABLE
     if isinstance(error, Refusal):
@@ -275,6 +295,8 @@ def _failed(visit: Visit, error: SluicegateError) -> Response:
         status = HTTPStatus.BAD_REQUEST
     if visit.is_api:
         return visit.json({"error": str(error)}, status)
+    if visit.request.method == "POST" and visit.request.url.path.startswith(("/requests/", "/several", "/outbox/")):
+        return _unsent(visit, status, error)
     if status is HTTPStatus.UNAUTHORIZED:
         back = visit.request.url.path + (f"?{visit.request.url.query}" if visit.request.url.query else "")
         return visit.go(f"/login?{urlencode({'next': own_path(back)})}" if visit.request.method == "GET" else "/login")

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from sluicegate.web.access.sessions import Sessions
     from sluicegate.web.index.store import Index
     from sluicegate.web.index.titles import Titles
+    from sluicegate.web.site.outbox import Outbox
     from sluicegate.web.site.people import ActivePolicy
     from sluicegate.web.site.publishing import Publishing
 
@@ -39,6 +40,7 @@ class Desk(Protocol):
         *,
         topic: str | None = None,
         reader: str | None = None,
+        voter: str | None = None,
         count_max: int = ...,
     ) -> list[Request]: ...
     def find(self, request_id: str, keys: Any = None, *, reader: str | None = None) -> Request | None: ...
@@ -104,6 +106,9 @@ class World(msgspec.Struct, kw_only=True):
     sessions: Sessions
     logins: Logins
     devices: Devices
+    outbox: Outbox
+    away: Callable[[], tuple[str, ...]] = tuple
+    """Which of `gate`, `desk` and `kafka` are known to be away. It does not wait."""
     accounts: Accounts | None = None
     """Logins at the OIDC provider; only an enrolled page has them."""
     tenant: str = ""

@@ -1,60 +1,257 @@
-// Clocks, live updates, keyboard shortcuts, and how long a request was open. Without this script the page still works,
-// but records no viewing times.
+// Clocks, live updates, drafts, keyboard shortcuts, and how long a request was open. The page works without it.
 "use strict";
 
+{
 const RENEW_MS = 120000;
 const LISTEN_AGAIN_MS = 2000;
+const ANSWER_MS_MAX = 45000;
+const TYPING_MS = 250;
+const ARRIVED_MAX = 50;
+const DRAFTS_MAX = 50;
+const DRAFT_CHARS_MAX = 20000;
+const DRAFT_MS_MAX = 7 * 86400000;
 const $ = (selector, from = document) => from.querySelector(selector);
 const all = (selector, from = document) => [...from.querySelectorAll(selector)];
+const on = (names, listener) => names.split(" ").forEach((name) => document.addEventListener(name, listener));
+const show = (selector, yes) => $(selector)?.toggleAttribute("hidden", !yes);
+const person = () => $("#outbox")?.dataset.person;
 
-// --- time
+// Storage may be full or forbidden. Everything else must work then.
+function stored(use) {
+  try { return use(localStorage); } catch { return null; }
+}
+
+// --- time, by the server's clock
+
+let skew_ms = 0;
 
 function lasting(seconds) {
   const whole = Math.max(0, Math.floor(seconds));
   if (whole < 100) return `${whole} s`;
   if (whole < 6000) return `${Math.floor(whole / 60)} min`;
-  return whole < 259200 ? `${Math.floor(whole / 3600)} h` : `${Math.floor(whole / 86400)} days`;
+  return whole < 259200 ? `${Math.floor(whole / 3600)} h` : $("#outbox").dataset.days.replace("{count}", Math.floor(whole / 86400));
 }
 
 function tick() {
+  const now = Date.now() + skew_ms;
   for (const clock of all("[data-until]")) {
     const until = Number(clock.dataset.until), from = Number(clock.dataset.from);
-    const left = Math.max(0, until - Date.now()), share = Math.min(1, left / Math.max(1, until - from));
+    const left = Math.max(0, until - now), share = Math.min(1, left / Math.max(1, until - from));
     $(".time", clock).textContent = lasting(left / 1000);
     $(".rest", clock).setAttribute("stroke-dasharray", `${Math.round(share * 100)} 100`);
     clock.classList.toggle("urgent", share < 0.2 || left < 120000);
   }
+  for (const clock of all("[data-due]")) clock.textContent = lasting((clock.dataset.due - now) / 1000);
+  for (const said of all("[data-after]")) said.hidden = now < Number(said.dataset.after);
 }
 
-// --- connection and live updates
+// --- the connection
 
 let source = null;
 
-function connected(yes) {
-  const said = $("#offline");
-  if (said) said.hidden = yes;
-}
-
 function listen() {
-  if (source || document.hidden || !$(".who")) return;
+  if (source || document.hidden || !person()) return;
   source = new EventSource("/events");
-  source.addEventListener("open", () => connected(true));
-  source.addEventListener("changed", () => htmx.trigger(document.body, "desk-changed"));
+  source.addEventListener("changed", () => { htmx.trigger(document.body, "desk-changed"); renew(); });
   source.addEventListener("error", () => {
-    connected(false);
     hush();
+    renew(); // finds out whether the line or the login is gone
     setTimeout(listen, LISTEN_AGAIN_MS);
   });
 }
 
 // A browser opens at most six connections to one host, so a hidden tab must not keep one.
 function hush() {
-  if (source) source.close();
+  source?.close();
   source = null;
 }
 
-addEventListener("offline", () => { connected(false); hush(); });
+addEventListener("offline", () => { show("#offline", true); hush(); });
 addEventListener("online", listen);
+
+// --- live updates: each part with `data-live` is renewed from the address in `data-source`
+
+let renewing = false, again = false, searching = false, newest = null;
+const sourcePath = () => $("[data-source]")?.dataset.source ?? "/outbox";
+
+// One call at a time, so that they neither pile up on a slow line nor overtake each other.
+async function renew() {
+  again = renewing;
+  if (renewing || !person()) return;
+  renewing = true;
+  const path = sourcePath(), main = $("main");
+  let answer, text;
+  try {
+    answer = await fetch(path, { headers: { "hx-request": "true" }, redirect: "manual", signal: AbortSignal.timeout(ANSWER_MS_MAX) });
+    text = await answer.text();
+  } catch { answer = null; }
+  renewing = false;
+  const cut = !answer || answer.status >= 500 || !navigator.onLine;
+  show("#offline", cut);
+  if (cut && source) { hush(); setTimeout(listen, LISTEN_AGAIN_MS); }
+  if (!cut && main.isConnected && path === sourcePath()) take(new DOMParser().parseFromString(text, "text/html"));
+  if (again) renew();
+}
+
+// What a part says, without what the clocks change.
+function gist(part) {
+  const copy = part.cloneNode(true);
+  for (const clock of all("[data-until], [data-due], [data-after], time", copy)) clock.textContent = Object.values(clock.dataset);
+  return copy.textContent + all("[id], [href]", copy).map((each) => each.id + each.getAttribute("href"));
+}
+
+function fill(part, from) {
+  const focused = part.contains(document.activeElement) && document.activeElement.id;
+  part.replaceChildren(...from.cloneNode(true).childNodes);
+  htmx.process(part);
+  if (focused) (document.getElementById(focused) ?? $("#next") ?? $("main")).focus({ preventScroll: true });
+}
+
+function take(page) {
+  const told = $("#outbox", page)?.dataset;
+  show("#logged-out", told?.person !== person());
+  if (told?.person !== person()) return;
+  for (const field of all("[name=token]")) field.value = told.token; // they may have logged in again elsewhere
+  for (const part of all("[data-live]")) {
+    const now = page.getElementById(part.id);
+    if (now && gist(now) !== gist(part)) fill(part, now);
+  }
+  if ($("#queue") && $("#queue", page)) takeQueue(page);
+  else if (searching) location.assign(sourcePath()); // that page says what is wrong with the search
+  speak();
+  tick();
+}
+
+// Says new messages to screen readers once, not at each step of their countdown.
+let spoken = [];
+
+function speak() {
+  const messages = all("#outbox p"), news = messages.filter((each) => !spoken.includes(gist(each)));
+  if (news.length) $("#spoken").textContent = news.map((each) => each.textContent).join(" ");
+  spoken = messages.map(gist);
+}
+
+// Rows never move while somebody may be aiming at one. A finger gives no warning, so there they never move by themselves.
+function takeQueue(page) {
+  const queue = $("#queue"), rows = all(".line", queue);
+  newest = page;
+  document.title = page.title;
+  if (gist(queue) === gist($("#queue", page)) && !$("[data-gone]", queue) && !searching) return show("#changed", false);
+  const used = queue.matches(":hover, :focus-within") || queue.closest("form") || scrollY > 0 || matchMedia("(pointer: coarse)").matches;
+  if (searching || !used || !rows.length) return showQueue();
+  for (const row of rows) {
+    if (page.getElementById(row.id)) delete row.dataset.gone; else row.dataset.gone = queue.dataset.gone;
+  }
+  const arrived = $("#arrived ol");
+  for (const row of all(".line", page)) {
+    if (arrived?.children.length < ARRIVED_MAX && !document.getElementById(row.id)) arrived.append(row.cloneNode(true));
+  }
+  show("#arrived", arrived?.children.length);
+  show("#changed", true);
+}
+
+function showQueue() {
+  const ticked = all("#queue :checked").map((box) => box.value);
+  for (const part of ["#headline", "#queue"]) fill($(part), $(part, newest));
+  for (const box of all("#queue [name=id]")) box.checked = ticked.includes(box.value);
+  if (document.activeElement.id === "changed") $("#queue .name")?.focus();
+  show("#changed", searching = false);
+}
+
+let typing = 0;
+
+on("input submit", (event) => {
+  const form = $("#queue") && event.target.closest("#filters");
+  if (!form) return;
+  event.preventDefault();
+  clearTimeout(typing);
+  typing = setTimeout(() => {
+    if (!form.isConnected) return;
+    history.replaceState(history.state, "", $("#queue").dataset.source = `/?${new URLSearchParams(new FormData(form))}`);
+    searching = true;
+    renew();
+  }, TYPING_MS);
+});
+
+// --- forms: if no answer comes, the page stays as it is and says so
+
+const posts = (event) => event.detail.requestConfig?.verb === "post";
+
+function waiting(yes, failed = false) {
+  show("#busy", yes);
+  show("#no-answer", failed);
+}
+
+on("htmx:configRequest", (event) => {
+  event.detail.timeout = ANSWER_MS_MAX;
+  delete event.detail.parameters.opened_ms; // `left` reports a better time
+});
+on("htmx:beforeRequest", (event) => {
+  if (!navigator.onLine) { event.preventDefault(); show("#offline", true); }
+  else if (posts(event)) waiting(true);
+});
+on("htmx:beforeSwap", (event) => {
+  const { xhr, requestConfig } = event.detail, form = requestConfig.elt;
+  if (!posts(event)) return;
+  if (xhr.status === 401) show("#logged-out", true);
+  const foreign = xhr.status >= 500 && !xhr.responseText.includes('id="main"'); // such as the page of a proxy
+  if (xhr.status === 401 || foreign) event.detail.shouldSwap = false;
+  else if (xhr.status === 200 && form.dataset.draft) stored((store) => store.removeItem(draftKey(form)));
+  waiting(false, foreign);
+});
+on("htmx:sendError htmx:timeout", (event) => { if (posts(event)) waiting(false, true); });
+
+on("submit", async (event) => {
+  const form = event.target;
+  if (form.matches("[action='/logout']")) dropDrafts((key) => key.startsWith(`draft/${person()}/`));
+  if (!form.closest("#outbox")) return;
+  event.preventDefault();
+  waiting(true);
+  const how = { method: "POST", body: new URLSearchParams(new FormData(form)), redirect: "manual" };
+  const answer = await fetch(form.action, { ...how, signal: AbortSignal.timeout(ANSWER_MS_MAX) }).catch(() => null);
+  waiting(false, !answer);
+  if (!answer) return;
+  if (answer.type !== "opaqueredirect") document.body.appendChild(form).submit(); // that page says why not
+  else if (form.dataset.then) location.assign(form.dataset.then);
+  else renew();
+});
+
+// --- drafts: what was changed in a form with `data-draft="REQUEST/FORM"`
+
+const draftKey = (form) => `draft/${person()}/${form.dataset.draft}`;
+const draft = (key) => stored((store) => JSON.parse(store.getItem(key)));
+// That somebody has read a request is never filled in for them.
+const fieldsOf = (form) => all("textarea, select, input[name]:not([type=hidden], [name=id])", form);
+const slot = (field) => field.type === "checkbox" ? [`${field.name}=${field.value}`, "checked"] : [field.name, "value"];
+
+function dropDrafts(unwanted) {
+  const keys = stored((store) => Object.keys(store).filter((key) => key.startsWith("draft/"))) ?? [];
+  const aged = keys.map((key) => [key, Date.now() - (draft(key)?.at ?? 0)]).sort((a, b) => a[1] - b[1]);
+  aged.forEach(([key, age], place) => {
+    if (place >= DRAFTS_MAX || age > DRAFT_MS_MAX || unwanted?.(key)) localStorage.removeItem(key);
+  });
+}
+
+on("input", (event) => {
+  const form = event.target.closest("[data-draft]");
+  if (!form) return;
+  const values = Object.fromEntries(fieldsOf(form).map((field) => [slot(field)[0], field[slot(field)[1]]]));
+  const text = JSON.stringify({ at: Date.now(), values });
+  const saved = text.length <= DRAFT_CHARS_MAX && stored((store) => { store.setItem(draftKey(form), text); return true; });
+  show("#not-saved", !saved);
+});
+
+function restore(form) {
+  const values = draft(draftKey(form))?.values ?? {};
+  for (const field of fieldsOf(form)) {
+    const [name, property] = slot(field);
+    if (!(name in values) || field[property] === values[name]) continue;
+    field[property] = values[name];
+    field.closest("details")?.setAttribute("open", ""); // nothing is sent that is out of sight
+  }
+}
+
+addEventListener("storage", (event) => all("[data-draft]").filter((form) => draftKey(form) === event.key).forEach(restore));
 
 // --- how long a request was open; its claim is renewed meanwhile
 
@@ -63,11 +260,12 @@ let look = null;
 function send(path, fields) {
   const token = $(".who input[name=token]");
   if (!token) return;
-  navigator.sendBeacon(path, new URLSearchParams({ token: token.value, ...fields }));
+  const body = new URLSearchParams({ token: token.value, ...fields });
+  fetch(path, { method: "POST", body, headers: { "hx-request": "true" }, keepalive: true, redirect: "manual" }).catch(() => {});
 }
 
 function seeing() {
-  const shown = $("[data-look]"), path = shown ? shown.dataset.look : null;
+  const path = $("[data-look]")?.dataset.look;
   if (look && look.path !== path) left();
   if (path && !look) look = { path, shown_ms: 0, since: document.hidden ? 0 : performance.now() };
 }
@@ -90,58 +288,96 @@ setInterval(() => {
   if (held && !document.hidden) send(held.dataset.renew, {});
 }, RENEW_MS);
 
-addEventListener("pagehide", left);
-document.addEventListener("visibilitychange", () => {
+addEventListener("pagehide", () => { left(); hush(); });
+addEventListener("pageshow", (event) => { if (event.persisted) location.reload(); });
+on("visibilitychange", () => {
   paused(document.hidden);
-  if (document.hidden) hush(); else { listen(); htmx.trigger(document.body, "desk-changed"); }
+  if (document.hidden) hush(); else listen();
 });
 
-// --- keys
+// --- keys: `data-key` presses an element, `data-reach` moves to it, `data-go` follows a `g`
+
+const ROW = ".item, main article, main tbody tr, [data-row]";
+const seen = (selector, from) => all(selector, from).filter((each) => each.getClientRects().length);
+const keysOn = () => stored((store) => store.getItem("keys")) !== "off";
+let going = false;
 
 function move(step) {
-  const lines = all(".line h3 a"), at = lines.indexOf(document.activeElement);
-  const next = lines[at < 0 ? (step > 0 ? 0 : lines.length - 1) : at + step];
-  if (next) { next.focus(); next.closest(".line").scrollIntoView({ block: "nearest" }); }
+  const entry = (row) => $("a.name", row) ?? $("a, summary", row);
+  const rows = seen(ROW).filter(entry), at = rows.indexOf(document.activeElement.closest(ROW));
+  const next = rows[at < 0 ? (step > 0 ? 0 : rows.length - 1) : at + step];
+  if (next) { next.scrollIntoView({ block: "nearest" }); entry(next).focus(); }
 }
 
-function reach(selector) {
-  const found = $(selector);
-  if (!found) return;
-  const folded = found.closest("details");
-  if (folded) folded.open = true;
-  found.focus();
-  found.scrollIntoView({ block: "center" });
+function reach(found) {
+  found?.closest("details")?.setAttribute("open", "");
+  found?.focus();
 }
 
 const KEYS = {
   j: () => move(1),
   k: () => move(-1),
-  a: () => reach("#approve:not(:disabled)"),
-  d: () => reach($("#reason") && !$("#reason").value ? "#reason" : "#deny"),
-  e: () => reach("#escalate"),
-  u: () => { const home = $(".mark"); if (home) home.click(); },
-  "?": () => { const keys = $("#keys"); if (keys && !keys.open) keys.showModal(); },
+  x: () => { const box = document.activeElement.closest(ROW)?.querySelector("[name=id]"); reach(box); box?.click(); },
+  d: () => reach($("#reason")?.value ? $("#deny") : $("#reason")),
+  g: () => { going = true; },
+  u: () => location.assign("/"),
+  "/": () => reach($("main [type=search]")),
 };
 
-document.addEventListener("keydown", (event) => {
-  if (event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input, select, textarea, dialog")) return;
-  const action = KEYS[event.key];
+function actionOf(key, afterG) {
+  const named = (name) => `[data-${name}="${CSS.escape(key)}"]`, page = $(named("go"));
+  if (afterG) return page && (() => location.assign(page.dataset.to));
+  const row = document.activeElement.closest(ROW) ?? document;
+  const pressed = seen(named("key"), row)[0] ?? seen(named("key"))[0], reached = $(named("reach"));
+  return pressed ? () => pressed.click() : reached ? () => reach(reached) : KEYS[key];
+}
+
+on("keydown", (event) => {
+  const afterG = going, field = event.target.closest("input:not([type=checkbox]), select, textarea");
+  going = false;
+  if (event.ctrlKey || event.metaKey || event.altKey || event.isComposing || $("dialog[open]") || !person() || !keysOn()) return;
+  if (event.repeat && !"jk".includes(event.key)) return;
+  const action = field ? event.key === "Escape" && (() => field.blur()) : actionOf(event.key, afterG);
   if (action) { event.preventDefault(); action(); }
 });
 
-// --- every new page, and every reloaded part
+on("click", (event) => {
+  const { target } = event;
+  if (target.id === "changed") showQueue();
+  if (target.id === "keys-on") stored((store) => store.setItem("keys", target.checked ? "on" : "off"));
+  if (target.id === "show-keys") { $("#keys-on").checked = keysOn(); $("#keys").showModal(); }
+  if (target.matches(".jump") && $("#answers")) { // brings the buttons to where the thumb is
+    event.preventDefault();
+    $("#decide").focus({ preventScroll: true });
+    $("#answers").scrollIntoView({ block: "end" });
+  }
+});
 
-function fresh() {
-  tick();
+// --- every new page
+
+let known = null;
+const trayHeight = new ResizeObserver(([{ target }]) => document.documentElement.style.setProperty("--tray", `${target.offsetHeight}px`));
+const answersSeen = new IntersectionObserver((changes) => $(".tray")?.classList.toggle("there", changes.at(-1).isIntersecting));
+
+on("DOMContentLoaded htmx:afterSwap", (event) => {
+  if (known === $("main")) return;
+  known = $("main");
+  searching = false;
   seeing();
+  const decided = all("[data-decided]").flatMap((each) => each.dataset.decided.split(" "));
+  dropDrafts((key) => decided.some((id) => key.startsWith(`draft/${person()}/${id}/`)));
+  if (!person()) return;
+  skew_ms = $("#outbox").dataset.now - Date.now();
+  all("[data-draft]").forEach(restore);
+  for (const [observer, part] of [[trayHeight, ".tray"], [answersSeen, "#answers"]]) {
+    observer.disconnect();
+    if ($(part)) observer.observe($(part));
+  }
+  if (event.type !== "DOMContentLoaded") { // after a form; a change may have been told while it was on its way
+    $("#next")?.focus({ preventScroll: true });
+    renew();
+  }
   listen();
-}
-
-document.addEventListener("DOMContentLoaded", fresh);
-document.addEventListener("htmx:load", fresh);
-document.addEventListener("htmx:sendError", () => connected(false));
-// Keep what was typed when nothing can be sent.
-document.addEventListener("htmx:beforeRequest", (event) => {
-  if (!navigator.onLine) { event.preventDefault(); connected(false); }
 });
 setInterval(tick, 1000);
+}

@@ -10,21 +10,28 @@ import msgspec
 from sluicegate.policies.rules.constraints import ConstraintType
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.schemas.errors import BadInput
+from sluicegate.web.site.language import N_, _
 
 PREFIX: Final = "limit."
 LISTED: Final = "listed"
 """The field that names the lists of a form: a browser sends nothing else for a list without a selection."""
-_UNITS: Final = {"sec": "seconds", "usd": "US dollars", "bytes": "bytes", "rows": "rows", "users": "users"}
+_UNITS: Final = {
+    "sec": N_("seconds"),
+    "usd": N_("US dollars"),
+    "bytes": N_("bytes"),
+    "rows": N_("rows"),
+    "users": N_("users"),
+}
 _LABELS: Final = {
-    "max_runtime_sec": "Maximum run time",
-    "max_amount_usd": "Maximum amount",
-    "max_affected_rows": "Maximum rows changed",
-    "max_affected_users": "Maximum users affected",
-    "max_output_bytes": "Maximum result size",
-    "network_allowlist": "Network access to",
-    "path_allowlist": "Write access to",
-    "read_only": "Read only",
-    "dry_run": "Dry run",
+    "max_runtime_sec": N_("Maximum run time"),
+    "max_amount_usd": N_("Maximum amount"),
+    "max_affected_rows": N_("Maximum rows changed"),
+    "max_affected_users": N_("Maximum users affected"),
+    "max_output_bytes": N_("Maximum result size"),
+    "network_allowlist": N_("Network access to"),
+    "path_allowlist": N_("Write access to"),
+    "read_only": N_("Read only"),
+    "dry_run": N_("Dry run"),
 }
 
 
@@ -54,8 +61,8 @@ def limits_of(
 def _limit(name: str, ceiling: Any, declared: ConstraintType, given: Mapping[str, Any] | None) -> Limit:
     return Limit(
         name=name,
-        label=_LABELS.get(name, name.replace("_", " ").capitalize()),
-        unit=_UNITS.get(name.rpartition("_")[2], ""),
+        label=_(_LABELS.get(name, name.replace("_", " ").capitalize())),
+        unit=_(_UNITS.get(name.rpartition("_")[2], "")),
         kind=declared.kind,
         ceiling=ceiling,
         upward=declared.merge in ("max", "and", "union"),
@@ -76,13 +83,14 @@ def limits_said(
             continue
         declared = policy.constraint_types.get(name)
         if declared is None:
-            raise BadInput(f"unknown limit `{name}`; reload the page")
+            raise BadInput(_("unknown limit `{name}`; reload the page", name=name))
         said[name] = _value(name, declared, values[-1].strip())
     changed = {name: value for name, value in said.items() if name not in ceiling or ceiling[name] != value}
     loose = policy.is_tighter_or_equal(changed, ceiling)
     if loose:
-        held = ", ".join(f"`{name}` is at most {ceiling.get(name, 'what its type allows')}" for name in loose)
-        raise BadInput(f"limits can only be tightened: {held}")
+        usual = _("what its type allows")
+        held = ", ".join(_("`{name}` is at most {most}", name=name, most=ceiling.get(name, usual)) for name in loose)
+        raise BadInput(_("limits can only be tightened: {limits}", limits=held))
     return changed
 
 
@@ -92,5 +100,5 @@ def _value(name: str, declared: ConstraintType, text: str) -> Any:
     try:
         number = float(text)
     except ValueError:
-        raise BadInput(f"`{text}` is not a number; enter one for `{name}`") from None
+        raise BadInput(_("`{text}` is not a number; enter one for `{name}`", text=text, name=name)) from None
     return int(number) if number.is_integer() else number
