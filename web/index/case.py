@@ -40,7 +40,7 @@ def uses_of(index: Index, job_id: str, agent: str = "", at_ms: str = "") -> list
 
 
 def case_of(index: Index, job: Job) -> Case:
-    """Raises Unavailable."""
+    """The case of a job, with at most `ROWS_MAX` rows of each table. Raises Unavailable."""
 
     def rows(sql: str) -> Rows:
         return [dict(row) for row in index.rows(f"{sql} LIMIT {ROWS_MAX}", (job.id,))]

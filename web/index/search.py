@@ -117,11 +117,12 @@ def search(
     where = [condition for name, condition in _CONDITIONS.items() if values[name] not in ("", None)]
     where += [_APPROVED[wanted.approved], "quarantined" if wanted.quarantined else "1"]
     values.update(topic=re.sub(r"[?\[]", r"[\g<0>]", wanted.topic), now_ms=now_ms)
-    for n, word in enumerate(wanted.words.split()):
-        values[f"first{n}"], values[f"marks{n}"] = titled(word)
-        values[f"word{n}"] = "%" + re.sub(r"[%_!]", r"!\g<0>", word) + "%"
-        named = " OR ".join(f"{column} LIKE :word{n} ESCAPE '!'" for column in ("job_id", "topic", "agent"))
-        where.append(f"(id >= :first{n} AND substr(:marks{n}, id - :first{n} + 1, 1) = x'01' OR {named})")
+    rarest_first = sorted(((word, *titled(word)) for word in wanted.words.split()), key=lambda each: each[2].count(1))
+    for n, (word, first, marks) in enumerate(rarest_first):
+        values.update({f"word{n}": word, f"before{n}": first - 1, f"marks{n}": marks})
+        # `instr` minds the case, as ids do, and is much faster than LIKE.
+        in_title = f"id > :before{n} AND substr(:marks{n}, id - :before{n}, 1) = x'01'" if 1 in marks else "0"
+        where.append(f"({in_title} OR instr(job_id, :word{n}) OR instr(topic, :word{n}))")
     if hidden:
         values["hidden"] = msgspec.json.encode(list(hidden)).decode()
         where.append("""id NOT IN (SELECT j.id FROM json_each(:hidden) CROSS JOIN jobs j
