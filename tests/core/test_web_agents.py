@@ -14,8 +14,13 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 import pytest
+import yaml
 from agents_world import command, level_changed, month
+from test_audits import find
+from test_trust import files, run, set_level
+from test_trust_review import ALL
 from test_web_app import HOSTILE, send
+from test_web_standing import RICH, Follower
 from web_world import Page, journal
 from world import CODEC, OPERATOR, World
 
@@ -108,6 +113,40 @@ def test_a_level_that_waits_for_the_next_job_is_shown(page: Page) -> None:
     assert shown() == (["1"], True)
     page.desk.see(level_changed(2, "demoted", 0, "safety incident", control_offset=10**9))
     assert shown() == (["0"], False)
+
+
+def test_the_page_puts_the_gates_figures_into_words(page: Page) -> None:
+    """The way to the next level in each domain, the sign-off at its end, and the estimate."""
+    levels = RICH + 'domains: {pay: ["job.pay.*"]}'
+    world = World(files(**{"levels.yaml": levels, "audit-policy.yaml": ALL}))
+    set_level(world, 1, domain="pay")
+    for number, topic in enumerate(["job.crm.read"] * 3 + ["job.pay.bill"]):
+        run(world, f"j{number}", topic)
+    find(world, "j3", "wrong", "mia")
+    find(world, "j0", "correct", "mia")
+    Follower(page.index).follow(world)
+    page.policy = ActivePolicy(
+        json.dumps({**page.policy.bundle.documents, "apprenticeship.yaml": yaml.safe_load(levels)}).replace(
+            '"1.4"', '"1"'
+        )
+    )
+    page.world.clock = lambda: world.log.clock_ms
+    text = page.browser("ken").get("/agents/deployer").text.replace("&nbsp;", " ")
+    assert re.search(
+        "(?s)About 50 %.*between 25 % and 75 %.*Level 1 waits for a sign-off.*Level 1 in pay.*"
+        "3 more successful jobs for level 2.*0 of 10.*2 more errors in a row lower it to level 0.*more than 30 %",
+        text,
+    )
+
+
+def test_an_agent_that_has_left_the_policy_keeps_its_page(page: Page) -> None:
+    """And a policy without levels shows none."""
+    page.desk.see(*History().job("j", agent="gone"))
+    documents = {name: each for name, each in page.policy.bundle.documents.items() if name != "apprenticeship.yaml"}
+    page.policy = ActivePolicy(json.dumps(documents))
+    gone, *others = (page.browser("ken").get(f"/agents{path}").text for path in ("/gone", "/deployer", ""))
+    assert "Not in the policy" in gone
+    assert all("Rosa Lindqvist" in each and "Level" not in each for each in others)
 
 
 def test_only_an_operator_with_a_reason_throws_a_switch(page: Page) -> None:
