@@ -11,12 +11,17 @@ from playwright.sync_api import Locator, Page, expect
 
 from bench.page.history import DAY_MS, History
 
-PAINTED = """() => {
-  const canvas = document.querySelector("[aria-labelledby=quarantines] canvas"), { width, height } = canvas;
-  const [r, g, b] = getComputedStyle(canvas.closest(".chart").querySelector("svg")).color.match(/\\d+/g).map(Number);
-  const all = canvas.getContext("2d").getImageData(0, 0, width, height).data;
-  return all.some((_, at) => all[at] === r && all[at + 1] === g && all[at + 2] === b);
+PAINTED = """async () => {
+  const chart = document.querySelector("[aria-labelledby=quarantines]");
+  for (let frame = 0; frame < 600; frame++) {
+    await new Promise(requestAnimationFrame);
+    const [r, g, b] = getComputedStyle(chart.querySelector("svg")).color.match(/\\d+/g).map(Number);
+    const canvas = chart.querySelector("canvas");
+    const all = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height).data;
+    if (all.some((_, at) => all[at] === r && all[at + 1] === g && all[at + 2] === b)) return true;
+  }
 }"""
+"""Waits until the line has the colour of its legend. `wait_for_function` may need `eval`, which the CSP forbids."""
 
 
 def quarantines(world: web_world.Page, page: Page) -> Locator:
@@ -26,7 +31,7 @@ def quarantines(world: web_world.Page, page: Page) -> Locator:
     for name, days in (("earlier", 3), ("later", 2)):
         world.desk.see(*history.job(name, fate="quarantined", at_ms=(now_ms // DAY_MS - days) * DAY_MS))
     page.goto(f"{address(page)}/board")
-    page.wait_for_function(PAINTED)
+    assert page.evaluate(PAINTED)
     return page.get_by_role("region", name="Quarantines")
 
 
@@ -58,7 +63,7 @@ def test_the_keyboard_reaches_a_point_and_a_live_update_leaves_it(world: web_wor
     page = shown("mei", timezone_id="UTC")
     plot = quarantines(world, page).get_by_role("slider")
     page.emulate_media(color_scheme="dark")
-    page.wait_for_function(PAINTED)
+    assert page.evaluate(PAINTED)
     plot.press("ArrowLeft")
     assert (plot.get_attribute("aria-valuetext") or "").endswith("Quarantined results 1")
     world.desk.ask("new", queue="night-shift")
@@ -79,7 +84,7 @@ def test_a_thumb_and_a_mouse_reach_a_point(world: web_world.Page, shown: Enter) 
     chart.locator(".legend a").tap()
     expect(page.locator("main .item")).to_contain_text(["earlier"])
     page.go_back()
-    page.wait_for_function(PAINTED)
+    assert page.evaluate(PAINTED)
     area.click(position={"x": area.evaluate("area => area.clientWidth / 2"), "y": 12})
     expect(page.locator("main .item")).to_contain_text(["earlier"])
 

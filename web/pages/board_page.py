@@ -107,7 +107,8 @@ def behind(visit: Visit) -> Response:
     which, of, index = visit.asked("which"), visit.asked("of"), visit.world.index
     if which not in LISTS:
         raise BadInput(_("`{name}` in the address must be one of {words}", name="which", words=", ".join(LISTS)))
-    span, page = (whole_number(visit, "from", 0), whole_number(visit, "to", visit.now_ms)), page_number(visit)
+    span = whole_number(visit, "from", visit.now_ms - 30 * 24 * HOUR_MS), whole_number(visit, "to", visit.now_ms)
+    page = page_number(visit)
     measures = Measures(index, [span], hidden_jobs(visit))
     rows = measures.requests(which, of, (page - 1) * PAGE_ROWS, PAGE_ROWS)
     (count,) = measures.count(which, of)
