@@ -179,6 +179,9 @@ def test_several_approvals_are_of_one_kind_and_none_of_tier_high(desk: Desk, ros
         rosa.approve_many(["r1", "r3"], "fine")
     assert desk.verdicts() == []
     assert [answer.status for answer in rosa.approve_many(["r1"], "fine")] == ["accepted"]
+    desk.asks("r4")
+    rosa.approve_many(["r4"], "read it", summary_only=False)
+    assert [verdict.shown_whole for verdict in desk.verdicts()] == [None, True]
 
 
 def test_approval_says_whether_all_of_it_could_be_shown(desk: Desk, rosa: Reviewer) -> None:

@@ -69,10 +69,10 @@ function hush() {
 addEventListener("offline", () => { show("#offline", true); hush(); });
 addEventListener("online", listen);
 
-// --- live updates: each part with `data-live` is renewed from the address in `data-source`
+// --- live updates: each part with `data-live` is renewed from the address in `data-live-from`
 
 let renewing = false, again = false, searching = false, newest = null;
-const sourcePath = () => $("[data-source]")?.dataset.source ?? "/outbox";
+const sourcePath = () => $("[data-live-from]")?.dataset.liveFrom ?? "/outbox";
 
 // One call at a time, so that they neither pile up on a slow line nor overtake each other.
 async function renew() {
@@ -167,7 +167,7 @@ on("input submit", (event) => {
   clearTimeout(typing);
   typing = setTimeout(() => {
     if (!form.isConnected) return;
-    history.replaceState(history.state, "", $("#queue").dataset.source = `/?${new URLSearchParams(new FormData(form))}`);
+    history.replaceState(history.state, "", $("#queue").dataset.liveFrom = `/?${new URLSearchParams(new FormData(form))}`);
     searching = true;
     renew();
   }, TYPING_MS);
