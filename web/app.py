@@ -18,10 +18,10 @@ from sluicegate.web import entrance
 from sluicegate.web.access.guard import App, Guard, name_of
 from sluicegate.web.jobs import job_page, list_page
 from sluicegate.web.live import Changes
-from sluicegate.web.pages import agent_pages, board_page, control_pages, job_pages, parts_page, people_pages
+from sluicegate.web.pages import agent_pages, board_page, control_pages, parts_page, people_pages
 from sluicegate.web.pages.interface import INTERFACE
 from sluicegate.web.phone import settings
-from sluicegate.web.policy import change_pages, editing, rules_page
+from sluicegate.web.policy import change_pages, editing, playground, rules_page
 from sluicegate.web.review import answering, queue_page, request_page, sending, several
 from sluicegate.web.site.language import _
 from sluicegate.web.site.rendering import static_file
@@ -82,8 +82,8 @@ PAGES: Final = (
     Way(method="POST", path="/policy/sign-off", answer=change_pages.sign_off, right="decide"),
     Way(method="GET", path="/control", answer=control_pages.show, right="operate"),
     Way(method="POST", path="/control", answer=control_pages.command, right="operate"),
-    Way(method="GET", path="/playground", answer=job_pages.playground),
-    Way(method="POST", path="/playground", answer=job_pages.playground),
+    Way(method="GET", path="/playground", answer=playground.show),
+    Way(method="POST", path="/playground", answer=playground.show),
 )
 
 

@@ -83,8 +83,8 @@ WITHIN: Final[dict[str, str]] = {
     "web/review": "access site",
     "web/phone": "access site",
     "web/jobs": "access index site",
-    "web/pages": "access index jobs review site",
     "web/policy": "access index site",
+    "web/pages": "access index jobs policy review site",
     "examples/demo": "",
 }
 """Which packages of its own folder a package may import. A module that stands directly in a folder may import all of

@@ -16,6 +16,7 @@ import pytest
 from policy_world import InMemory, Tenancy
 from web_world import POLICY, Page
 
+from bench.page.history import History
 from sluicegate.cli.page.impacts import Impacts
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.errors import Unavailable
@@ -190,9 +191,10 @@ def test_each_required_person_signs_off_once_and_never_the_proposer(page: Page, 
 def test_a_sign_off_is_for_the_proposal_that_was_read(page: Page, tenant: Tenancy) -> None:
     """What a proposal changes is computed, not taken from its command; and the role counts."""
     tenant.activate(tenant.files | BY_LEAD)
-    mei = Tab(page, "mei", "/policy/proposal")
+    mei, again = (Tab(page, "mei", "/policy/proposal") for _ in range(2))
     swapped = parse_bundle({**tenant.files, "bundle.yaml": BY_LEAD["bundle.yaml"] + "\ndefault: allow"})
     tenant.publish(swapped, {}, previous=tenant.policy.snapshot_name, difference=["only a typo"])
+    assert "not the change that you saw" in again.send("proposal").text
     assert (mei.send("sign-off").status, Tab(page, "ken", "/policy/proposal").send("sign-off").status) == (409, 409)
     assert ("default is now to allow" in mei.text, "a typo" in mei.text, tenant.policy.sign_off) == (True, False, None)
 
@@ -202,12 +204,13 @@ def test_the_report_names_jobs_that_would_pass_but_no_secret_verdict(page: Page,
     for job_id, word in (("job-bad", "deny"), ("job-r1", "approve")):
         tenant.submit(job_id, "job.partner.invite")
         tenant.decide(job_id, word)
+    page.index.see(History().job("job-bad", agent="deployer", amount_usd=4321))
     page.desk.look_again(page.desk.ask("r1", agent_owner="nobody"), "second", "ken", "fine")
     Tab(page, "rosa").upload({"bundle.yaml": "mode: observe"})
     reports_end()
     text = Tab(page, "rosa").text
     assert "Of 2 jobs, it would have judged 2 less strictly" in text
-    assert ("job-bad" in text, "A person denied it" in text, "job-r1" in text) == (True, True, False)
+    assert ("4,321" in text, "A person denied it" in text, "job-r1" in text) == (True, True, False)
 
 
 def test_the_report_includes_jobs_that_were_compared_with_others(tenant: Tenancy) -> None:

@@ -26,8 +26,9 @@ REPORT_MS = 90_000
 
 
 def press(page: Page, name: str) -> None:
+    """By keyboard: a report that arrives moves the buttons below it."""
     with page.expect_navigation():
-        page.get_by_role("button", name=name).click()
+        page.get_by_role("button", name=name).press("Enter")
 
 
 def upload(page: Page, name: str, text: str) -> None:

@@ -20,9 +20,10 @@ from sluicegate.policies.authoring.explain import Explanation
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.schemas.codec import converted
 from sluicegate.web.jobs import job_page, list_page
-from sluicegate.web.pages import control_pages, job_pages, people_pages
+from sluicegate.web.pages import control_pages, people_pages
 from sluicegate.web.pages.figures import Load, QueueLoad, Wait
 from sluicegate.web.pages.people_pages import DutyChange
+from sluicegate.web.policy.playground import tried
 from sluicegate.web.review import queue_page, request_page, several
 from sluicegate.web.review.actions import ACTIONS, act
 from sluicegate.web.site.visits import Refusal, Visit, Way
@@ -111,7 +112,7 @@ def _timeline(visit: Visit) -> Response:
 def _explain(visit: Visit) -> Response:
     trial = visit.taken(Trial)
     try:
-        said, _ = job_pages.tried(visit.policy.bundle, trial.rules, trial.intent, trial.facts)
+        said, _ = tried(visit.policy.bundle, trial.rules, trial.intent, trial.facts)
     except PolicyFaults as error:
         raise Refusal(HTTPStatus.UNPROCESSABLE_ENTITY, str(error)) from None
     return visit.json(said)

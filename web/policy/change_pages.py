@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Any, Final
@@ -13,6 +14,7 @@ from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.files.faults import Fault
+from sluicegate.web.index.search import Job, jobs_of
 from sluicegate.web.policy import wording
 from sluicegate.web.policy.drafts import base_of, changing
 from sluicegate.web.policy.editing import folder_of, mine, parsed, texts_of, zipped
@@ -21,9 +23,12 @@ from sluicegate.web.policy.rules_page import RULES_MAX, figures, listed
 from sluicegate.web.site import words
 from sluicegate.web.site.jobs import hidden_jobs
 from sluicegate.web.site.language import _
-from sluicegate.web.site.publishing import Change, Impact, Outcome, Proposed
+from sluicegate.web.site.publishing import Change, Impact, Outcome, Proposed, Report, Widened
 from sluicegate.web.site.visits import Notice, Refusal, Visit
 
+_JOBS: Final = """SELECT (SELECT max(jobs.id) FROM jobs WHERE agent = json_extract(value, '$[0]')
+  AND job_id = json_extract(value, '$[1]') AND at_ms <= json_extract(value, '$[2]')) FROM json_each(?) ORDER BY key"""
+JOBS_MAX: Final = 10
 REASON_CHARS_MAX: Final = 1_000
 NOTICE_CHARS_MAX: Final = 700
 """A notice travels in a cookie."""
@@ -38,7 +43,7 @@ def draft(visit: Visit, **more: Any) -> Response:
         change, faults = _checked(visit, bundle, faults)
     if change is not None and change.difference:
         # Rules can ask about payloads, so their report is only for somebody who could run the command here.
-        more |= _beside(visit, change, None if keyless else _impact(visit, change))
+        more = _beside(visit, change, None if keyless else _impact(visit, change)) | more
     return visit.page(
         "policy_draft.html",
         draft=own,
@@ -65,7 +70,7 @@ def proposal(visit: Visit, **more: Any) -> Response:
     """The policy that waits for a sign-off, wherever it was published."""
     proposed, change = visit.world.publishing.proposal(visit.me.id) or (None, None)
     if proposed is not None and change is not None:
-        more |= _beside(visit, change, _impact(visit, change))
+        more = _beside(visit, change, _impact(visit, change)) | more
         more |= {"folder": folder_of(change.after), "may_download": _may_download(visit, proposed)}
     keyless, reason = visit.world.publishing.keyless("person", visit.me.id), visit.field("reason")
     return visit.page("policy_proposal.html", proposed=proposed, change=change, keyless=keyless, reason=reason, **more)
@@ -79,18 +84,31 @@ def _beside(visit: Visit, change: Change, impact: Impact | None) -> dict[str, An
     """The rules that differ, each before and after, and what this person may see of the report."""
     old, new = ({(rule.name, rule.level): rule for rule in listed(each)} for each in (change.before, change.after))
     pairs = [(old.get(key), new.get(key)) for key in {**new, **old} if old.get(key) != new.get(key)]
-    widened = []
-    if impact is not None and impact.report is not None:
-        with suppress(Unavailable):  # then nobody knows which verdicts are secret, and no job is listed
-            hidden = hidden_jobs(visit)
-            widened = [job for job in impact.report.widened[::-1] if (job.agent_id, job.job_id) not in hidden]
-    return {
+    found: dict[str, Any] = {}
+    if visit.field("shown") not in ("", change.shown):  # a button of the report must not swap what is signed unnoticed
+        found["notice"] = Notice(_("This is not the change that you saw before. Read it again."), "bad")
+    return found | {
         "pairs": pairs[:RULES_MAX],
         "pairs_left": len(pairs[RULES_MAX:]),
         "impact": impact,
-        "widened": sorted(widened, key=lambda job: job.asked != "denied"),
+        "widened": _widened(visit, impact.report) if impact and impact.report else [],
         **figures(visit, [before for before, _after in pairs[:RULES_MAX] if before is not None]),
     }
+
+
+def _widened(visit: Visit, report: Report) -> list[tuple[Widened, Job | None]]:
+    """The newest jobs that would pass more easily, first those that a person denied; with their titles if known."""
+    try:
+        hidden = hidden_jobs(visit)
+        seen = [job for job in report.widened[::-1] if (job.agent_id, job.job_id) not in hidden]
+        first = sorted(seen, key=lambda job: job.asked != "denied")[:JOBS_MAX]
+        rows = visit.world.index.rows(_JOBS, (json.dumps([(job.agent_id, job.job_id, job.at_ms) for job in first]),))
+        jobs = jobs_of(visit.world.index, [row[0] for row in rows if row[0] is not None])
+        visit.world.titles.name(jobs)
+    except Unavailable:
+        return []  # they are still counted
+    known = {job.id: job for job in jobs}
+    return [(job, known.get(row[0])) for job, row in zip(first, rows, strict=True)]
 
 
 def publish(visit: Visit) -> Response:

@@ -12,9 +12,10 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.policies.snapshot.load import FILES_MAX, SUFFIXES, Bundle, snapshot_digest
+from sluicegate.policies.snapshot.load import FILES_MAX, SUFFIXES, Bundle
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.web.policy.files import content_of
 from sluicegate.web.site.language import _
 
 CHARS_MAX: Final = 2_000_000
@@ -56,7 +57,7 @@ class Draft(msgspec.Struct):
 
 def base_of(active: Bundle, name: str) -> str:
     """A hash of a file's content in the active policy, also if it has no such file."""
-    return snapshot_digest({"": active.documents.get(name)})
+    return hashlib.sha256(content_of(active.documents.get(name))).hexdigest()
 
 
 def _path(folder: Path, person: str) -> Path:

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final
 
+import msgspec
 import yaml
 
 from sluicegate.policies.changes.wording import canonical
@@ -18,9 +19,14 @@ from sluicegate.schemas.files.reading import read_source
 _FIRST: Final = ("version", "id", "name", "topics", "match", "decision", "reason")
 
 
+def content_of(published: Any) -> bytes:
+    """A document from the log, to compare. Its numbers are canonical already, and this is much faster than RFC 8785."""
+    return msgspec.json.encode(published, order="sorted")
+
+
 def text_of(bundle: Bundle, name: str, *known: Mapping[str, str]) -> str:
     """A text with exactly the content of a document: one of the ``known`` ones, with its comments, or a new one."""
-    content = canonical(bundle.documents[name])
+    content = content_of(bundle.documents[name])
     fitting = (texts[name] for texts in known if name in texts and _content(name, texts[name]) == content)
     return next(fitting, None) or _written(name, content)
 
@@ -28,7 +34,7 @@ def text_of(bundle: Bundle, name: str, *known: Mapping[str, str]) -> str:
 @lru_cache(maxsize=FILES_MAX + 1)
 def _content(name: str, text: str) -> bytes | None:
     source = read_source(name, text)
-    return None if source.root is None or source.faults else canonical(source.root.plain())
+    return None if source.root is None or source.faults else content_of(json.loads(canonical(source.root.plain())))
 
 
 @lru_cache(maxsize=FILES_MAX + 1)

@@ -53,6 +53,7 @@ class Widened(msgspec.Struct, frozen=True):
 
     agent_id: str
     job_id: str
+    at_ms: int
     topic: str
     before: str
     after: str

@@ -46,7 +46,7 @@ def tried(bundle: Bundle, rules: str, intent: str, facts: str) -> tuple[Explanat
     return explain(bundle, policy, asked, given), notes_on(bundle, policy, asked, given)
 
 
-def playground(visit: Visit) -> Response:
+def show(visit: Visit) -> Response:
     """Paste a rule and an intent; see the decision, which layer made it, and why."""
     posted = visit.request.method == "POST"
     rules = visit.field("rules") if posted else RULE
