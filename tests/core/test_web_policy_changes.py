@@ -131,6 +131,14 @@ def test_no_text_is_lost(page: Page) -> None:
     assert (files["a.yaml"], "refund.yaml" in files) == (STOP, False)
 
 
+def test_a_file_comes_back_if_the_login_has_ended(page: Page) -> None:
+    """It is not saved."""
+    tab = Tab(page, "rosa", "/policy/file")
+    tab.browser.cookies.clear()
+    assert (tab.send("file", name="a.yaml", text=STOP).status, STOP.strip() in tab.text) == (401, True)
+    assert ">a.yaml" not in Tab(page, "rosa").text
+
+
 def test_a_bad_upload_changes_nothing(page: Page) -> None:
     """Nor does one without the form's token."""
     tab = Tab(page, "rosa")

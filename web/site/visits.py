@@ -138,6 +138,8 @@ class Visit:
 
     @cached_property
     def _parts(self) -> tuple[dict[str, list[str]], dict[str, bytes]]:
+        if self.person is None:
+            return {}, {}  # no form that strangers may send has files
         try:
             return parts_of(self.request.headers.get("content-type", ""), self.body, FIELDS_MAX)
         except ValueError:
@@ -278,12 +280,14 @@ def _reader(request: Request) -> Reader:
 
 
 def _unsent(visit: Visit, status: HTTPStatus, error: SluicegateError) -> Response:
-    """A reviewer's form has failed: give back what they typed, and the way to where they were."""
+    """A form has failed: give back what they typed, and the way to where they were."""
     try:
-        typed, names = visit.field("reason") or visit.field("note"), visit.form.get("id", [])
+        typed, names = visit.field("reason") or visit.field("note") or visit.field("text"), visit.form.get("id", [])
     except Refusal:
         typed, names = "", []
     back = words.address([visit.place("request_id")] if "request_id" in visit.request.path_params else names)
+    if (path := visit.request.url.path).startswith("/policy/"):
+        back = "/policy/proposal" if path.endswith(("/sign-off", "/proposal")) else "/policy/draft"
     return visit.page("unsent.html", status=status, message=str(error), code=int(status), typed=typed, back=back)
 
 
@@ -295,7 +299,9 @@ def _failed(visit: Visit, error: SluicegateError) -> Response:
         status = HTTPStatus.BAD_REQUEST
     if visit.is_api:
         return visit.json({"error": str(error)}, status)
-    if visit.request.method == "POST" and visit.request.url.path.startswith(("/requests/", "/several", "/outbox/")):
+    if visit.request.method == "POST" and visit.request.url.path.startswith(
+        ("/requests/", "/several", "/outbox/", "/policy/")
+    ):
         return _unsent(visit, status, error)
     if status is HTTPStatus.UNAUTHORIZED:
         back = visit.request.url.path + (f"?{visit.request.url.query}" if visit.request.url.query else "")
