@@ -8,6 +8,21 @@ import web_world
 from browsing import Enter, address, faults_of
 from playwright.sync_api import expect
 
+from bench.page.history import tenant
+
+CONTROLS = {"link", "button", "textbox", "searchbox", "combobox", "checkbox", "radio", "spinbutton", "image"}
+STOPS_MAX = 200
+FOCUS = """() => {
+  const at = document.activeElement, name = at.outerHTML.slice(0, 90);
+  if (at === document.body || window.first === at) return "out";
+  window.first ??= at;
+  const ringed = [at, at.closest("li")].some(each => each && getComputedStyle(each).outlineStyle !== "none");
+  const seen = [...at.getClientRects()].some(box => [0.1, 0.5, 0.9].some(share =>
+    at.contains(document.elementFromPoint(box.x + box.width / 2, box.y + box.height * share))));
+  return !seen ? `covered: ${name}` : ringed || at.type === "date" ? "" : `no ring: ${name}`;
+}"""
+"""What is wrong with the focus (WCAG 2.4.7 and 2.4.11). The browser marks the parts of a date by itself."""
+
 
 def test_the_shared_pages_meet_wcag(shown: Enter, tmp_path: Path) -> None:
     """Light, dark and on a phone; in German, whose words are longer."""
@@ -27,3 +42,27 @@ def test_language_colours_and_times_are_the_readers(shown: Enter, world: web_wor
     page.get_by_role("button", name="Speichern").click()
     expect(page.get_by_role("heading", level=1)).to_have_text("Settings")
     expect(page.locator("body")).to_have_css("background-color", "rgb(17, 24, 26)")
+
+
+def test_keyboard_and_screen_reader_reach_everything(shown: Enter, world: web_world.Page) -> None:
+    """On each page the tree has one main heading and names for all controls; Tab shows where it is, and gets out."""
+    world.desk.see(*tenant(jobs=6, waiting=1, agents=2, now_ms=world.world.clock()))
+    world.desk.ask("r1")
+    page = shown("mei", viewport={"width": 640, "height": 450})  # a desktop at 200 % zoom
+    debugger, faults = page.context.new_cdp_session(page), []
+    for path in ("/", "/requests/r1", "/jobs", "/agents", "/agents/deployer", "/policy", "/board", "/me", "/settings"):
+        answer = page.goto(address(page) + path)
+        assert answer is not None
+        assert answer.ok, path
+        expect(page.get_by_role("main").get_by_role("heading", level=1)).to_have_count(1)
+        tree = [node for node in debugger.send("Accessibility.getFullAXTree")["nodes"] if not node["ignored"]]
+        controls = [node for node in tree if node["role"]["value"] in CONTROLS]
+        faults += [(path, f"no name: {node['role']['value']}") for node in controls if not node["name"]["value"]]
+        for _ in range(STOPS_MAX):
+            page.keyboard.press("Tab")
+            if (found := page.evaluate(FOCUS)) == "out":
+                break
+            faults += [(path, found)] if found else []
+        else:
+            faults.append((path, "Tab never leaves the page"))
+    assert faults == []
