@@ -50,11 +50,11 @@ class Pending:
     def title(self) -> Title | None:
         """How people see the job named; None if it has no title yet, or if that cannot be decrypted now."""
         with self._changed:
-            titled = self._fold.titled if self._fold.accepted else None
-        if titled is None or titled.title is None:
+            sealed = self._fold.title
+        if sealed is None:
             return None
         try:
-            return self._agent.titles.open([titled.title])[0]
+            return self._agent.titles.open([sealed])[0]
         except Unavailable:
             return None
 

@@ -31,6 +31,7 @@ from sluicegate.schemas.events import (
     Repeated,
     Result,
     SafetyWord,
+    Sealed,
     Titled,
 )
 from sluicegate.schemas.sealing import Keyring, NoKeyring
@@ -155,7 +156,7 @@ class JobFold:
         self._keys: Keyring = NoKeyring() if keys is None else keys
         self._opened: tuple[Result, Any, str | None] | None = None
         self._decision: Decision | None = None
-        self.titled: Titled | None = None
+        self._titled: Titled | None = None
         self._repeated: Repeated | None = None
         self._refused: Refused | None = None
         self._closed: Closed | None = None
@@ -185,7 +186,7 @@ class JobFold:
                     newer = self._decision is None or event.seq >= self._decision.seq
                     self._decision, self._held = (event, None) if newer else (self._decision, self._held)
             case Titled():
-                self.titled = event if self.titled is None or event.seq > self.titled.seq else self.titled
+                self._titled = event if self._titled is None or event.seq > self._titled.seq else self._titled
                 return False  # nobody waits for it
             case Repeated() if self._mine(event.cause):
                 self._repeated = event
@@ -237,6 +238,15 @@ class JobFold:
     def adopt_result(self, result: Result) -> None:
         """Take a `Result` found further back in the log."""
         self._result = self._result or result
+
+    @property
+    def title(self) -> Sealed | None:
+        """The encrypted title, but not that of an earlier job with the same id."""
+        titled, decision = self._titled, self._decision
+        if titled is None or not self.accepted:
+            return None
+        earlier = decision is not None and decision.seq > titled.seq and decision.job_hash != titled.job_hash
+        return None if earlier else titled.title
 
     @property
     def accepted(self) -> bool:

@@ -136,7 +136,10 @@ def evidence_of(
 
 def with_title(case: JobEvidence, reader: TitleReader) -> JobEvidence:
     """The evidence with the job's latest title, unless it has none or is erased. Raises Unavailable."""
-    sealed = next((piece.event.title for piece in reversed(case.pieces) if isinstance(piece.event, Titled)), None)
+    events = [piece.event for piece in case.of("Titled", "Decision", "Held")]
+    titles = {event.job_hash: event.title for event in events if isinstance(event, Titled)}
+    # By hash, because the id may have been used again for a job without a title.
+    sealed = titles.get(getattr(events[-1], "job_hash", "")) if events else None
     return case if sealed is None else msgspec.structs.replace(case, title=reader.open([sealed])[0])
 
 

@@ -91,6 +91,7 @@ def test_what_a_member_wrote_before_its_revocation_counts_and_nothing_after() ->
         ("gate", "", ["gate/gate"]),
         ("desk", "", ["desk/desk"]),
         ("reviewer", "ken", []),
+        ("notify", "", ["notify/notify"]),
         ("watch", "", []),
     ],
 )
@@ -100,7 +101,7 @@ def test_a_member_signs_only_for_its_own_principals(role: str, subject: str, all
     assert world.enrol(role, subject) is None
     world.say(OPERATOR, TokenChanged, scope="agent:reader", token_sha256="0" * 64)
     tried = "agent/deployer agent/reader agent/stranger agent/workflow/x agent/* pool/default pool/agent-itself"
-    names = f"{tried} gate/gate desk/desk person/ken operator/operator oversight/oversight".split()
+    names = f"{tried} gate/gate desk/desk person/ken operator/operator oversight/oversight notify/notify".split()
     assert [name for name in names if Control(world.state(), TENANT, None, {}).key(f"{name}#h")] == allowed
     world.revoke()
     assert [name for name in names if Control(world.state(), TENANT, None, {}).key(f"{name}#h")] == []

@@ -12,15 +12,18 @@ from typing import Any
 
 import msgspec
 import pytest
+from audit_world import audit_world, broken
 from erasure_world import Erasing, changed, erasing, finish, pay, quarantined
 from key_log import ledger_of
-from world import CODEC, TENANT
+from test_audits import run
+from world import CODEC, TENANT, policy_files
 
 from sluicegate.cli.audit.evidence import files_of
 from sluicegate.cli.audit.evidence_page import page_of
 from sluicegate.cli.printing.configuration import shipped_policies
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.titles import DeskTitles
+from sluicegate.clients.jobs.outcomes import Handle, JobFold
 from sluicegate.examples import play
 from sluicegate.policies.authoring.explain import explain
 from sluicegate.policies.changes.actions import action_changes
@@ -36,7 +39,7 @@ from sluicegate.processors.notify.news import Newsroom
 from sluicegate.processors.notify.titles import NewsTitles
 from sluicegate.processors.verify.evidence import evidence_of, with_title
 from sluicegate.schemas.errors import SealingError, Unavailable
-from sluicegate.schemas.events import Cause, RequestTitled, SecondReviewDrawn, Titled
+from sluicegate.schemas.events import ApprovalRequest, Cause, RequestTitled, SecondReviewDrawn, Titled
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.sealing import open_with
 from sluicegate.schemas.text.titles import UNCONFIRMED_SEC_MAX, Piece, Title, seal_title
@@ -273,3 +276,39 @@ def test_evidence_has_the_latest_title(office: Office) -> None:
     assert msgspec.json.decode(files_of(titled)["title.json"], type=Title).text == "Pay 40 to <b>"
     office.world.erase("j1")
     assert with_title(case, office.reader).title is None
+
+
+def test_audits_emergencies_and_lost_attempts_have_titles() -> None:
+    """Each kind of request that the gate opens about a job."""
+    world = audit_world(**{"actions.yaml": 'actions: [{ topics: ["*"], title: Work, facts: { amount_usd: amount } }]'})
+    run(world, "audited", "job.pay.bill", payload=b'{"amount":6000}')
+    world.submit("lost", "job.x")
+    world.start(world.grants("lost")[0])
+    world.advance(31)
+    world.advance(600)
+    broken(world)
+    titled = {event.request_id for event in world.events("approval.events", RequestTitled)}
+    kinds = {each.kind for each in world.events("approval.requests", ApprovalRequest) if each.request_id in titled}
+    assert kinds >= {"audit", "lost_attempt", "break_glass"}
+
+
+def test_an_edit_under_a_policy_without_titles_ends_the_title(office: Office) -> None:
+    """The old one would name an amount that nobody approved."""
+    pay(office.world)
+    office.world.activate(policy_files())
+    office.edit()
+    assert office.world.last("job.decisions", Titled).title is None
+
+
+def test_an_id_that_is_used_again_does_not_keep_its_title(office: Office) -> None:
+    """Neither in evidence nor in `job status`."""
+    world, fold = office.world, JobFold(Handle.of_job("deployer", "j1"))
+    pay(world, amount=999)
+    world.advance(3 * 86_400)
+    world.submit("j1", "job.crm.read")
+    for record in world.records():
+        if record.topic == "job.decisions":
+            fold.see(CODEC.decode(record.value))
+    case = evidence_of(world.records(), CODEC, TENANT, "j1")
+    assert case is not None
+    assert (with_title(case, office.reader).title, fold.title) == (None, None)
