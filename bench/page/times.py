@@ -95,6 +95,14 @@ def _paths(client: httpx2.Client, load: Load) -> dict[str, str]:
     }
 
 
+def _caught_up(client: httpx2.Client) -> bool:
+    answer = client.get("/api/jobs")
+    if answer.status_code == httpx2.codes.SERVICE_UNAVAILABLE:  # the index of the tenant before is being replaced
+        return False
+    said = answer.raise_for_status().json()
+    return bool(said["all_titles_searched"] and not said["progress"]["catching_up"])
+
+
 @contextmanager
 def _served(stage: Stage, name: str, load: Load, notes: list[str]) -> Iterator[httpx2.Client]:
     """A lead who is logged in to a page that has read all of its log."""
@@ -113,10 +121,8 @@ def _served(stage: Stage, name: str, load: Load, notes: list[str]) -> Iterator[h
     with running(settings, "web") as page:
         link = urlsplit(login_link(settings, "mei"))
         with httpx2.Client(base_url=f"http://{link.netloc}", timeout=60, trust_env=False) as client:
-            client.post("/login", data={"secret": dict(parse_qsl(link.query))["code"]})
-            while (said := client.get("/api/jobs").json())["progress"]["catching_up"] or not said[
-                "all_titles_searched"
-            ]:
+            client.post("/login", data=dict(parse_qsl(link.query)))
+            while not _caught_up(client):
                 if time.monotonic() - began > 3 * ROUND_SEC_MAX:
                     raise Unavailable("the page does not catch up; see its log")
                 time.sleep(1)

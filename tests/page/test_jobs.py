@@ -65,6 +65,7 @@ def test_a_real_job_is_found_by_its_title_until_it_is_erased(play: Settings, dep
     search = f"{address(page)}/api/jobs?words=zanzibar&outcome=withdrawn"
     until(lambda: page.request.get(search).json()["jobs"])
     until(lambda: page.request.get(f"{address(page)}/jobs/jobs-1?as=json").json()["comparison"] == "same")
+    page.mouse.move(0, 0)  # a list is not updated under the pointer
     page.goto(search.replace("/api", ""))
     page.get_by_role("link", name="Zanzibar").click()
     expect(page.locator("#job summary")).to_contain_text("raw events")
