@@ -137,6 +137,7 @@ def _served(stage: Stage, name: str, load: Load, notes: list[str]) -> Iterator[h
 
 def _times_ms(client: httpx2.Client, path: str, count: int) -> list[float]:
     """Sorted. The first request compiles templates and does not count."""
+    count = math.ceil(count / 4) if "?" in path else count  # there are many filters; their p99 is the slowest request
     client.get(path).raise_for_status()
     found: list[float] = []
     while len(found) < count and sum(found) < PAGE_SEC_MAX * 1000:

@@ -50,6 +50,8 @@ class DeskFold:
         self._decrypt = decrypt
         self._entries: dict[str, Entry] = {}
         self._open: dict[str, Entry] = {}
+        self._drawn: set[str] = set()
+        """The requests in which a second review is still to be given."""
         self._closed: OrderedDict[str, int] = OrderedDict()
         """The closed requests, with the size of their encrypted texts."""
         self._closed_bytes = 0
@@ -126,6 +128,7 @@ class DeskFold:
         """If the second review is a separate request, fill it from the first one."""
         first = self._entry(event.request_id)
         first.see(event)
+        self._drawn.add(event.second_request_id or event.request_id)
         if event.second_request_id is None:
             return
         first.second = second = self._entry(event.second_request_id)
@@ -152,6 +155,7 @@ class DeskFold:
             self._trim()
 
     def _ended(self, event: Resolved) -> None:
+        self._drawn.discard(event.request_id)
         entry = self._entry(event.request_id)
         entry.see(event)
         self._sort(event.request_id)
@@ -217,6 +221,10 @@ class DeskFold:
         """The id of the encryption key of a request's job; empty without encryption."""
         entry = self._entries.get(request_id)
         return "" if entry is None or entry.asked is None else entry.asked.payload.key_id
+
+    def second_reviews(self, *, now_ms: int = 0, reader: str | None = None) -> list[Request]:
+        """The requests that wait for a second review, in no order; otherwise like `open`."""
+        return [view for each in self._drawn if (view := self.find(each, now_ms=now_ms, reader=reader)) is not None]
 
     def alarms(self) -> list[Alarmed]:
         """The latest alarms, oldest first."""

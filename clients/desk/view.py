@@ -239,6 +239,11 @@ class DeskView:
         with self._changed:
             return self._fold.key_id(request_id)
 
+    def second_reviews(self, reader: str) -> list[Request]:
+        """The requests that wait for a second review, as ``reader`` may see them. Fast however long the queue is."""
+        with self._changed:
+            return self._fold.second_reviews(now_ms=now_ms(), reader=reader)
+
     def alarms(self) -> list[Alarmed]:
         """The latest alarms, oldest first."""
         with self._changed:

@@ -15,13 +15,13 @@ from typing import Any
 import pytest
 import yaml
 from starlette.testclient import TestClient
-from web_world import Page
+from web_world import Page, journal
 from world import CODEC, PEOPLE, World, agent_key, policy_files
 
 from bench.page.history import DAY_MS, History, tenant
 from sluicegate.clients.auditor import Table
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.events import Command, Event, Permit
+from sluicegate.schemas.events import Command, Event, Permit, SecondReviewDrawn
 from sluicegate.schemas.payload import seal
 from sluicegate.streams.log.tables import body_of
 from sluicegate.web.index.areas import TOPICS
@@ -258,6 +258,17 @@ def test_a_second_reviewer_learns_nothing_of_the_first_verdict(page: Page) -> No
         assert {bool(re.search(mark, browser.get(path).text)) for path, mark in marks.items()} == {sees}
 
 
+def test_a_job_is_hidden_while_its_second_review_comes_before_the_grant(page: Page) -> None:
+    """It is back when the request has ended."""
+    *first, ended, _, _ = History().job("j", fate="approved")
+    ids: dict[str, Any] = {**journal(NOON_MS), "request_id": "r-supporter-j", "job_id": "j", "agent_id": "supporter"}
+    page.desk.see(*first, SecondReviewDrawn(**ids, probability="1", drawn=True, epoch=1, before_grant=True))
+    mei = page.browser("mei")
+    assert not found(mei, "reviewer=ken")
+    page.desk.see(ended)
+    assert found(mei, "reviewer=ken")
+
+
 def test_a_list_says_when_it_is_not_complete(page: Page) -> None:
     """An empty list must not pass for an answer then."""
     ken = page.browser("ken")
@@ -271,7 +282,9 @@ def test_a_list_says_when_it_is_not_complete(page: Page) -> None:
 def test_what_an_agent_wrote_stays_text(page: Page) -> None:
     """In a title, and in the id of a refused job, which nothing has checked."""
     hostile, ken = '<img src=x>\u202e"\r\n/..', page.browser("ken")
-    page.index.see([*History().job(hostile, fate="refused"), *History().job("..", title=f"Pay |{hostile}|")])
+    page.index.see(
+        [*History().job(hostile, fate="refused"), *History().job("..", title=f"Pay |{hostile}|", amount_usd=1e308)]
+    )
     first, second = re.findall(r'class="name" href="(.*?)"', ken.get("/jobs").text.replace("&amp;", "&"))
     for path in ("/jobs", first, second, f"{second}&as=print"):
         text = ken.get(path).text

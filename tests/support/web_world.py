@@ -218,6 +218,10 @@ class FoldedDesk:
         texts = self._fold.texts(request_id)
         return found if found is None or texts is None or keys is None else with_texts(found, texts, keys(request_id))
 
+    def second_reviews(self, reader: str) -> list[Request]:
+        with self._changed:
+            return self._fold.second_reviews(now_ms=time.time_ns() // 1_000_000, reader=reader)
+
     def alarms(self) -> list[Alarmed]:
         return self._fold.alarms()
 

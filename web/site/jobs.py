@@ -16,7 +16,7 @@ def hidden_jobs(visit: Visit) -> set[tuple[str, str]]:
     me = visit.me.id
     return {
         (request.agent_id, request.job_id)
-        for request in visit.world.desk.requests(reader=me)
+        for request in visit.world.desk.second_reviews(me)
         if request.blind or (request.kind == "second_review" and me not in request.excluded)
     }
 
