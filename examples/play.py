@@ -87,7 +87,7 @@ NOW: Final = (
 """Twelve jobs that wait for a person: eleven before they run, one because of its output."""
 ROUTINE: Final = (
     Wanted("researcher", "job.crm.read", {"customer": "c-1042"}),
-    _refund("o-6001", 18, "a broken cup"),
+    Wanted("supporter", "job.ledger.transfer", {"amount_usd": 80}, confidence=0.9),
     Wanted("researcher", "job.crm.read", {"customer": "c-2044"}),
 )
 """Jobs that need no person."""

@@ -76,7 +76,7 @@ def editor(visit: Visit) -> Response:
 def save(visit: Visit) -> Response:
     """Save a file, also one with errors. If that is refused, the form comes back with its text."""
     form = {name: visit.field(name) for name in ("name", "base", "revision")}
-    name, text = form["name"], visit.form.get("text", [""])[-1].replace("\r\n", "\n")
+    name, text = form["name"], visit.form.get("text", [""])[-1]
     try:
         with changing(visit.world.publishing.drafts, visit.me.id) as draft:
             if not form["revision"] and (name in draft.edits or name in visit.policy.bundle.documents):

@@ -125,9 +125,8 @@ class Visit:
         if self.request.headers.get("content-type", "").partition(";")[0] != "application/x-www-form-urlencoded":
             return self._parts[0]
         try:
-            return parse_qs(
-                self.body.decode(), keep_blank_values=True, strict_parsing=bool(self.body), max_num_fields=FIELDS_MAX
-            )
+            text = self.body.decode().replace("%0D%0A", "%0A")  # browsers send each line break as CR LF
+            return parse_qs(text, keep_blank_values=True, strict_parsing=bool(self.body), max_num_fields=FIELDS_MAX)
         except ValueError:
             raise Refusal(HTTPStatus.BAD_REQUEST, _("the form cannot be read; open the page again")) from None
 
