@@ -22,7 +22,7 @@ from packaging.requirements import Requirement
 
 from sluicegate.schemas.events import EVENT_TYPES
 
-NOT_SHIPPED: Final = ("infra/typings/", "__pycache__/")
+NOT_SHIPPED: Final = ("infra/typings/", "schemas/released/", "__pycache__/")
 LOCK: Final = (ROOT / "requirements.lock").read_text()
 COPIED: Final = ("pyproject.toml", "README.md", "LICENSE")
 
@@ -81,7 +81,7 @@ def wheel(source: Path) -> Path:
 
 
 def test_the_wheel_holds_exactly_the_folders(wheel: Path) -> None:
-    """Every file of every package folder is in the wheel, but for the links of type checkers; nothing else is."""
+    """Every file of every package folder is in the wheel, but for what only checks read; nothing else is."""
     held = {name for name in zipfile.ZipFile(wheel).namelist() if ".dist-info/" not in name}
     assert held == shipped_files(), "name the missing files under [tool.setuptools.package-data]"
 

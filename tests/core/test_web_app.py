@@ -415,11 +415,6 @@ def test_the_playground_says_what_a_rule_would_do(page: Page) -> None:
     assert "line 3" in wrong.text
 
 
-def test_a_text_comes_back_as_it_was_typed(page: Page) -> None:
-    """Browsers send each line break as CR LF. The CR came back as an escape, so a second try failed."""
-    assert "a: 1\nb: 2</textarea>" in send(page, "ken", "/playground", intent="a: 1\r\nb: 2").text
-
-
 # --- the interface
 
 

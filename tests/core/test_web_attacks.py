@@ -72,3 +72,8 @@ def test_no_page_promises_limits_that_nobody_enforces(page: Page, own: bool) -> 
     page.room.rows = [["", "job.decisions", 0, 1, "Decision", "r1", "REQUIRE_APPROVAL", "", "", body]]
     request, job = (page.browser("ken").get(path).text for path in ("/requests/r1", "/jobs/job-r1"))
     assert (NOT_ENFORCED in request, NOT_ENFORCED in job, "A worker starts" not in request) == (own, own, own)
+
+
+def test_a_text_comes_back_as_it_was_typed(page: Page) -> None:
+    """Browsers send each line break as CR LF. The CR came back as an escape, so a second try failed."""
+    assert "a: 1\nb: 2</textarea>" in send(page, "ken", "/playground", intent="a: 1\r\nb: 2").text

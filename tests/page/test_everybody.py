@@ -66,3 +66,11 @@ def test_keyboard_and_screen_reader_reach_everything(shown: Enter, world: web_wo
         else:
             faults.append((path, "Tab never leaves the page"))
     assert faults == []
+
+
+def test_one_key_searches_from_any_page(shown: Enter) -> None:
+    """A page without a search of its own leads to that of the jobs."""
+    page = shown("ken")
+    page.goto(f"{address(page)}/settings")
+    page.keyboard.press("/")
+    expect(page.get_by_label("Title or id")).to_be_focused()

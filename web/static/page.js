@@ -321,7 +321,7 @@ const KEYS = {
   d: () => reach($("#reason")?.value ? $("#deny") : $("#reason")),
   g: () => { going = true; },
   u: () => location.assign("/"),
-  "/": () => $("main [type=search]") ? reach($("main [type=search]")) : location.assign("/jobs#search"),
+  "/": () => $("main [type=search]") ? reach($("main [type=search]")) : location.assign("/jobs#jobs-words"),
 };
 
 function actionOf(key, afterG) {
