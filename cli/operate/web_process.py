@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import logging
 import secrets
 import socket
@@ -70,6 +71,7 @@ def _run(settings: Settings, instance: str) -> None:
         with page_socket(settings) as listening, DeskView(settings, user=WEB, titles=titles) as view:
             view.refresh()
             view.requests()  # builds what lists show of each request, so that the first visitor does not wait for it
+            gc.freeze()  # or each full collection stalls a page while it walks through all of them
             with fed_index(settings, titles) as fed:
                 _serve(settings, listening, view, fed, control, commands, stop)
     finally:

@@ -190,17 +190,15 @@ class DeskFold:
         return [view for view in views if view is not None and queue in (None, view.queue)]
 
     def closed(
-        self, *, topic: str | None = None, now_ms: int = 0, reader: str | None = None, voter: str | None = None
+        self, *, now_ms: int = 0, reader: str | None = None, voter: str | None = None, topic: str | None = None
     ) -> Iterator[Request]:
         """The closed requests, latest first, with ``voter`` only those that they decided; otherwise like `open`."""
-        for request_id in reversed(self._closed):
-            entry = self._entries[request_id]
-            if voter is not None and voter not in [vote.person for vote in entry.votes]:
-                continue
-            if entry.asked is not None and topic in (None, entry.asked.topic):
-                view = entry.view(now_ms, reader)
-                if view is not None:
-                    yield view
+        entries: Iterator[Entry] = map(self._entries.__getitem__, reversed(self._closed))
+        if voter is not None:
+            entries = (each for each in entries for vote in each.votes if vote.person == voter)
+        if topic is not None:
+            entries = (each for each in entries if each.asked is not None and each.asked.topic == topic)
+        return filter(None, (each.view(now_ms, reader) for each in entries))
 
     def find(self, request_id: str, *, now_ms: int = 0, reader: str | None = None) -> Request | None:
         """A request, open or closed; otherwise like `open`."""

@@ -30,7 +30,7 @@ def visible(text: str) -> str:
     Otherwise terminal sequences, bidirectional or zero-width characters could change what a person reads, and invisible
     letters could carry instructions for a model past them.
     """
-    if text.isascii() and text.isprintable():
+    if text.isascii() and text.replace("\n", "").isprintable():
         return text
     inked = BLANK.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
     return "".join(

@@ -7,6 +7,7 @@ has changed. Pure.
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Mapping, Sequence
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from msgspec.structs import astuple
@@ -149,21 +150,26 @@ def offered(
             )
         # A long queue has many requests that nobody has touched, of few kinds.
         kind = _kind(request)
-        if kind not in answers:
-            answers[kind] = may_decide(terms, request, person, acting, at_ms)
-        return answers[kind]
+        answer = answers.get(kind)
+        if answer is None:
+            answer = answers[kind] = may_decide(terms, request, person, acting, at_ms)
+        return answer
+
+    def urgency(request: Offer) -> float:
+        due_ms = request.expires_at_ms
+        if request.escalates_at_ms and request.escalates_at_ms < due_ms:
+            due_ms = request.escalates_at_ms
+        return (due_ms - at_ms) / WEIGHTS[request.tier] if due_ms > at_ms else 0.0
 
     free = [request for request in requests if is_free(request)]
     # Two stable sorts: a tuple for each request would start the garbage collector, which then stalls a page.
-    free.sort(key=lambda request: request.created_at_ms)
-    return sorted(free, key=lambda request: _left_ms(request, at_ms) / WEIGHTS[request.tier])
+    free.sort(key=attrgetter("created_at_ms"))
+    return sorted(free, key=urgency)
 
 
 def _kind(offer: Offer) -> Hashable:
     """All that `may_decide` reads of a request without votes."""
-    barred = (offer.agent_owner, offer.on_behalf_of, *offer.excluded, *offer.approved_by)
-    return barred, tuple(offer.queues), tuple(offer.rules), *map(astuple, offer.thresholds)
-
-
-def _left_ms(offer: Offer, at_ms: int) -> int:
-    return max(0, min(offer.expires_at_ms, offer.escalates_at_ms or offer.expires_at_ms) - at_ms)
+    usual = offer.agent_owner, offer.on_behalf_of, tuple(offer.queues), tuple(offer.rules)
+    if offer.excluded or offer.approved_by or offer.thresholds:
+        return usual, (*offer.excluded, *offer.approved_by), *map(astuple, offer.thresholds)
+    return usual

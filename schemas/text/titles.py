@@ -39,7 +39,7 @@ class Title(msgspec.Struct, frozen=True):
     @property
     def text(self) -> str:
         """The title without any mark of what is quoted, for searching."""
-        return "".join(piece.text for piece in self.pieces)
+        return "".join([piece.text for piece in self.pieces])
 
     @property
     def line(self) -> str:

@@ -15,7 +15,7 @@ AROUND: Final = 2
 Mark = Literal["same", "new", "gone"]
 
 
-class Line(msgspec.Struct, frozen=True):
+class Line(msgspec.Struct, frozen=True, gc=False):
     """One line: in both texts, only in the new one, or only in the old one. ``number`` counts in its own text."""
 
     mark: Mark

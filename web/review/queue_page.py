@@ -28,12 +28,13 @@ def fitting(visit: Visit) -> list[Request]:
         found = [request for request in found if request.kind == kind]
     if len(words) > WORDS_MAX:
         raise BadInput(_("search for at most {most} words", most=WORDS_MAX))
-    return [each for each in found if all(map(_text(each).__contains__, words))] if words else found
+    return [each for each in found if _has(each, words)] if words else found
 
 
-def _text(request: Request) -> str:
-    parts = (request.agent_id, request.topic, request.reason, request.job_id, request.request_id, *request.risk_tags)
-    return " ".join((request.title.text, *request.title.stakes, *parts) if request.title else parts).lower()
+def _has(request: Request, words: list[str]) -> bool:
+    text = f"{request.agent_id} {request.topic} {request.reason} {request.job_id} {request.request_id}"
+    title = "" if request.title is None else f"{request.title.text} {' '.join(request.title.stakes)}"
+    return all(map(f"{text} {title} {' '.join(request.risk_tags)}".lower().__contains__, words))
 
 
 def filters(visit: Visit, **more: object) -> str:

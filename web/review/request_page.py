@@ -22,6 +22,8 @@ from sluicegate.web.site.outbox import UNDER_WAY
 from sluicegate.web.site.visits import Notice, Refusal, Visit, log
 
 SIMILAR_MAX: Final = 5
+PAST_MAX: Final = 500
+"""How many closed requests of a topic are searched for similar ones."""
 TEXT_CHARS_MAX: Final = 300_000
 """A longer text is not shown in full, so a request with one cannot be approved on the page."""
 NUMBER: Final = re.compile(r"[0-9]{1,15}")
@@ -86,7 +88,9 @@ def past(visit: Visit, request: Request) -> Past:
         same_kind = other.kind == request.kind and set(other.rules) == set(request.rules)
         return same_kind and other.request_id != request.request_id and not other.blind
 
-    similar = visit.world.desk.closed(is_similar, topic=request.topic, reader=visit.me.id, count_max=100)
+    similar = list(
+        filter(is_similar, visit.world.desk.closed(topic=request.topic, reader=visit.me.id, count_max=PAST_MAX))
+    )
     outcomes = [other.outcome for other in similar]
     last = next((other for other in similar if other.outcome == "approved"), None)
     before = None
