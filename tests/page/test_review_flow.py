@@ -15,6 +15,11 @@ from web_world import Page as World
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.web.review.sending import UNDO_MS
 
+UNCOVERED = """it => {
+    const box = it.getBoundingClientRect();
+    return it.contains(document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2));
+}"""
+
 
 @pytest.fixture(autouse=True)
 def _three_wait(world: World) -> None:
@@ -235,7 +240,8 @@ def test_one_thumb_decides_on_a_small_screen(shown: Enter, width: int, height: i
         assert box["height"] >= 44
         assert width > height or box["y"] > height * 0.4
         assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
-        page.touchscreen.tap(box["x"] + box["width"] / 2, box["y"] + box["height"] / 2)
+        assert page.locator(name).evaluate(UNCOVERED)
+        page.locator(name).tap()
     page.wait_for_url("**/r1")
 
 
