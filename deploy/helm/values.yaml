@@ -42,6 +42,7 @@ roles:
   # Its volume is the only one that cannot be made again from Kafka. Back it up.
   keys: {storage: 1Gi}
   projector: {}
+  # Its index of jobs grows with the log, and stops when less than 64 MB are free. Watch this volume.
   web: {storage: 1Gi}
   door: {replicas: 2}
   # Put `notify.yaml` into its Secret, and set `replicas: 1`.

@@ -53,6 +53,14 @@ def state(index: Index) -> tuple[int, list[str]]:
     return index.resume("log", SPANS)[PLACE], [row[0] for row in index.rows("SELECT job_id FROM jobs ORDER BY id")]
 
 
+def test_the_index_leaves_room_for_decisions(index: Index, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They are saved on the same disk, and agents decide how fast the index grows. It goes on where it stopped."""
+    monkeypatch.setattr(store, "FREE_BYTES_MIN", 2**70)
+    with pytest.raises(Unavailable, match="almost full"):
+        index.see(History().job("second"), {PLACE: 6})
+    assert state(index) == (3, ["first"])
+
+
 def test_after_a_kill_rows_and_offsets_agree(index: Index, tmp_path: Path) -> None:
     """The next page gets the same file, with every whole batch and nothing of a half one."""
     index.close()

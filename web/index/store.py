@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import logging
+import os
 import sqlite3
 import threading
 import time
@@ -23,6 +24,8 @@ HOUR_MS: Final = 3_600_000
 QUERY_SEC_MAX: Final = 2.0
 FILES_MAX: Final = 16
 """How many pages may share a run folder. Each has a file of its own."""
+FREE_BYTES_MIN: Final = 64 * 1024 * 1024
+"""The index leaves so much of its disk free: on a full one the page takes no decision, not even a denial."""
 SILENT_MS_MAX: Final = 15_000
 """After so long without an answer of Kafka, pages say that it is away."""
 BEHIND_MS_MAX: Final = 30_000
@@ -144,6 +147,9 @@ class Index:
 
     def see(self, events: Iterable[Event], offsets: Offsets | None = None) -> None:
         """Fold events and store the offsets after them: all of it, or nothing. Raises Unavailable."""
+        disk = os.fstatvfs(self._held.fileno())
+        if disk.f_bavail * disk.f_frsize < FREE_BYTES_MIN:
+            raise Unavailable(f"the disk of `{self.path}` is almost full; free some space, or make it larger")
         try:
             with self._writing, self._db as db:
                 for event in events:
