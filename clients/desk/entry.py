@@ -94,7 +94,6 @@ class Entry:
         self.title: KeptTitle | None = None
         self.edited_title: KeptTitle | None = None
         """The title as it was asked, and after a reviewer's edit."""
-        self._edited = False
         self._second_look = False
         self._queues: list[str] = []
         self._expires_at_ms = 0
@@ -253,9 +252,9 @@ class Entry:
             acting_for=event.acting_for,
             shown_whole=event.shown_whole,
             batch_id=event.batch_id,
+            edited=tuple(event.edited),
         )
         self.votes.append(vote)
-        self._edited = self._edited or bool(event.edited)
         self._still_needed = tuple(event.still_needed)
         self._claims.pop(event.approver_id, None)
         self._happened(event.at_ms, event.verdict, event.approver_id, event.reason)
@@ -273,7 +272,7 @@ class Entry:
             ends = [until_ms for until_ms in (*self._claims.values(), *self._snoozed.values()) if until_ms > now_ms]
             self._shown, self._shown_until_ms = self._view(self.asked, now_ms), min(ends, default=FOR_EVER_MS)
         # "Approved" must never stand beside the title of a payload that was approved only with changes.
-        edited = self._edited and self.ended is not None and self.ended.outcome == "approved"
+        edited = self.ended is not None and self.ended.outcome == "approved" and any(vote.edited for vote in self.votes)
         title = _opened(self.edited_title if edited else self.title)
         if self._shown.title is not title:
             self._shown = msgspec.structs.replace(self._shown, title=title)

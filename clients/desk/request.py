@@ -84,6 +84,8 @@ class Vote(msgspec.Struct, frozen=True, kw_only=True):
     acting_for: str | None = None
     shown_whole: bool | None = None
     batch_id: str | None = None
+    edited: tuple[str, ...] = ()
+    """The paths of the payload that it changed."""
 
 
 class Inquiry(msgspec.Struct, frozen=True, kw_only=True):

@@ -17,7 +17,7 @@ from test_web_app import send, token_of
 from web_world import Page, journal
 
 from sluicegate.clients.desk.request import VerdictAnswer, visible
-from sluicegate.schemas.events import DutyChanged, Fact
+from sluicegate.schemas.events import DutyChanged, Fact, Resolved, VerdictAccepted
 from sluicegate.web.review import differences
 from sluicegate.web.review.images import SIDE_MAX, image_in
 from sluicegate.web.review.payloads import IMAGES_MAX, LINES_MAX, laid_out
@@ -92,7 +92,7 @@ def test_a_killed_page_says_what_it_did_not_send(page: Page) -> None:
     page.sender.close()
     assert verdicts(page) == [("deny_many", ("r2",), "no")]
     text = page.browser("ken").get("/requests/r3").text
-    assert all(said in text for said in ("was not sent", "is not confirmed", ">fine</textarea>"))
+    assert all(said in text for said in ("was not sent", "is not confirmed", ">fine</textarea>", "edits were lost"))
 
 
 def test_a_decision_that_cannot_be_saved_is_not_taken(page: Page) -> None:
@@ -102,6 +102,18 @@ def test_a_decision_that_cannot_be_saved_is_not_taken(page: Page) -> None:
     out = page.browser().post("/requests/r1/approve", data={"reason": "my words"})
     assert [(each.status_code, "my words" in each.text) for each in (full, out)] == [(503, True), (401, True)]
     assert page.world.outbox.all() == []
+
+
+@pytest.mark.parametrize("form", [{"listed": "max_runtime_sec"}, {"edit.[": "1"}, {"edit.total_usd": "[" * 20_000}])
+def test_a_form_that_the_page_never_offered_is_refused(page: Page, form: dict[str, str]) -> None:
+    """With an error for people, and before it reaches the outbox."""
+    refund(page, 2, editable=["total_usd"])
+    assert (press(page, "/requests/r2/approve", **form).status_code, page.world.outbox.all()) == (400, [])
+
+
+def test_a_login_with_an_unreadable_address_leads_to_the_queue(page: Page) -> None:
+    """Anybody can send such a link."""
+    assert page.browser().post("/login", data={"secret": "token-ken", "next": "//["}).url.path == "/"
 
 
 def test_the_wait_for_an_undo_is_no_reading_time(page: Page) -> None:
@@ -200,6 +212,22 @@ def test_no_value_hides_behind_the_layout() -> None:
     assert fields("\U0001d173\n\u202e") == {"": ["\\u1d173", "\\u202e"]}
     for exact_only in ({"\u202e": 1, "\\u202e": 2}, "\n" * (LINES_MAX + 1), [png()] * (IMAGES_MAX + 1)):
         assert fields(exact_only) == {}
+
+
+def test_nothing_looks_unchanged_that_was_never_approved(page: Page) -> None:
+    """Not an amount that a reviewer had lowered, and not after an earlier payload that is too long to compare."""
+    browser, path = page.browser("ken"), f"/requests/{refund(page, 2)}"
+    ids: dict[str, Any] = {"request_id": "r1", "job_id": "job-r1"}
+    page.desk.see(
+        VerdictAccepted(
+            **journal(1), **ids, verdict_id="v", approver_id="mei", verdict="approve", edited=["total_usd"]
+        ),
+        Resolved(**journal(1), **ids, agent_id="supporter", outcome="approved", by="mei"),
+    )
+    assert "Compared with" not in browser.get(path).text
+    for number, payload, compared in ((3, "\n" * (LINES_MAX + 1), False), (4, None, True)):
+        page.desk.decide(refund(page, number, payload), "mei")
+        assert ("Compared with" in browser.get(path).text) == compared
 
 
 def test_only_small_still_raster_images_are_images() -> None:

@@ -225,6 +225,9 @@ def check(visit: Visit, request: Request, word: str, said: Any) -> None:
             _("limits can only be tightened; `{name}` is looser than the policy allows, or unknown", name=loose[0])
         )
     if getattr(said, "edits", None):
+        for path in said.edits:
+            if path not in request.editable:
+                raise BadInput(_("`{path}` cannot be edited in this request; reload the page", path=path))
         payload = json.loads(request.payload)
         check_edits(request.topic, payload, said.edits, lambda topic, edited: compiled.action(topic).fault(edited))
 
@@ -253,7 +256,7 @@ def _json(text: str) -> Any:
     """A value as people type it: JSON if it parses, else text."""
     try:
         return json.loads(text)
-    except ValueError:
+    except (ValueError, RecursionError):
         return text
 
 

@@ -76,6 +76,8 @@ def limits_said(
     """The limits that a form changes. Raises BadInput for looser or invalid ones."""
     said: dict[str, Any] = {}
     for name in form.get(LISTED, ()):
+        if not isinstance(ceiling.get(name, ()), list | tuple):
+            raise BadInput(_("unknown limit `{name}`; reload the page", name=name))
         said[name] = [item for item in ceiling.get(name, ()) if item in form.get(PREFIX + name, ())]
     for field, values in form.items():
         name = field.removeprefix(PREFIX)

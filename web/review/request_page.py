@@ -38,7 +38,7 @@ class Past(msgspec.Struct, frozen=True, kw_only=True):
     approved: int
     denied: int
     before: Request | None
-    """The last approved one, to compare the payload with."""
+    """The last one that was approved without edits, to compare the payload with."""
 
 
 def keys_of(visit: Visit) -> Any:
@@ -92,7 +92,9 @@ def past(visit: Visit, request: Request) -> Past:
         filter(is_similar, visit.world.desk.closed(topic=request.topic, reader=visit.me.id, count_max=PAST_MAX))
     )
     outcomes = [other.outcome for other in similar]
-    last = next((other for other in similar if other.outcome == "approved"), None)
+    # A request keeps its payload as it was asked. After an edit, that is just what was not approved.
+    unedited = (other for other in similar if not any(vote.edited for vote in other.votes))
+    last = next((other for other in unedited if other.outcome == "approved"), None)
     before = None
     if last is not None and request.kind in ("intent", "second_review"):
         before = visit.world.desk.find(last.request_id, keys_of(visit), reader=visit.me.id)

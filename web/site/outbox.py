@@ -127,8 +127,9 @@ class Outbox:
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         draft = self._folder / "draft"
         with draft.open("wb") as file:
-            # Edits are parts of a payload, which is never stored unencrypted.
-            file.write(msgspec.json.encode(replace(new, given={**new.given, "edits": {}})))
+            # Edits are parts of a payload, which is never stored unencrypted. Their paths say that there were some.
+            edits = dict.fromkeys(new.given.get("edits", ()), "")
+            file.write(msgspec.json.encode(replace(new, given={**new.given, "edits": edits})))
             file.flush()
             os.fsync(file.fileno())
         draft.replace(self._folder / f"{new.id}.json")

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import cached_property
 from http import HTTPStatus
 from typing import Any, Final, Literal
-from urllib.parse import parse_qs, unquote, urlencode, urlsplit
+from urllib.parse import parse_qs, unquote, urlencode
 
 import msgspec
 from starlette.concurrency import run_in_threadpool
@@ -227,9 +227,8 @@ class Visit:
 
 def own_path(text: str) -> str:
     """The address if it is on this site, else that of the queue."""
-    found = urlsplit(text)
     inside = text.startswith("/") and not text.startswith("//") and "\\" not in text and text.isprintable()
-    return text if inside and not found.netloc and not found.scheme else "/"
+    return text if inside else "/"
 
 
 async def body_of(request: Request) -> bytes:
