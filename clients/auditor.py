@@ -13,6 +13,7 @@ import msgspec
 
 from sluicegate.schemas.codec import converted
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.streams.contract.topics import spec_of
 from sluicegate.streams.keys.tls import audit_token, client_context, connection_to
 
 if TYPE_CHECKING:
@@ -39,6 +40,22 @@ class Table(msgspec.Struct, frozen=True):
     def dicts(self) -> list[dict[str, Any]]:
         """The rows as dictionaries."""
         return [dict(zip(self.columns, row, strict=True)) for row in self.rows]
+
+
+def checked_events(timeline: Table) -> list[dict[str, Any]]:
+    """The rows of a timeline. An event that does not belong on its topic gets the type `misplaced` and says nothing.
+
+    Only the topic proves who wrote an event: an agent can send something that looks like a verdict to `job.intents`.
+    """
+    emptied = {"type": "misplaced", "outcome": "", "by": "", "reason": "", "body": "{}"}
+    return [row if _belongs(row["type"], row["topic"]) else row | emptied for row in timeline.dicts()]
+
+
+def _belongs(kind: str, topic: str) -> bool:
+    try:
+        return kind in spec_of(topic).types
+    except KeyError:
+        return False
 
 
 class Auditor:

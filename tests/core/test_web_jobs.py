@@ -244,6 +244,19 @@ def test_a_bad_filter_is_explained_and_nothing_typed_is_lost(page: Page) -> None
     assert {ken.get(f"/jobs{path}").status_code for path in odd} == {200}
 
 
+def test_an_agent_cannot_write_into_a_story(page: Page, auditor: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    """ClickHouse copies whatever is sent to `job.intents`, also events that only the gate or the desk may write."""
+    table, path = timeline("policy"), "/jobs/policy?agent=deployer&as="
+    monkeypatch.setattr(page.room, "timeline", lambda _: table)
+    before = steps(auditor.get(f"{path}print").text)
+    body = json.dumps({"at_ms": 2**62, "queue": "q", "note": "", "output_safety_decision": "ALLOW", "classes": []})
+    for kind in ("Result", "RequestEscalated", "VerdictAccepted"):
+        table.rows.append([table.rows[0][0], "job.intents", 0, 99, kind, "deployer", "", "", "the boss", "", body, ""])
+    text = auditor.get(f"{path}print").text
+    assert (steps(text), text.count("<b>misplaced</b>"), "the boss" in text) == (before, 3, False)
+    assert auditor.get(f"{path}json").json()["comparison"] == "same"
+
+
 def test_a_second_reviewer_learns_nothing_of_the_first_verdict(page: Page) -> None:
     """Not from a list, a filter, another job's page or a download. The first reviewer and auditors see it."""
     history = History()

@@ -14,6 +14,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from sluicegate.clients.auditor import checked_events
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.web.index.case import Case, Rows
 from sluicegate.web.index.jobs import MARGIN_MS
@@ -60,7 +61,10 @@ def records_of(visit: Visit, job_id: str, agent: str, case: Case | None) -> Reco
         return Records(away=True)
     finally:
         _ASKING.release()
-    rows = [{**row, "at_ms": _ms(row["timestamp"]), "body": json.loads(row["body"] or "{}")} for row in table.dicts()]
+    rows = [
+        {**row, "at_ms": _ms(row["timestamp"]), "body": json.loads(row["body"] or "{}")}
+        for row in checked_events(table)
+    ]
     return Records(_own(rows, agent, case) if agent else rows, _ms(table.projected_to), table.truncated)
 
 

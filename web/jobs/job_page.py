@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 from starlette.responses import Response
 
+from sluicegate.clients.auditor import checked_events
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED
 from sluicegate.web.index.case import Case, case_of, uses_of
@@ -30,7 +31,7 @@ BLIND: Final = N_("This job waits for a second review. Until then, only its revi
 
 def timeline(visit: Visit, job_id: str) -> list[dict[str, Any]]:
     """Every event about jobs with this id, oldest first; only the intents for who may give a second review."""
-    rows = visit.world.auditor.timeline(job_id).dicts()
+    rows = checked_events(visit.world.auditor.timeline(job_id))
     blind = any(each == job_id for _agent, each in hidden_jobs(visit))
     return [row for row in rows if not blind or row["type"] == "Intent"]
 
