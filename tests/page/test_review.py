@@ -39,6 +39,7 @@ def send_now(page: Page, said: str) -> None:
 
 def a_request(page: Page) -> str:
     """The path of one that waits."""
+    page.goto(f"{address(page)}/?words=deployer")
     return page.locator(".line", has_text="deployer").locator(".name").first.get_attribute("href") or ""
 
 

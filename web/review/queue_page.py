@@ -14,7 +14,7 @@ from sluicegate.web.review.proposals import Groups, Proposals
 from sluicegate.web.site.language import _
 from sluicegate.web.site.visits import Notice, Visit
 
-SHOWN_MAX: Final = 50
+SHOWN_MAX: Final = 25
 """How many requests of one group are on one page."""
 WORDS_MAX: Final = 10
 FILTERS: Final = ("queue", "kind", "words")
