@@ -13,7 +13,7 @@ import msgspec
 
 from sluicegate.schemas.codec import converted
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.streams.contract.topics import spec_of
+from sluicegate.streams.contract.topics import belongs
 from sluicegate.streams.keys.tls import audit_token, client_context, connection_to
 
 if TYPE_CHECKING:
@@ -45,17 +45,10 @@ class Table(msgspec.Struct, frozen=True):
 def checked_events(timeline: Table) -> list[dict[str, Any]]:
     """The rows of a timeline. An event that does not belong on its topic gets the type `misplaced` and says nothing.
 
-    Only the topic proves who wrote an event: an agent can send something that looks like a verdict to `job.intents`.
+    Projectors before 0.2.0 stored such events as any other, also a "verdict" that an agent sent to `job.intents`.
     """
     emptied = {"type": "misplaced", "outcome": "", "by": "", "reason": "", "body": "{}"}
-    return [row if _belongs(row["type"], row["topic"]) else row | emptied for row in timeline.dicts()]
-
-
-def _belongs(kind: str, topic: str) -> bool:
-    try:
-        return kind in spec_of(topic).types
-    except KeyError:
-        return False
+    return [row if belongs(row["type"], row["topic"]) else row | emptied for row in timeline.dicts()]
 
 
 class Auditor:

@@ -11,10 +11,11 @@ import msgspec
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.topics import COPIES
+from sluicegate.streams.contract.topics import COPIES, belongs
 from sluicegate.streams.log.tables import (
     EVENT_COLUMNS,
     EVENTS,
+    MISPLACED,
     PLACE_COLUMNS,
     UNDECODABLE,
     Table,
@@ -44,6 +45,8 @@ def rows_of(record: Record, codec: Codec) -> Rows:
     except Undecodable as error:
         return Rows(_event_row(record, UNDECODABLE, {"undecodable": str(error)}))
     name = type(event).__name__
+    if not belongs(name, record.topic):
+        return Rows(_event_row(record, MISPLACED, {MISPLACED: name}))
     body = body_of(event)
     if record.topic in COPIES:
         return Rows(_event_row(record, name, body))

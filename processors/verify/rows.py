@@ -15,7 +15,7 @@ from sluicegate.processors.clickhouse.projection import EVENT_NAMES, rows_of
 from sluicegate.processors.verify.report import SCHEMA_BYTES, Report
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.engine import Position, Record
-from sluicegate.streams.contract.topics import COPIES
+from sluicegate.streams.contract.topics import COPIES, belongs
 from sluicegate.streams.log.scratch import Lists, Table, stored
 from sluicegate.streams.log.tables import EVENTS, KEPT_TOPICS, PLACE_COLUMNS, Column, tables, unsealed_body
 
@@ -69,7 +69,7 @@ class RoomVerifier:
             place = (record.topic, record.partition, record.offset)
             self._left[EVENTS, place] = None
             event = codec.decode_or_none(record.value)
-            if event is not None and record.topic not in COPIES:
+            if event is not None and record.topic not in COPIES and belongs(type(event).__name__, record.topic):
                 self._left[tables()[type(event).__name__].name, place] = None
 
     @property

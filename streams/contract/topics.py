@@ -259,6 +259,14 @@ def spec_of(name: str) -> TopicSpec:
     return spec
 
 
+def belongs(kind: str, topic: str) -> bool:
+    """Whether events of a class are written to a logical topic. Only the topic proves who wrote an event."""
+    try:
+        return kind in spec_of(topic).types
+    except KeyError:
+        return False
+
+
 def names(pools: tuple[str, ...] = (DEFAULT_POOL,)) -> list[str]:
     """All logical topic names, with those for each of these pools and each timer owner."""
     found: list[str] = []

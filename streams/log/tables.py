@@ -24,6 +24,8 @@ LOG_ENDS: Final = "log_ends"
 LOG_IDENTITY: Final = "log_identity"
 UNDECODABLE: Final = "undecodable"
 """The type of a record that is not an event; its place, key and hash are stored, too."""
+MISPLACED: Final = "misplaced"
+"""The same for an event that does not belong on its topic, such as a verdict that an agent sent as an intent."""
 KEPT_TOPICS: Final = ("control.commands", "policy.snapshots")
 """Their rows outlive the retention: a policy or a command of years ago can decide today."""
 
@@ -75,7 +77,7 @@ EVENT_COLUMNS: Final[tuple[tuple[str, str, str], ...]] = (
     ("offset", "Int64", "offset in the partition"),
     ("timestamp", "DateTime64(3, 'UTC')", "append time, by Kafka's clock"),
     ("key", "String", "the record's key as text"),
-    ("type", "LowCardinality(String)", "event class, or `undecodable`"),
+    ("type", "LowCardinality(String)", "event class, `undecodable` or `misplaced`"),
     ("job_id", "String", "the job concerned, empty if none"),
     ("agent_id", "String", "the agent concerned, empty if none"),
     ("request_id", "String", "the approval request concerned, empty if none"),

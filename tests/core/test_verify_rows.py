@@ -229,3 +229,19 @@ def test_a_row_from_before_its_schema_grew_lacks_only_what_is_new() -> None:
     assert faults("events", {}) + faults("approval_requests", {}) == []
     for table, name, blank in CELLS_BLANKED:
         assert faults(table, {name: blank}) == [f"the row in `{table}` differs from its record in `{name}`"], name
+
+
+@pytest.mark.parametrize("topic", ["job.intents", "job.starts", "approval.verdicts"])
+def test_an_event_on_a_wrong_topic_is_no_evidence(topic: str) -> None:
+    """Agents, workers and reviewers can write anything to their topics. It was stored as if the desk had said it."""
+    forged, ends = record(topic, 0, CODEC.encode(sample("Resolution"))), {(topic, 0): 1}
+    made = rows_of(forged, CODEC)
+    row = dict(zip(columns_of("events"), made.event, strict=True))
+    assert (made.table, row["type"], row["job_id"], row["request_id"]) == (None, "misplaced", "", "")
+    report = Report(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
+    verifier = RoomVerifier(CODEC, [forged], ({}, ends), ends, report)
+    verifier.take("events", [made.event])
+    verifier.finish(ends)
+    assert report.faults == []
+    verifier.take("resolutions", [(topic, 0, 0)])  # as an older projector wrote it
+    assert report.faults_count == 1
