@@ -81,6 +81,7 @@ def _paths(client: httpx2.Client, load: Load) -> dict[str, str]:
     )
     return {
         "queue": "/",
+        "queue, a search that matches all": "/?words=job",
         "request": f"/requests/{request}",
         "me": "/me",
         "jobs": "/jobs",
@@ -92,6 +93,7 @@ def _paths(client: httpx2.Client, load: Load) -> dict[str, str]:
         "agent": "/agents/supporter",
         "policy": "/policy",
         "board": "/board",
+        "board, 30 days": "/board?period=month",
     }
 
 
