@@ -45,6 +45,7 @@ PAGES: Final = (
     Way(method="GET", path="/worker.js", answer=settings.worker, right=None),
     Way(method="GET", path="/settings", answer=settings.show),
     Way(method="POST", path="/settings", answer=settings.save),
+    Way(method="POST", path="/settings/zone", answer=settings.zone, right=None),
     Way(method="POST", path="/settings/push", answer=settings.subscribe, right="decide"),
     Way(method="GET", path="/parts", answer=parts_page.show),
     Way(method="GET", path="/", answer=queue_page.show),

@@ -158,6 +158,9 @@ def _paints(client: httpx2.Client, paths: dict[str, str]) -> Iterator[str]:
         return
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=program, args=["--no-sandbox"] * (os.geteuid() == 0))
+        with browser.new_page() as first:  # the browser's own start is not the page's time
+            first.set_content("ready")
+            first.screenshot()
         for name in PAINTED:
             with browser.new_context() as context:
                 context.add_cookies([{"name": key, "value": text, "url": url} for key, text in client.cookies.items()])

@@ -18,6 +18,7 @@ import pytest
 import web_world
 from house import ROOT
 from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
+from waiting import until
 
 from sluicegate.cli.operate.web import login_link
 from sluicegate.clients.agent import Agent
@@ -138,6 +139,8 @@ def shown(world: web_world.Page, new_tab: Enter) -> Enter:
     def let_in(person: str, **how: Any) -> Page:
         page = new_tab(**how)
         page.goto(f"{world.world.web_url}/login")
+        if "timezone_id" in how:
+            until(page.context.cookies)  # the server has learnt the zone
         page.locator("[name=secret]").fill(f"token-{person}")
         return logged_in(page)
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import json
 from http import HTTPStatus
 from typing import Final
+from urllib.parse import quote
 
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 
 from sluicegate.web.access.devices import PUSH_SERVICES, Device
-from sluicegate.web.site.language import LANGUAGES, _
+from sluicegate.web.site.language import LANGUAGES, _, reader_of
 from sluicegate.web.site.rendering import render, static, static_file
-from sluicegate.web.site.visits import LANGUAGE, THEME, THEMES, Visit
+from sluicegate.web.site.visits import LANGUAGE, THEME, THEMES, ZONE, Visit
 
 YEAR_SEC: Final = 365 * 86_400
 
@@ -26,8 +27,14 @@ def save(visit: Visit) -> Response:
     """Keep language and colours in cookies; without a choice those of the device count."""
     response = visit.go("/settings")
     for cookie, value, known in ((LANGUAGE, visit.field("language"), LANGUAGES), (THEME, visit.field("theme"), THEMES)):
-        response.set_cookie(cookie, value if value in known else "", YEAR_SEC, httponly=True, samesite="lax")
+        visit.with_cookie(response, cookie, value if value in known else "", YEAR_SEC)
     return response
+
+
+def zone(visit: Visit) -> Response:
+    """Keep the browser's time zone in a cookie; an unknown one is UTC."""
+    known = str(reader_of("", "", visit.field("zone")).zone)
+    return visit.with_cookie(Response(status_code=HTTPStatus.NO_CONTENT), ZONE, quote(known, safe=""), YEAR_SEC)
 
 
 def subscribe(visit: Visit) -> Response:

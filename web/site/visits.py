@@ -221,7 +221,9 @@ class Visit:
         secure = self.request.url.scheme == "https" or (
             self.world.web_url.startswith("https:") and host not in LOOPBACK
         )
-        response.set_cookie(self.cookies[name], value, lasts_sec, httponly=True, samesite="lax", secure=secure)
+        response.set_cookie(
+            self.cookies.get(name, name), value, lasts_sec, httponly=True, samesite="lax", secure=secure
+        )
         return response
 
 
