@@ -9,6 +9,8 @@ from urllib.parse import urlsplit
 
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
+from starlette.middleware import Middleware
+from starlette.middleware.gzip import GZipMiddleware
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
@@ -35,6 +37,8 @@ STATIC_TYPES: Final = {
     ".svg": "image/svg+xml",
     ".txt": "text/plain",
 }
+_COMPRESSED: Final = Middleware(GZipMiddleware, compresslevel=5)
+"""Only for static files: the size of a compressed page could give its form token away (BREACH)."""
 PAGES: Final = (
     Way(method="GET", path="/login", answer=entrance.door, right=None),
     Way(method="POST", path="/login", answer=entrance.enter, right=None),
@@ -130,7 +134,7 @@ def make_app(world: World, changes: Changes) -> App:
         return changes.response()
 
     routes = [Route(way.path, endpoint(world, way), methods=[way.method]) for way in (*PAGES, *INTERFACE)]
-    routes += [Route("/events", events), Route("/static/{name}", _static)]
+    routes += [Route("/events", events), Route("/static/{name}", _static, middleware=[_COMPRESSED])]
     if world.clicks is not None:
         routes.append(Route("/slack/actions", _clicks(world.clicks), methods=["POST"]))
     anywhere = Way(method="GET", path="/{path:path}", answer=_nowhere, right=None)

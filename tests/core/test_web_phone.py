@@ -106,3 +106,9 @@ def test_devices_are_limited_and_end_with_their_logout(page: Page) -> None:
     assert len(page.world.devices.all()) == 1 + PER_PERSON_MAX
     browser.post("/logout", data=form)
     assert [each.endpoint for each in page.world.devices.all()] == [CHROME]
+
+
+def test_only_static_files_are_compressed(page: Page) -> None:
+    """They are most of a first visit on a slow line. Pages have secrets beside the text of agents."""
+    browser = page.browser("ken")
+    assert [browser.get(path).headers.get("content-encoding") for path in ("/static/page.css", "/")] == ["gzip", None]

@@ -61,7 +61,7 @@ def drafts(page: Page) -> Any:
 def test_decisions_flow_by_keys_and_the_last_is_undone(world: World, shown: Enter) -> None:
     """Three keys for each. Nothing is sent for ten seconds; then it is, although the tab is closed."""
     page = at(shown("ken"), "/")
-    expect(page.locator("#row-r1 h3")).to_have_text("Refund order A-1 to Acme Ltd 1,201.50 USD")
+    expect(page.locator("#row-r1 h3")).to_have_text("1,201.50 USD Refund order A-1 to Acme Ltd")
     keys(page, "n", "/r1")
     keys(page, "a Enter")
     expect(page.locator("#next")).to_be_focused()

@@ -9,8 +9,8 @@ import sqlite3
 import threading
 import time
 import zlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple
 
@@ -75,6 +75,7 @@ class Index:
         self._layout = zlib.crc32(repr([_OWN, *[(area.tables, area.version) for area in areas]]).encode()) >> 1
         self._held, self.path = _free_file(folder)
         self._writing, self._replacing = threading.RLock(), threading.Lock()
+        self._reader = threading.local()
         self._as_of_ms, self._heard_ms, self._gaps = 0, clock(), False
         self.damaged = False
         """Whether SQLite has found the file broken. `resume` replaces it."""
@@ -176,13 +177,22 @@ class Index:
     def rows(self, sql: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> list[sqlite3.Row]:
         """The result of a query. Raises Unavailable after `QUERY_SEC_MAX`, or if the file cannot be read."""
         until = time.monotonic() + QUERY_SEC_MAX
+        with self.reading() as db:
+            db.set_progress_handler(lambda: time.monotonic() > until, 500_000)
+            return db.execute(sql, values).fetchall()
+
+    @contextmanager
+    def reading(self) -> Iterator[sqlite3.Connection]:
+        """All queries of this thread in the block share a connection, which is faster. Raises as `rows`."""
         try:
-            with self._replacing:  # a connection for each query: none outlives its file, and no reader waits
-                db = sqlite3.connect(f"{self.path.as_uri()}?mode=ro", QUERY_SEC_MAX, uri=True)
-            with closing(db):
-                db.row_factory = sqlite3.Row
-                db.set_progress_handler(lambda: time.monotonic() > until, 500_000)
-                return db.execute(sql, values).fetchall()
+            with ExitStack() as stack:
+                if not hasattr(self._reader, "db"):
+                    with self._replacing:  # no connection is kept: none outlives its file, and no reader waits
+                        db = sqlite3.connect(f"{self.path.as_uri()}?mode=ro", QUERY_SEC_MAX, uri=True)
+                    db.row_factory = sqlite3.Row
+                    self._reader.db = stack.enter_context(closing(db))
+                    stack.callback(delattr, self._reader, "db")
+                yield self._reader.db
         except sqlite3.Error as error:
             raise self._failed(error) from error
 

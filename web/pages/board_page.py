@@ -96,7 +96,8 @@ def show(visit: Visit) -> Response:
     try:
         found["held_share"] = held_share(visit.world.index, visit.now_ms - 24 * HOUR_MS)
         if not visit.asked("live"):
-            found["charts"] = _charts(visit, spans(visit.now_ms, count), found["waits"])
+            with visit.world.index.reading():
+                found["charts"] = _charts(visit, spans(visit.now_ms, count), found["waits"])
     except Unavailable as error:
         found["fault"] = words.sentence(str(error))
     return visit.page("board.html", period=period, periods=PERIODS, progress=visit.world.index.progress, **found)
