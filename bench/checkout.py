@@ -31,7 +31,7 @@ def install(commit: str, folder: Path) -> float:
     subprocess.run(["tar", "-x"], cwd=folder, input=packed.stdout, check=True)  # noqa: S607
     uncached = _environment() | {"UV_NO_CACHE": "1", "PIP_NO_CACHE_DIR": "1"}
     began, words = time.perf_counter(), ["make", "install"]
-    subprocess.run(words, cwd=folder, env=uncached, stdout=sys.stderr, check=True, timeout=INSTALL_SEC_MAX)
+    subprocess.run(words, cwd=folder, env=uncached, stdout=sys.__stderr__, check=True, timeout=INSTALL_SEC_MAX)
     return time.perf_counter() - began
 
 
