@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from sluicegate.schemas.codec import from_json
+from sluicegate.web.access.files import save_json
 from sluicegate.web.access.sessions import Session, Sessions
 
 PER_PERSON_MAX: Final = 5
@@ -46,10 +47,7 @@ class Devices:
     def add(self, device: Device) -> None:
         """Remember a device, and forget this person's oldest ones beyond the limit."""
         with self._lock:
-            self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            draft = self._file(device).with_suffix(".new")
-            draft.write_bytes(msgspec.json.encode(device))
-            draft.replace(self._file(device))
+            save_json(self._file(device), device)
             others = [each for each in self.all() if each.session.person == device.session.person and each != device]
             for each in sorted(others, key=lambda each: -each.session.until_ms)[PER_PERSON_MAX - 1 :]:
                 self.remove(each)

@@ -54,28 +54,24 @@ class Pusher:
     def round(self) -> None:
         """Tell each device whose person may decide a request of which it was not told, unless they are on a break."""
         world = self._world
-        devices, policy, now_ms, requests = (
-            world.devices.all(),
-            world.policy(),
-            world.clock(),
-            cache(world.desk.requests),
-        )
+        devices, policy, now_ms = world.devices.all(), world.policy(), world.clock()
+        requests = cache(world.desk.requests)
+
+        @cache  # a person may have several devices
+        def waiting_for(person_id: str) -> frozenset[str]:
+            person, record = policy.person(person_id), world.desk.record(person_id)
+            if person is None or not person.may("decide") or record.rests_until_ms is not None:
+                return frozenset()
+            theirs = offered(policy.desk, requests(), person_id, record.acts_for, now_ms)
+            return frozenset(each.request_id for each in theirs)
+
         self._told = {each.endpoint: self._told.get(each.endpoint, _Told()) for each in devices}
         for device in devices:
             login, told = device.session, self._told[device.endpoint]
-            if now_ms > login.until_ms + LASTS_MS or login.bound not in (
-                AT_PROVIDER,
-                policy.tokens.get(login.person, ""),
-            ):
+            replaced = login.bound not in (AT_PROVIDER, policy.tokens.get(login.person, ""))
+            if replaced or now_ms > login.until_ms + LASTS_MS:
                 world.devices.remove(device)
-                continue
-            person, record = policy.person(login.person), world.desk.record(login.person)
-            works = person is not None and person.may("decide") and record.rests_until_ms is None
-            if not works or now_ms < told.at_ms + GAP_MS:
-                continue
-            theirs = offered(policy.desk, requests(), login.person, record.acts_for, now_ms)
-            waiting = frozenset(each.request_id for each in theirs)
-            if waiting - told.request_ids:
+            elif now_ms >= told.at_ms + GAP_MS and (waiting := waiting_for(login.person)) - told.request_ids:
                 self._told[device.endpoint] = _Told(now_ms, waiting if self._send(device, now_ms) else frozenset())
 
     def _send(self, device: Device, now_ms: int) -> bool:

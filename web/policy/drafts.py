@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import os
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,6 +14,7 @@ import msgspec
 from sluicegate.policies.snapshot.load import FILES_MAX, SUFFIXES, Bundle
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.web.access.files import save_json
 from sluicegate.web.policy.files import content_of
 from sluicegate.web.site.language import _
 
@@ -82,11 +82,6 @@ def changing(folder: Path, person: str) -> Iterator[Draft]:
         draft, path = draft_of(folder, person), _path(folder, person)
         yield draft
         try:
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            with path.with_suffix(".new").open("wb") as file:
-                file.write(msgspec.json.encode(draft))
-                file.flush()
-                os.fsync(file.fileno())
-            path.with_suffix(".new").replace(path)
+            save_json(path, draft)
         except OSError as error:
             raise Unavailable(_("your draft cannot be saved ({why}); try again", why=error.strerror)) from None

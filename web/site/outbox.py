@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -16,6 +15,7 @@ from msgspec.structs import replace
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.web.access.files import save_json
 from sluicegate.web.site.language import _
 
 log = logging.getLogger(__name__)
@@ -124,15 +124,9 @@ class Outbox:
             (self._folder / f"{decision_id}.json").unlink()
 
     def _write(self, new: Outgoing) -> None:
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        draft = self._folder / "draft"
-        with draft.open("wb") as file:
-            # Edits are parts of a payload, which is never stored unencrypted. Their paths say that there were some.
-            edits = dict.fromkeys(new.given.get("edits", ()), "")
-            file.write(msgspec.json.encode(replace(new, given={**new.given, "edits": edits})))
-            file.flush()
-            os.fsync(file.fileno())
-        draft.replace(self._folder / f"{new.id}.json")
+        # Edits are parts of a payload, which is never stored unencrypted. Their paths say that there were some.
+        edits = dict.fromkeys(new.given.get("edits", ()), "")
+        save_json(self._folder / f"{new.id}.json", replace(new, given={**new.given, "edits": edits}))
 
 
 def _restarted(found: Outgoing) -> Outgoing:

@@ -119,7 +119,7 @@ class Visit:
         assert self.person is not None, "a page that needs a login was reached without one"
         return self.person
 
-    @property
+    @cached_property
     def form(self) -> Mapping[str, list[str]]:
         """The fields of the form by name. Raises Refusal if it cannot be read."""
         if self.request.headers.get("content-type", "").partition(";")[0] != "application/x-www-form-urlencoded":
