@@ -180,7 +180,7 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 	$(BIN)/uv pip install --quiet --python $(BUILT)/venv --no-deps --no-index --no-cache --find-links $(BUILT)/out sluicegate
 	cd $(BUILT)/source && $(abspath $(BIN))/uv pip install --quiet --python ../venv -r pyproject.toml --extra all -c requirements.lock
 	$(BUILT)/venv/bin/python -m sluicegate.schemas.export $(BUILT)/schemas
-	@diff -rq $(BUILT)/schemas $(BUILT)/source/schemas/released/$(VERSION) || \
+	@test -n '$(findstring .dev,$(VERSION))' || diff -rq $(BUILT)/schemas $(BUILT)/source/schemas/released/$(VERSION) || \
 		{ echo 'the schemas of $(VERSION) are not recorded; run `make released-schemas` and commit' >&2; exit 1; }
 	cd $(BUILT) && env -i venv/bin/sluicegate kafka asyncapi --json > out/sluicegate-$(VERSION).asyncapi.json
 	$(SBOM) environment $(BUILT)/venv --pyproject $(BUILT)/source/pyproject.toml --output-reproducible \

@@ -56,6 +56,7 @@ BeganBy = Annotated[str, "for a job of a workflow: the agent that began the run;
 Classes = Annotated[list[str], "kinds of sensitive data found in the output, sorted; never a value"]
 Code = Annotated[str, "why, one word for machines"]
 Detail = Annotated[str, "more, for people; never payload or output"]
+Interrupted = Annotated[bool, "whether the call was cancelled, refused or deferred: no success, and no failure either"]
 ReviewRule = Annotated[str, "the output review rule that determined it"]
 
 
@@ -324,6 +325,7 @@ class Output(WorkerEvent, kw_only=True):
     output_hash: OutputHash
     output_size_bytes: Annotated[int, "size of the returned JSON, in bytes"]
     breached: Annotated[list[str], "constraints that the attempt broke or tried to break"] = []
+    interrupted: Interrupted = False
 
 
 class AttemptOpened(Journal, kw_only=True):
@@ -397,6 +399,7 @@ class Result(Journal, kw_only=True):
     request_id: RequestId | None = None
     choice: Choice | None = None
     by: Annotated[str | None, "the reviewer who chose"] = None
+    interrupted: Interrupted = False
 
 
 class Incident(Event, kw_only=True):

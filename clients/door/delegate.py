@@ -211,7 +211,7 @@ class Delegate:
         """The payload that was permitted. The job must have a ``grant``."""
         return json.loads((await self.in_thread(self._keys.open, _granted(job)[0].payload))[0])
 
-    async def report(self, job_id: str, content: bytes, *, succeeded: bool) -> Job:
+    async def report(self, job_id: str, content: bytes, *, succeeded: bool, interrupted: bool = False) -> Job:
         """Hand in the JSON that a job returned; only the first counts. Raises Declined without a permission."""
 
         def permitted(job: Job) -> bool:
@@ -228,7 +228,7 @@ class Delegate:
         terms = Terms(output_bytes_max=None if is_error else json.loads(grant.constraints).get(OUTPUT))
         done = await self.in_thread(returned, grant, content, terms)
         # An output that is only too large for the log is no failure: a model would repeat the call.
-        done = msgspec.structs.replace(done, succeeded=succeeded and not done.breaches)
+        done = msgspec.structs.replace(done, succeeded=succeeded and not done.breaches, interrupted=interrupted)
         breaches = [events.breached(grant, 1, breach, record.headers) for breach in done.breaches]
         outs = await self.in_thread(events.output, done, record.headers, [each.constraint for each in done.breaches])
         return await self._tell_outputs(job, *breaches, *outs)

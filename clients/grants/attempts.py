@@ -69,6 +69,7 @@ class Finished(msgspec.Struct, frozen=True, kw_only=True):
     content: bytes
     detail: str | None = None
     stopped: bool = False
+    interrupted: bool = False
     overran: bool = False
     breaches: tuple[Breach, ...] = ()
 
@@ -359,6 +360,7 @@ class WorkerEvents:
             derived_id("output", grant.grant_id),
             headers,
             succeeded=done.succeeded,
+            interrupted=done.interrupted,
             output=sealed,
             output_hash=hashlib.sha256(done.content).hexdigest(),
             output_size_bytes=len(done.content),

@@ -255,9 +255,9 @@ def _score(turn: Turn, event: Result, job: Job) -> None:
     """Count a finished job in its agent's trust: a destroyed output as an error, an undecided one not at all."""
     if job.violated:
         return
-    if not event.succeeded or event.choice == DESTROY:
+    if not (event.succeeded or event.interrupted) or event.choice == DESTROY:
         trust.happened(turn, "failed", job.scored, job.domain, event.job_id)
-    elif event.output is not None:
+    elif event.succeeded and event.output is not None:
         if job.labelled:  # a person approved it: that counts before the success does
             trust.happened(turn, "found_correct", job.scored, job.domain, event.job_id)
         trust.happened(turn, "succeeded", job.scored, job.domain, event.job_id)

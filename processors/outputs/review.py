@@ -52,6 +52,7 @@ class Kept(msgspec.Struct, kw_only=True):
     classes: list[str]
     redacted_details: list[RedactionDetail]
     reason: str
+    interrupted: bool = False
 
 
 class KeptOutput(msgspec.Struct):
@@ -93,7 +94,7 @@ def on_output(turn: Turn, event: Output, attempt: Attempt) -> None:
         _hold(turn, event, attempt, found)
     else:
         over(turn, event.job_id, attempt)
-        fields = _reviewed_fields(turn, event, attempt, found.review)
+        fields = _reviewed_fields(turn, event, attempt, found.review) | {"interrupted": event.interrupted}
         reason = found.review.reason if found.leaves is None else None
         turn.journal(Result, **fields, output=found.leaves, result_hash=found.result_hash, reason=reason)
 
@@ -134,6 +135,7 @@ def _hold(turn: Turn, event: Output, attempt: Attempt, found: Reviewed) -> None:
         classes=list(told.classes),
         redacted_details=list(told.redacted_details),
         reason=told.reason,
+        interrupted=event.interrupted,
     )
     attempt.phase = "held"
     runs_no_more(turn, job_id)
@@ -226,6 +228,7 @@ def on_resolution(turn: Turn, event: Resolution) -> None:
         attempt=attempt.attempt,
         topic=attempt.topic,
         succeeded=kept.succeeded,
+        interrupted=kept.interrupted,
         output_safety_decision=decision,
         rule=rule,
         original_fields_redacted=len(details),

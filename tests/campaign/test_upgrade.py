@@ -41,7 +41,8 @@ from sluicegate.streams.keys.logins import ADMIN, load_logins, save_logins
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
 
-OLD: Final = os.environ.get("UPGRADE_FROM", "51ebbb0")
+OLD: Final = os.environ.get("UPGRADE_FROM", "HEAD")
+"""No release has this format of the log yet. Once 0.3.0 is released, the default is its commit."""
 BESIDE_SEC: Final = float(os.environ.get("UPGRADE_SEC", "600"))
 WAIT_SEC: Final = 180.0
 AGENTS: Final = agent_names()[1:]

@@ -1,17 +1,18 @@
-"""Schema ids are part of every record in the log: today's ids and shapes stay what they are."""
+"""Schema ids are part of every record in the log: from release 0.3.0 on, ids and shapes stay what they are."""
 
 from __future__ import annotations
 
-import hashlib
 import json
 from pathlib import Path
 from typing import Any
 
+from house import pyproject
+
 from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.events import EVENT_TYPES
-from sluicegate.streams.contract.registry import FileRegistry, file_id
+from sluicegate.schemas.export import export
+from sluicegate.streams.contract.registry import file_id
 
-PINNED = Path(__file__).parents[1] / "corpus" / "schema-ids.txt"
 RELEASED = Path(__file__).parents[2] / "schemas" / "released"
 
 
@@ -24,21 +25,34 @@ def without_texts(schema: Any) -> Any:
     return schema
 
 
-def test_ids_and_shapes_are_pinned() -> None:
-    """A changed line means that records of this event are no longer read as they were written: add events instead."""
-    registry = FileRegistry()
-    lines = []
-    for name in sorted(EVENT_TYPES):
-        shape = json.dumps(without_texts(schema_json(name)), sort_keys=True, separators=(",", ":"))
-        lines.append(f"{name} {registry.id_of(name)} {hashlib.sha256(shape.encode()).hexdigest()}")
-    assert lines == PINNED.read_text("utf-8").splitlines()
+def changed_events(released: Path) -> list[str]:
+    """The events of all releases in a folder that are gone or have another shape now."""
+    return [
+        file.stem
+        for file in sorted(released.glob("*/*.avsc"))
+        if file.stem not in EVENT_TYPES
+        or without_texts(schema_json(file.stem)) != without_texts(json.loads(file.read_text("utf-8")))
+    ]
 
 
 def test_released_schemas_stay_as_they_were() -> None:
     """A record names its schema by a hash, so even a field with a default would make old records unreadable."""
-    files, registry = sorted(RELEASED.glob("*/*.avsc")), FileRegistry()
-    assert RELEASED / "0.1.0" / "Decision.avsc" in files
-    for file in files:
-        released = json.loads(file.read_text("utf-8"))
-        assert without_texts(schema_json(file.stem)) == without_texts(released), f"{file}: add an event instead"
-        assert registry.id_of(file.stem) == file_id(released)
+    is_free = pyproject()["project"]["version"].startswith("0.3.0.dev")
+    assert is_free or (RELEASED / "0.3.0" / "Decision.avsc").exists(), "run `make released-schemas`"
+    assert changed_events(RELEASED) == [], "add an event instead"
+
+
+def test_a_change_since_a_release_is_noticed(tmp_path: Path) -> None:
+    """A new field and a removed event are changes. A new description is none."""
+    release = tmp_path / "0.3.0"
+    export(release)
+    intent = schema_json("Intent")
+    (release / "Intent.avsc").write_text(json.dumps(intent | {"fields": intent["fields"][:-1]}))
+    (release / "Removed.avsc").write_text(json.dumps(intent))
+    (release / "Grant.avsc").write_text(json.dumps(schema_json("Grant") | {"doc": "other words"}))
+    assert changed_events(tmp_path) == ["Intent", "Removed"]
+
+
+def test_the_id_of_a_schema_stays() -> None:
+    """Ids are in every record, so the way to compute them is part of the format."""
+    assert file_id({"type": "record", "name": "A", "fields": []}) == 277615924

@@ -102,7 +102,7 @@ async def pre_tool_use(call: Call, given: ToolEvent) -> HookAnswer:
         return _denied(status.message)
     if names := ", ".join(unkept(status.constraints, options.enforces.split())):
         why = f"the call has not run: Claude Code does not enforce {names}"
-        await _report_failure(call, status.job_id, why, "ConstraintUnenforceable")
+        await _report_failure(call, status.job_id, why, "ConstraintUnenforceable", interrupted=True)
         return _denied(NOT_ACCEPTED, f"{why}; see `sluicegate hooks install --help`")
     if _digest(status.payload) == _digest(given.tool_input):
         return HookAnswer()
@@ -159,9 +159,11 @@ async def _started(call: Call, event: ToolEvent) -> Job:
     return job
 
 
-async def _report_failure(call: Call, job_id: str, message: str, kind: str = "ToolError", **more: Any) -> Job:
+async def _report_failure(
+    call: Call, job_id: str, message: str, kind: str = "ToolError", *, interrupted: bool = False, **more: Any
+) -> Job:
     error = {"type": kind, "message": message, **more}
-    return await call.jobs.report(job_id, json_bytes({"error": error}), succeeded=False)
+    return await call.jobs.report(job_id, json_bytes({"error": error}), succeeded=False, interrupted=interrupted)
 
 
 async def _reviewed(call: Call, job: Job) -> JobStatus:
@@ -243,7 +245,7 @@ async def post_tool_batch(call: Call, given: BatchEvent) -> HookAnswer:
         if (job := call.jobs.claimed(use.tool_use_id, _session(given))) is None:
             continue
         if job.phase == "running":
-            job = await _report_failure(call, job.job_id, NO_RESULT, shown=use.tool_response)
+            job = await _report_failure(call, job.job_id, NO_RESULT, interrupted=True, shown=use.tool_response)
         if job.succeeded is None or await _exposed(call, job):  # None: it ran so long that no report counted
             _stopping(answer)
     return answer
@@ -259,7 +261,7 @@ async def _close(call: Call, jobs: list[Job], *, withdraws: bool) -> HookAnswer:
     async def close(job: Job) -> None:
         with suppress(Declined):  # it has moved on
             if job.phase == "running":
-                await _report_failure(call, job.job_id, NO_RESULT)
+                await _report_failure(call, job.job_id, NO_RESULT, interrupted=True)
             elif withdraws:
                 await call.jobs.withdraw(job.job_id)
 

@@ -73,6 +73,9 @@ class Report(Wait):
     """What it returned, any JSON. For a failure: `{"error": {"type": ..., "message": ...}}`."""
     succeeded: bool = True
     """False if it ended with an error, or if you did not run it after all."""
+    interrupted: bool = False
+    """True if the user cancelled or refused the call, the framework interrupted or deferred it, or you could not keep a
+    constraint. The job has not succeeded then, and counts neither for nor against the agent."""
 
 
 class Reply(Model):

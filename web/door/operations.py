@@ -95,7 +95,8 @@ async def report_output(call: Call, given: Report) -> JobStatus:
     Give the model the `output` of the answer, never your own. Only the first report counts, so it is safe to repeat.
     """
     content = await call.jobs.in_thread(json_bytes, given.output)
-    await call.jobs.report(call.job_id, content, succeeded=given.succeeded)
+    succeeded = given.succeeded and not given.interrupted
+    await call.jobs.report(call.job_id, content, succeeded=succeeded, interrupted=given.interrupted)
     return await get_job(call, given)
 
 
