@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import json
-import math
 import os
 import random
 import re
@@ -34,9 +33,11 @@ from sluicegate.infra.properties import controller_properties, format_arguments,
 from sluicegate.schemas.errors import BadInput, LoginRefused, Unavailable
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, new_password
+from sluicegate.streams.process.idle import IdleTimeout, run_until_idle
 
 HOST: Final = "127.0.0.1"
 START_SEC_MAX: Final = 90.0
+"""How long a start may make no progress."""
 STOP_SEC_MAX: Final = guard.GRACE_SEC + 10
 LOCK_SEC_MAX: Final = 25.0
 """How long a start waits for an older broker in the same folder that is still stopping."""
@@ -246,14 +247,12 @@ class EmbeddedBroker:
         write_private(arguments, text.encode())
         try:
             command = [*self._java(java, jars), "kafka.tools.StorageTool", f"@{arguments}"]
-            answer = subprocess.run(command, capture_output=True, text=True, timeout=START_SEC_MAX, check=False)
+            exit_code, errors = run_until_idle(command, START_SEC_MAX)
         finally:
             arguments.unlink()
-        if answer.returncode != 0:
+        if exit_code != 0:
             # Its standard output shows stored keys, its errors do not.
-            raise Unavailable(
-                f"the storage of Kafka cannot be created in `{self.folder}`: {answer.stderr.strip()[-500:]}"
-            )
+            raise Unavailable(f"the storage of Kafka cannot be created in `{self.folder}`: {errors.strip()[-500:]}")
         write_private(done, cluster_id.encode())
 
     def _cluster_id(self) -> str:
@@ -291,13 +290,13 @@ class EmbeddedBroker:
 
     def _says(self, words: re.Pattern[bytes], begin: int, sec_max: float) -> bool:
         """Whether the log contains this text in time, after an offset. Raises Unavailable if the process ended."""
-        deadline = time.monotonic() + sec_max
-        while time.monotonic() < deadline:
+        timeout = IdleTimeout(sec_max)
+        while not timeout.expired([self._pid]):
             with self.log_path.open("rb") as log:
                 log.seek(begin)
                 if words.search(log.read()):
                     return True
-            self._check(math.inf)
+            self._check()
             time.sleep(_LOOK_SEC)
         return False
 
@@ -322,9 +321,9 @@ class EmbeddedBroker:
         self._pid = int(said)
 
     def _await_answer(self) -> None:
-        deadline = time.monotonic() + START_SEC_MAX
+        timeout = IdleTimeout(START_SEC_MAX)
         while not _answers(self._port):
-            self._check(deadline)
+            self._check(timeout)
             time.sleep(_LOOK_SEC)
         from confluent_kafka import KafkaError, KafkaException
         from confluent_kafka.admin import AdminClient
@@ -343,7 +342,7 @@ class EmbeddedBroker:
             }
         )
         while True:
-            self._check(deadline)
+            self._check(timeout)
             with contextlib.suppress(KafkaException):
                 if client.list_topics(timeout=1).brokers:
                     return
@@ -353,11 +352,11 @@ class EmbeddedBroker:
                     f"Kafka in `{self.folder}` refuses the password of `{ADMIN}`; restore the logins file"
                 )
 
-    def _check(self, deadline: float) -> None:
+    def _check(self, timeout: IdleTimeout | None = None) -> None:
         if not self.running:
             raise Unavailable(f"the embedded Kafka stopped while it was starting: {self._last_words()}")
-        if time.monotonic() > deadline:
-            raise Unavailable(f"the embedded Kafka did not answer within {START_SEC_MAX:g} s: {self._last_words()}")
+        if timeout is not None and timeout.expired([self._pid]):
+            raise Unavailable(f"the embedded Kafka made no progress for {START_SEC_MAX:g} s: {self._last_words()}")
 
     def _last_words(self) -> str:
         try:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 import re
 import shutil
-import subprocess
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.process.idle import run_until_idle
 
 JAVA_MAJOR_MIN: Final = 17
 _ANSWER_SEC_MAX: Final = 20
@@ -53,10 +53,8 @@ def _on_machine() -> list[Path]:
 def _ask(path: Path) -> Java | None:
     """The output of `-version`; None if the program is missing, hangs or is not Java (macOS has a stub)."""
     try:
-        answer = subprocess.run(
-            [str(path), "-version"], capture_output=True, text=True, timeout=_ANSWER_SEC_MAX, check=False
-        )
-    except (OSError, subprocess.TimeoutExpired):
+        exit_code, output = run_until_idle([str(path), "-version"], _ANSWER_SEC_MAX)
+    except OSError:
         return None
-    match = _VERSION.search(answer.stderr)
-    return Java(path, int(match[1]), match[1] + match[2]) if match and answer.returncode == 0 else None
+    match = _VERSION.search(output)
+    return Java(path, int(match[1]), match[1] + match[2]) if match and exit_code == 0 else None

@@ -20,6 +20,7 @@ import msgspec
 
 from sluicegate.infra.forks import Fork
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.process.idle import IdleTimeout
 from sluicegate.streams.process.loopback import LOOPBACK, local_url
 
 if TYPE_CHECKING:
@@ -34,7 +35,8 @@ NOTIFY: Final = "notify"
 PORT_ORDER: Final = tuple("gate outputs desk workflows watch oversight keys projector web door notify".split())
 """The first gets `metrics_port` + 1; the port itself is left to a worker. Add at the end only, so that none shifts."""
 PORTS_PER_INSTANCE: Final = 20
-READY_SEC_MAX: Final = 60.0
+READY_SEC_MAX: Final = 90.0
+"""How long a start may make no progress. Longer than a process's own limits, so that it gets a second try."""
 STOP_SEC_MAX: Final = 10.0
 """How long a process may take to stop after SIGTERM before it is killed."""
 BACKOFF_FIRST_SEC: Final = 0.5
@@ -104,9 +106,10 @@ class _Child:
 
     def announced(self) -> dict[str, Any]:
         """The report of this process; empty if there is none yet, or if the file is from an earlier process."""
+        process = self.process
         with suppress(OSError, ValueError):
             found = json.loads(self.ready_file.read_bytes())
-            if self.process is not None and isinstance(found, dict) and found.get("pid") == self.process.pid:
+            if process is not None and isinstance(found, dict) and found.get("pid") == process.pid:
                 return found
         return {}
 
@@ -166,14 +169,20 @@ class Supervisor:
         self._thread.start()
 
     def wait_ready(self, timeout_sec: float = READY_SEC_MAX) -> None:
-        """Wait until every process is ready. Raises Unavailable with the last log lines of one that is not."""
-        deadline = time.monotonic() + timeout_sec
+        """Wait until every process is ready, however slow the machine is.
+
+        ``timeout_sec`` limits the time in which no further process gets ready and the others are idle. Raises
+        Unavailable with the last log lines of one that is not ready.
+        """
+        timeout, fewest = IdleTimeout(timeout_sec), len(self._children)
         while True:
             states = [state for state in self.status() if state.state not in ("ready", "stopped")]
             if not states:
                 return
+            if len(states) < fewest:
+                timeout, fewest = IdleTimeout(timeout_sec), len(states)
             failed = [state for state in states if state.state == "failed"]
-            if failed or time.monotonic() > deadline:
+            if failed or timeout.expired(state.pid for state in states if state.pid):
                 raise Unavailable(_not_ready((failed or states)[0], timeout_sec))
             self._ending.wait(_TICK_SEC)
 
@@ -181,6 +190,11 @@ class Supervisor:
         """The state of every process, in the order of the names."""
         with self._lock:
             return [child.state() for child in self._children.values()]
+
+    def describe_start(self) -> str:
+        """How far the start is, in words. It takes no lock, which the first fork holds for long."""
+        waiting = [label for label, child in self._children.items() if not child.announced().get("ready")]
+        return f"waiting for {len(waiting)} of {len(self._children)} processes ({', '.join(waiting)})"
 
     def pids(self) -> dict[str, int]:
         """Process ids of the running processes by ``<name>.<instance>``."""
@@ -312,7 +326,7 @@ def _not_ready(state: ProcessState, timeout_sec: float) -> str:
     said = "".join([f"\n  {line}" for line in tail]) or " nothing"
     why = f"cannot use its configuration (exit {state.exit_code})" if state.state == "failed" else "is not ready"
     if state.state != "failed":
-        why = f"{why} after {timeout_sec:g} s ({state.state}, restarted {state.restarts} times)"
+        why = f"{why} after {timeout_sec:g} s without progress ({state.state}, restarted {state.restarts} times)"
     return f"`{state.name}.{state.instance}` {why}; the last lines of its log `{state.log}`:{said}"
 
 

@@ -57,14 +57,15 @@ def up(
     with _ended_by_signals():
         out.say(f"starting in {found.run_dir}, policies from {folder}{' unless others are active' if keep else ''}")
         warm()
-        prepared = prepare(found, folder, operator, keep=keep)
+        with out.reporting(lambda: "preparing Kafka"):
+            prepared = prepare(found, folder, operator, keep=keep)
         try:
             publish_waiting(prepared.settings, operator)
             names = (*PROCESSORS, WEB, DOOR, *([NOTIFY] if wants_notify(prepared.settings) else []))
             supervisor = Supervisor(prepared.settings, names, instances=counts)
             try:
                 supervisor.start()
-                with out.working("waiting for the processors"):
+                with out.reporting(supervisor.describe_start):
                     supervisor.wait_ready()
                 _say_ready(out, prepared, supervisor)
                 _watch(out, prepared, supervisor, operator)

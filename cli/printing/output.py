@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import json
 import sys
+import threading
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
@@ -28,6 +30,7 @@ Columns = Mapping[str, str | Callable[[Any], Any]]
 """Titles of columns, each with the name of a field, or a function."""
 JOB: Final = {"time": "at_ms", "job": "job_id", "agent": "agent_id", "topic": "topic"}
 """The first columns of a table of jobs."""
+PROGRESS_SEC: Final = 10.0
 LINES_MAX: Final = 20
 """How many entries of one list are printed; --json has all."""
 
@@ -118,6 +121,23 @@ class Output:
 
         with Console(stderr=True).status(text):
             yield
+
+    @contextmanager
+    def reporting(self, describe: Callable[[], str]) -> Iterator[None]:
+        """While the block runs, print what ``describe`` says every `PROGRESS_SEC`, also without a terminal."""
+        done, started_at = threading.Event(), time.monotonic()
+
+        def report() -> None:
+            while not done.wait(PROGRESS_SEC):
+                self.note(f"{describe()}, {time.monotonic() - started_at:.0f} s so far")
+
+        thread = threading.Thread(target=report, name="progress", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            done.set()
+            thread.join()
 
 
 def json_text(value: Any) -> str:

@@ -31,6 +31,9 @@ def main():
         sys.exit(2)
     if how == "stubborn":
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    started_at = time.monotonic()
+    while how == "spinning" or (how == "slow" and time.monotonic() < started_at + 3):
+        pass
     if how != "mute":
         path = pathlib.Path(os.environ["SLUICEGATE_RUN_DIR"]) / "run" / f"{name}.{instance}.json"
         port = int(os.environ["SLUICEGATE_METRICS_PORT"]) or 1234
@@ -95,6 +98,22 @@ def test_ready_means_that_this_very_process_said_so(make: Make, settings: Settin
     assert found.status()[1].state == "starting"
     with pytest.raises(Unavailable, match=r"`mute\.0` is not ready"):
         found.wait_ready(0.2)
+
+
+def test_a_process_that_is_busy_may_take_longer_than_the_limit(make: Make) -> None:
+    """The limit counts only idle time, so a slow machine makes the start slower and does not end it."""
+    supervisor = make("slow")
+    assert supervisor.describe_start() == "waiting for 1 of 1 processes (slow.0)"
+    until(supervisor.pids)
+    supervisor.wait_ready(1)
+
+
+def test_an_endless_loop_is_no_progress(make: Make) -> None:
+    """The wait for a process that is always busy has a limit too."""
+    supervisor = make("spinning")
+    until(supervisor.pids)
+    with pytest.raises(Unavailable, match="without progress"):
+        supervisor.wait_ready(0.05)
 
 
 def test_a_killed_process_is_restarted(make: Make) -> None:

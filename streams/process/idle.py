@@ -1,0 +1,61 @@
+"""A time limit for starting processes that does not depend on the speed of the machine.
+
+Only the time counts in which the processes have nothing to do. While one computes, or waits for a core or a disk, it is
+slow and not stuck. Linux tells this in `/proc`; elsewhere all time counts.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+SLOWDOWN_MAX: Final = 20
+"""A wait ends after this many times its limit in any case, because a process may be busy with an endless loop."""
+SAMPLE_SEC: Final = 0.2
+_BUSY_STATES: Final = (b"R", b"D", b"T")
+"""Running or runnable; waiting for a disk; suspended, which is how some tools throttle a process. See proc(5)."""
+
+
+class IdleTimeout:
+    """Expires once the watched processes were idle for ``idle_sec_max`` in all. Call `expired` often: it samples."""
+
+    def __init__(self, idle_sec_max: float) -> None:
+        self._idle_sec_max = idle_sec_max
+        self._idle_sec = 0.0
+        self._started_at = self._sampled_at = time.monotonic()
+
+    def expired(self, pids: Iterable[int]) -> bool:
+        """Whether to give up on the processes with these ids."""
+        now = time.monotonic()
+        if now - self._sampled_at >= SAMPLE_SEC:
+            if not any(map(_is_busy, pids)):
+                self._idle_sec += now - self._sampled_at
+            self._sampled_at = now
+        return self._idle_sec > self._idle_sec_max or now - self._started_at > SLOWDOWN_MAX * self._idle_sec_max
+
+
+def run_until_idle(command: Sequence[str], idle_sec_max: float, **options: Any) -> tuple[int, str]:
+    """Run a program; its exit code and standard error. It is killed when an `IdleTimeout` expires. Raises OSError."""
+    timeout = IdleTimeout(idle_sec_max)
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, **options) as process:
+        try:
+            while not timeout.expired([process.pid]):
+                with suppress(subprocess.TimeoutExpired):
+                    _, errors = process.communicate(timeout=SAMPLE_SEC)
+                    return process.returncode, errors.decode(errors="replace")
+        finally:
+            process.kill()
+    return process.returncode, f"it made no progress for {idle_sec_max:g} s"
+
+
+def _is_busy(pid: int) -> bool:
+    with suppress(OSError):
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            with suppress(OSError):
+                if (thread / "stat").read_bytes().rpartition(b") ")[2].startswith(_BUSY_STATES):
+                    return True
+    return False
