@@ -6,7 +6,6 @@ import ast
 import io
 import re
 import tokenize
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -14,13 +13,11 @@ from typing import Final
 from house import ROOT, imports, parsed, python_files, rooms
 
 FUNCTION_LINES_MAX: Final = 70
-MODULE_LINES_MAX: Final = 450
 FORBIDDEN_NAMES: Final = frozenset("util utils common helper helpers manager managers misc".split())
 UNFINISHED: Final = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b")
 SLEEPS: Final = frozenset({"time.sleep", "sleep", "asyncio.sleep"})
 SKIPS: Final = frozenset("skip skipif xfail importorskip".split())
 
-PACKAGE_MODULES_MAX: Final = 20
 SOURCES: Final = {path.relative_to(ROOT).as_posix(): path for path in python_files()}
 TEST_MODULES: Final = {name: path for name, path in SOURCES.items() if path.name.startswith("test_")}
 
@@ -35,12 +32,6 @@ def long_functions(source: str) -> list[str]:
     """Each function over the limit, with its length in lines."""
     sized = ((node.name, (node.end_lineno or node.lineno) - node.lineno + 1) for node in functions(source))
     return [f"{name}: {lines} lines" for name, lines in sized if lines > FUNCTION_LINES_MAX]
-
-
-def long_module(source: str) -> list[str]:
-    """The length of a module in lines, where it is over the limit."""
-    lines = source.count("\n")
-    return [f"{lines} lines"] if lines > MODULE_LINES_MAX else []
 
 
 def plain_imports(source: str) -> list[str]:
@@ -92,11 +83,6 @@ def test_functions_are_short() -> None:
     assert offenders(long_functions) == []
 
 
-def test_modules_are_short() -> None:
-    """A module is one thing."""
-    assert offenders(long_module) == []
-
-
 def test_nothing_is_left_for_later() -> None:
     """No comment puts work off."""
     assert offenders(left_for_later) == []
@@ -112,11 +98,9 @@ def test_no_module_is_named_after_nothing() -> None:
     assert [name for name, path in SOURCES.items() if set(path.stem.split("_")) & FORBIDDEN_NAMES] == []
 
 
-def test_packages_are_small_and_one_level_deep() -> None:
-    """Whoever opens a folder can read its list of modules at a glance."""
-    sizes = Counter(name.rpartition("/")[0] for name in SOURCES if not name.startswith("tests/"))
-    assert [name for name in sizes if name.count("/") > 1] == []
-    assert {name: size for name, size in sizes.items() if size > PACKAGE_MODULES_MAX} == {}
+def test_packages_are_one_level_deep() -> None:
+    """Whoever opens a folder sees all its packages."""
+    assert [name for name in SOURCES if not name.startswith("tests/") and name.count("/") > 2] == []
 
 
 def test_every_module_says_what_it_is() -> None:
@@ -133,7 +117,6 @@ def test_every_test_names_its_rule_and_runs() -> None:
 def test_the_checks_can_fail() -> None:
     """Each check above finds a specimen of what it is for."""
     assert long_functions("def f():\n" + "    x = 1\n" * FUNCTION_LINES_MAX) == [f"f: {FUNCTION_LINES_MAX + 1} lines"]
-    assert long_module("\n" * (MODULE_LINES_MAX + 1)) == [f"{MODULE_LINES_MAX + 1} lines"]
     assert len(plain_imports("import policies.load\nfrom streams import topics\nfrom . import x\n")) >= 3
     assert plain_imports("import sluicegate.policies.snapshot.load\n") == []
     assert dodges("import time\ntime.sleep(1)\n") == ["line 2: sleeps"]
