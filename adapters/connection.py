@@ -16,6 +16,7 @@ import httpx2
 
 from sluicegate.adapters.status import Refused
 from sluicegate.schemas.errors import BadInput, BadPayload, Unavailable
+from sluicegate.schemas.text.urls import mask_url
 
 CONNECT_SEC_MAX: Final = 5.0
 ANSWER_SEC_MAX: Final = 15.0
@@ -42,10 +43,12 @@ def client_options(url: str | None, token: str | None, ca_file: str | None) -> d
     except httpx2.InvalidURL:
         address = httpx2.URL()
     if address.scheme not in ("http", "https") or not address.host:
-        raise BadInput(f"`{url}` is not the URL of a door; it looks like `https://HOST:PORT`")
+        raise BadInput(f"`{mask_url(url)}` is not the URL of a door; it looks like `https://HOST:PORT`")
+    if address.userinfo:  # it would be sent in place of the token
+        raise BadInput(f"remove the login from the URL of the door `{mask_url(url)}`; the token is the login")
     local = _is_loopback(address.host)
     if address.scheme == "http" and not local:
-        raise BadInput(f"`{url}` would send the token over the network in clear; use `https://`")
+        raise BadInput(f"`{mask_url(url)}` would send the token over the network in clear; use `https://`")
     try:
         verify = ssl.create_default_context(cafile=ca_file) if ca_file else True
     except OSError as error:

@@ -31,6 +31,11 @@ from sluicegate.infra.jars import cache_folder, kafka_jars
 from sluicegate.infra.java import Java, find_java
 from sluicegate.infra.properties import controller_properties, format_arguments, server_properties
 from sluicegate.schemas.errors import BadInput, LoginRefused, Unavailable
+from sluicegate.streams.contract.log_format import (
+    FORMAT_FILE,
+    check_folder_format,
+    format_stamp,
+)
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, new_password
 from sluicegate.streams.process.idle import IdleTimeout, run_until_idle
@@ -118,12 +123,15 @@ class EmbeddedBroker:
         """
         if self.running:
             return
+        check_folder_format(self.folder)
         jars = kafka_jars()
         java = find_java()
         for folder in (self.folder.parent, self.folder):
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         lock_fd = self._lock()
         try:
+            if not (self.folder / "endpoint").exists():
+                (self.folder / FORMAT_FILE).write_bytes(format_stamp())
             ports = self._ports()
             self._write_properties(*ports)
             self._archive = ClassArchive(java, jars, cache_folder())

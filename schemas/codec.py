@@ -6,7 +6,7 @@ import io
 import struct
 from functools import cache
 from threading import Lock
-from typing import Any, Final, Protocol, TypeVar, cast
+from typing import Any, Final, Protocol, TypeVar
 
 import fastavro
 import msgspec
@@ -62,7 +62,7 @@ class Codec:
     def __init__(self, registry: Registry) -> None:
         self._registry = registry
         self._writers: dict[type[Event], tuple[bytes, dict[str, Any]]] = {}
-        self._readers: dict[int, tuple[type[Event], dict[str, Any], dict[str, Any] | None]] = {}
+        self._readers: dict[int, tuple[type[Event], dict[str, Any]]] = {}
 
     def encode(self, event: Event) -> bytes:
         """The wire bytes of an event. Raises ValueError when a field does not fit its schema."""
@@ -86,11 +86,11 @@ class Codec:
         known = self._readers.get(schema_id)
         if known is None:
             known = self._reader(schema_id)
-        cls, writer, reader = known
+        cls, schema = known
         source = io.BytesIO(value)
         source.seek(_PREFIX.size)
         try:
-            body = fastavro.schemaless_reader(source, writer, reader)
+            body = fastavro.schemaless_reader(source, schema, None)
             event = msgspec.convert(body, cls)
         except Exception as error:  # noqa: BLE001  # fastavro raises many kinds of errors for invalid bytes; all mean the same here
             raise Undecodable(
@@ -107,20 +107,12 @@ class Codec:
         except Undecodable:
             return None
 
-    def as_written(self, value: bytes) -> dict[str, Any]:
-        """The fields of an event as they were written, without fields that were added to the class later."""
-        self.decode(value)
-        _, writer, _ = self._readers[_PREFIX.unpack_from(value)[1]]
-        return cast(dict[str, Any], fastavro.schemaless_reader(io.BytesIO(value[_PREFIX.size :]), writer, None))
-
-    def _reader(self, schema_id: int) -> tuple[type[Event], dict[str, Any], dict[str, Any] | None]:
+    def _reader(self, schema_id: int) -> tuple[type[Event], dict[str, Any]]:
+        # Only our own schemas are read with. Under another, a few bytes can stand for billions of values.
         schema = self._registry.schema_of(schema_id)
-        name = str(schema.get("name", "")).rsplit(".", 1)[-1]
-        if name not in EVENT_TYPES:
-            raise Undecodable(f"schema id `{schema_id}` is `{name}`, which is not an event of Sluicegate")
-        # Resolving a schema against itself changes nothing and costs as much as reading.
-        reader = None if schema == schema_json(name) else parsed_schema(name)
+        name = next((name for name in EVENT_TYPES if schema == schema_json(name)), None)
+        if name is None:
+            raise Undecodable(f"schema id `{schema_id}` is not an event of this version of Sluicegate")
         decoder_of(EVENT_TYPES[name])  # prepares the class, because `decode` converts to it in any thread
-        known = (EVENT_TYPES[name], cast(dict[str, Any], fastavro.parse_schema(schema)), reader)
-        self._readers[schema_id] = known
-        return known
+        self._readers[schema_id] = (EVENT_TYPES[name], parsed_schema(name))
+        return self._readers[schema_id]

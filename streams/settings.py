@@ -18,6 +18,7 @@ from pydantic_settings import BaseSettings, NoDecode, PydanticBaseSettingsSource
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.files.faults import suggest
 from sluicegate.schemas.files.reading import read_source
+from sluicegate.schemas.text.urls import mask_url
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import DEFAULT_POOL, DEFAULT_TENANT, TOPICS
 from sluicegate.streams.keys.enrolment import Enrolment, is_private
@@ -72,10 +73,10 @@ class Settings(BaseSettings):
     """Names of the worker pools, separated by commas; each has its own topic of grants and its own login."""
     sealing: Literal["none", "AES-256-GCM"] = "AES-256-GCM"
     """Encryption of payloads and outputs in the log; with `none`, whoever reads the topics can read them."""
-    registry_url: str = ""
+    registry_url: str = Field(default="", repr=False)
     """URL of a Confluent-compatible schema registry; empty for the schemas in the package."""
 
-    clickhouse_dsn: str = ""
+    clickhouse_dsn: str = Field(default="", repr=False)
     """URL of a ClickHouse server; empty for the embedded ClickHouse."""
     clickhouse_cluster: str = Field(default="", pattern=r"^[A-Za-z0-9_-]*$")
     """Name of the ClickHouse cluster (one shard) whose servers all keep the tables; empty for one server."""
@@ -180,6 +181,13 @@ class Settings(BaseSettings):
             raise ValueError("this name is reserved; choose another")
         return value
 
+    @field_validator("bootstrap", "keys_url", "audit_url", "door_url", "web_url")
+    @classmethod
+    def _refuse_login(cls, value: str) -> str:
+        if mask_url(value) != value:
+            raise ValueError("this address is shown to others, so remove the login from it")
+        return value
+
     @field_validator("pools", mode="before")
     @classmethod
     def _pools(cls, value: Any) -> Any:
@@ -239,12 +247,20 @@ class Settings(BaseSettings):
         """Kafka's servers. Raises Unavailable when the embedded broker was never started in this run folder."""
         if self.bootstrap:
             return self.bootstrap
+        self.check_format()
         try:
             return self.endpoint_path.read_text().strip()
         except OSError:
             raise Unavailable(
                 f"no Kafka was started in `{self.run_dir}`; run `sluicegate up` first, or set `bootstrap`"
             ) from None
+
+    def check_format(self) -> None:
+        """Raises BadInput if the run folder holds a log that this version cannot read."""
+        if self.endpoint_path.exists():
+            from sluicegate.streams.contract.log_format import check_folder_format
+
+            check_folder_format(self.endpoint_path.parent)
 
     def step_settings(self) -> StepSettings:
         """The settings that decisions depend on, as they are recorded with the policy's activation."""
@@ -267,7 +283,7 @@ class _FileSource(PydanticBaseSettingsSource):
             content = path.read_bytes()
         except OSError as error:
             raise BadInput(f"settings file `{path}` cannot be read ({error.strerror})") from None
-        source = read_source(str(path), content, may_be_empty=True, secret=b"enrolment" in content)
+        source = read_source(str(path), content, may_be_empty=True, secret=b"enrolment" in content or b"://" in content)
         found: Any = source.root.plain() if source.root is not None else {}
         for name in found:
             if name not in Settings.model_fields:
@@ -292,5 +308,5 @@ def _explain(error: ValidationError) -> str:
             lines.append(f"unknown setting `{name}`; {suggest(name, Settings.model_fields)}")
             continue
         said = fault["msg"].removeprefix("Value error, ")
-        lines.append(f"setting `{name}` cannot be `{fault['input']}`: {said[:1].lower()}{said[1:]}")
+        lines.append(f"setting `{name}` cannot be `{mask_url(str(fault['input']))}`: {said[:1].lower()}{said[1:]}")
     return "; ".join(lines)

@@ -35,6 +35,7 @@ export class Door {
       const where = "`sluicegate agents token NAME` prints both";
       throw new DoorError("settings", `set the variables SLUICEGATE_URL and SLUICEGATE_TOKEN; ${where}`);
     }
+    if (url.includes("@")) throw new DoorError("settings", "remove the login from the URL of the door; the token is the login");
     const { protocol, hostname } = new URL(url);
     if (protocol !== "https:" && !/^(localhost|127(\.\d+){3}|\[::1\])$/.test(hostname)) {
       throw new DoorError("settings", `\`${url}\` would send the token over the network in clear; use \`https://\``);

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 def places_of(given: Sequence[Path] | None) -> list[Path]:
     """The named files and folders, or else the folder of the settings."""
-    return list(given or ()) or [policies_folder(settings())]
+    return list(given or ()) or [policies_folder(settings(offline=True))]
 
 
 def read_places(places: Sequence[Path]) -> dict[str, str]:

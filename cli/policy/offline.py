@@ -193,7 +193,7 @@ def explain(
         if level is not None and policy.levels is not None and level not in policy.levels:
             there = ", ".join(map(str, policy.levels)) or "none"
             raise BadInput(f"there is no level `{level}`; the policies define {there}")
-        timeout_sec = settings().request_timeout_sec
+        timeout_sec = settings(offline=True).request_timeout_sec
         said = explaining.explain(bundle, policy, asked, given, level, timeout_sec=timeout_sec)
         notes = explaining.notes_on(bundle, policy, asked, given, level)
     for note in notes:
@@ -220,7 +220,7 @@ def review(
     with whole_answer(out):
         readers = _audience(audience)
         content = _content(file)
-        found = settings()
+        found = settings(offline=True)
         bundle, policy = ready_bundle(out, policies)
         from sluicegate.policies.output import review as reviewing
 

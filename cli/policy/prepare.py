@@ -16,7 +16,7 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.streams.keys import folder as keys
-from sluicegate.streams.keys.logins import OPERATOR, forget_logins, member_logins, revoked_logins
+from sluicegate.streams.keys.logins import ADMIN, OPERATOR, READER, forget_logins, member_logins, revoked_logins
 from sluicegate.streams.keys.tls import make_service_secrets
 
 if TYPE_CHECKING:
@@ -63,6 +63,7 @@ def prepare(settings: Settings, folder: Path, operator: str = OPERATOR, *, keep:
     from sluicegate.infra.plan.check import administered
 
     settings.refuse_if_enrolled("run `up` or `init`")
+    settings.check_format()
     keys.make_master(settings)
     keys.make_audit_master(settings)
     make_service_secrets(settings)
@@ -180,10 +181,17 @@ def _entries(documents: dict[str, Any], stem: str, name: str) -> list[dict[str, 
 def start_broker(settings: Settings, agents: tuple[str, ...]) -> EmbeddedBroker | None:
     """The embedded broker, if Kafka is embedded; either way topics, logins and access control lists."""
     from sluicegate.infra.embedded import ensure_embedded
+    from sluicegate.infra.plan.check import administered
+    from sluicegate.streams.log.reading import check_log_format
 
     if settings.embedded:
         return ensure_embedded(settings, agents)
-    make_tenant(settings, agents)
+    if administered(settings):
+        check_log_format(settings, ADMIN)  # before anything is changed
+        make_tenant(settings, agents)
+    else:
+        make_tenant(settings, agents)  # changes nothing, and explains a missing login
+        check_log_format(settings, READER)
     return None
 
 

@@ -12,11 +12,17 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 
-def settings() -> Settings:
-    """The settings of this call. Raises BadInput, naming the setting or the file."""
+def settings(*, offline: bool = False) -> Settings:
+    """The settings of this call. Raises BadInput, naming the setting or the file.
+
+    A run folder of another format is refused too, unless the command is ``offline``: it works on policy files only.
+    """
     from sluicegate.streams.settings import Settings
 
-    return Settings()
+    loaded = Settings()
+    if not offline:
+        loaded.check_format()
+    return loaded
 
 
 def speaker(found: Settings, kind: str, given: str) -> str:

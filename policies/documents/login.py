@@ -9,6 +9,7 @@ from pydantic import AfterValidator, Field
 
 from sluicegate.policies.parsing.fields import Name, PersonId
 from sluicegate.schemas.files.models import Refused, Strict
+from sluicegate.schemas.text.urls import mask_url
 
 NO_ACCOUNT: Final = "none"
 """The `subject` of somebody who has no account at the provider."""
@@ -29,7 +30,10 @@ def is_protected(url: str) -> bool:
 
 def _check_issuer(url: str) -> str:
     if not is_protected(url):
-        raise Refused(f"`{url}` is not an `https://` address", "copy `issuer` from the provider's configuration")
+        raise Refused(
+            f"`{mask_url(url)}` is not an `https://` address without a login",
+            "copy `issuer` from the provider's configuration",
+        )
     return url
 
 

@@ -7,20 +7,18 @@ enough: somebody who changes a decision in ClickHouse can leave the hash as it i
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
 from sluicegate.processors.clickhouse.projection import EVENT_NAMES, rows_of
-from sluicegate.processors.verify.report import SCHEMA_BYTES, Report
+from sluicegate.processors.verify.report import Report
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.engine import Position, Record
 from sluicegate.streams.contract.topics import COPIES, belongs
 from sluicegate.streams.log.scratch import Lists, Table, stored
-from sluicegate.streams.log.tables import EVENTS, KEPT_TOPICS, PLACE_COLUMNS, Column, tables, unsealed_body
+from sluicegate.streams.log.tables import EVENTS, KEPT_TOPICS, PLACE_COLUMNS, tables
 
-SUBJECTS: Final = ("job_id", "agent_id", "request_id")
-"""Columns of `events` that come from an event's fields, besides its body."""
 Spans = Mapping[tuple[str, int], int]
 """An offset of each partition, by logical topic and partition."""
 
@@ -124,55 +122,12 @@ class RoomVerifier:
         wanted = made.event if table == EVENTS else made.typed
         if list(wanted) == list(row):
             return
-        older = self._older(record)
         differing = [
             f"`{name}`"
             for name, expected, found in zip(columns_of(table), wanted, row, strict=True)
-            if expected != found and (older is None or not _grown(table, name, older, (expected, found)))
+            if expected != found
         ]
         if differing:
             place = (record.topic, record.partition, record.offset)
             message = f"the row in `{table}` differs from its record in {', '.join(differing)}"
             self._report.fault("row_altered", place, message)
-
-    def _older(self, record: Record) -> dict[str, Any] | None:
-        """The body of a record in its writer's schema, if the schema has new fields since; else None."""
-        event = self._codec.decode_or_none(record.value)
-        if event is None or self._codec.encode(event)[:SCHEMA_BYTES] == record.value[:SCHEMA_BYTES]:
-            return None
-        body: dict[str, Any] = unsealed_body(self._codec.as_written(record.value))
-        return body
-
-
-def _grown(table: str, name: str, older: dict[str, Any], values: tuple[Any, Any]) -> bool:
-    """Whether a value only differs because an earlier build, without some fields, wrote it."""
-    expected, found = values
-    if table == EVENTS and name == "body":
-        try:
-            body = msgspec.json.decode(found)
-        except msgspec.DecodeError:
-            return False
-        return _within(older, body) and _within(body, msgspec.json.decode(expected))
-    if table == EVENTS:
-        return name in SUBJECTS and name not in older and not found
-    (columns,) = [each.columns for each in tables().values() if each.name == table]
-    is_empty = not (any(found) if isinstance(found, list) else found)
-    return is_empty and any(column.name == name and _lacks(older, column) for column in columns)
-
-
-def _lacks(older: dict[str, Any], column: Column) -> bool:
-    """Whether a body has no field for a column, because its schema is older."""
-    try:
-        column.read(older)
-    except KeyError:
-        return True
-    return False
-
-
-def _within(found: Any, expected: Any) -> bool:
-    """Whether ``expected`` has everything in ``found``; it may have more fields."""
-    if isinstance(found, dict) and isinstance(expected, dict):
-        return all(name in expected and _within(value, expected[name]) for name, value in found.items())
-    if isinstance(found, list) and isinstance(expected, list):
-        return len(found) == len(expected) and all(map(_within, found, expected))
-    return bool(found == expected)

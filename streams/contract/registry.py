@@ -1,23 +1,33 @@
-"""Schema registries: the schemas of this package (default), or a Confluent-compatible server."""
+"""Schema registries: the schemas of this package (default), or a Confluent-compatible server.
+
+Either is only a table of the ids of our own schemas. Agents choose the ids in their records, so no id is ever looked up
+and no schema of a server is ever parsed: what a record means does not depend on what else a server holds or answers.
+"""
 
 from __future__ import annotations
 
 import hashlib
 import json
-import urllib.error
-import urllib.request
+import threading
+from contextlib import suppress
 from functools import cache
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, Final
 
 import fastavro.schema
 
-from sluicegate.schemas.avro import parsed_schema, schema_json
+from sluicegate.schemas.avro import NAMESPACE, parsed_schema, schema_json
 from sluicegate.schemas.codec import Registry
 from sluicegate.schemas.errors import InvariantBroken, Unavailable, Undecodable
 from sluicegate.schemas.events import EVENT_TYPES
+from sluicegate.schemas.text.urls import mask_passwords, mask_url, split_login
 
-TIMEOUT_SEC = 10
-_NOT_FOUND = 404
+if TYPE_CHECKING:
+    import httpx2
+
+TIMEOUT_SEC: Final = 10
+_MAY_NOT_REGISTER: Final = (401, 403, 405, 422)
+"""How a server answers a login that may only read, or in read-only mode."""
+_ID_MAX: Final = 2**32 - 1
 
 
 def file_id(schema: dict[str, Any]) -> int:
@@ -50,50 +60,63 @@ class FileRegistry:
 class ServerRegistry:
     """A Confluent-compatible schema registry; subjects are ``<namespace>.<name>`` (RecordNameStrategy).
 
-    Schemas are registered when first written. Raises Unavailable when the server does not answer.
+    The first use registers all schemas, and after that the server is not asked again. Until that has worked, every
+    use raises Unavailable, so no record is taken for malformed. A login in the URL is sent by Basic authentication.
     """
 
     def __init__(self, url: str) -> None:
-        self._url = url.rstrip("/")
-        self._ids: dict[str, int] = {}
-        self._schemas: dict[int, dict[str, Any]] = {}
-
-    def _call(self, path: str, body: dict[str, Any] | None = None) -> dict[str, Any]:
-        request = urllib.request.Request(  # noqa: S310  # the URL is the operator's own setting
-            f"{self._url}{path}",
-            data=None if body is None else json.dumps(body).encode(),
-            headers={"Content-Type": "application/vnd.schemaregistry.v1+json"},
-        )
-        try:
-            with urllib.request.urlopen(request, timeout=TIMEOUT_SEC) as answer:  # noqa: S310  # as above
-                return cast(dict[str, Any], json.load(answer))
-        except urllib.error.HTTPError as error:
-            said = f"the registry at `{self._url}` answered {error.code} to `{path}`"
-            if error.code != _NOT_FOUND:  # the server's own problem, which must not make a record look malformed
-                raise Unavailable(f"{said}; repair it or remove the setting `registry_url`") from None
-            raise Undecodable(said) from None
-        except OSError as error:
-            raise Unavailable(
-                f"the registry at `{self._url}` does not answer ({error}); start it or "
-                "remove the setting `registry_url`"
-            ) from None
+        self._url = url
+        self._names: dict[int, str] = {}
+        self._lock = threading.Lock()
 
     def id_of(self, name: str) -> int:
-        """The server's id for an event's schema, registered when new."""
-        if name not in self._ids:
-            schema = schema_json(name)
-            subject = f"{schema['namespace']}.{name}"
-            answer = self._call(f"/subjects/{subject}/versions", {"schema": json.dumps(schema)})
-            self._ids[name] = int(answer["id"])
-        return self._ids[name]
+        """The server's id for an event's schema; raises KeyError for an unknown name."""
+        return {event: schema_id for schema_id, event in self._load_names().items()}[name]
 
     def schema_of(self, schema_id: int) -> dict[str, Any]:
-        """The schema the server holds under an id."""
-        if schema_id not in self._schemas:
-            self._schemas[schema_id] = cast(
-                dict[str, Any], json.loads(self._call(f"/schemas/ids/{schema_id}")["schema"])
-            )
-        return self._schemas[schema_id]
+        """Our schema with this id. Raises Undecodable for any other id."""
+        name = self._load_names().get(schema_id)
+        if name is None:
+            raise Undecodable(f"this version does not know schema id `{schema_id}`")
+        return schema_json(name)
+
+    def _load_names(self) -> dict[int, str]:
+        with self._lock:
+            self._names = self._names or self._register_all()
+            return self._names
+
+    def _register_all(self) -> dict[int, str]:
+        import httpx2
+
+        address, login = split_login(self._url)
+        headers = {"Content-Type": "application/vnd.schemaregistry.v1+json"}
+        try:
+            with httpx2.Client(base_url=address, auth=login, headers=headers, timeout=TIMEOUT_SEC) as http:
+                names = {self._register(http, name): name for name in EVENT_TYPES}
+        except (httpx2.HTTPError, httpx2.InvalidURL, OSError, ValueError) as error:
+            raise self._unavailable(f"does not answer ({mask_passwords(str(error), self._url)})") from None
+        if len(names) != len(EVENT_TYPES):
+            raise self._unavailable("gave two schemas the same id")
+        return names
+
+    def _register(self, http: httpx2.Client, name: str) -> int:
+        subject, body = f"{NAMESPACE}.{name}", {"schema": json.dumps(schema_json(name))}
+        answer = http.post(f"subjects/{subject}/versions", json=body)
+        status = answer.status_code
+        if status in _MAY_NOT_REGISTER:
+            answer = http.post(f"subjects/{subject}", json=body)  # finds what somebody else has registered
+        if not answer.is_success:
+            raise self._unavailable(f"answered {status} to the schema of subject `{subject}`")
+        with suppress(ValueError, RecursionError):
+            match answer.json():
+                case {"id": int(schema_id)} if 0 <= schema_id <= _ID_MAX:
+                    return schema_id
+        raise self._unavailable(f"gave no id for subject `{subject}`")
+
+    def _unavailable(self, fault: str) -> Unavailable:
+        return Unavailable(
+            f"the registry at `{mask_url(self._url)}` {fault}; check the server and the setting `registry_url`"
+        )
 
 
 @cache

@@ -19,6 +19,7 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.schemas.codec import MAGIC, Codec, from_json
+from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import (
     Command,
     LoginChecked,
@@ -29,6 +30,9 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.files.names import NAME
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.log_format import (
+    check_tenant_format,
+)
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.control import epochs as control_epochs
@@ -108,8 +112,15 @@ class ControlFold:
         self._terms_of = terms_of
 
     def __call__(self, state: ControlState, record: Record) -> ControlState:
-        """The next state. A bad record raises nothing: it is refused, and ``last`` says why."""
+        """The next state. A bad record is refused, and ``last`` says why. Raises BadInput for another format."""
         if record.topic == SNAPSHOTS:
+            if record.offset == 0 and self._is_operators(state, record):
+                check_tenant_format(self._tenant, record)
+                if self._codec.decode_or_none(record.value) is None:  # then every record would become a dead letter
+                    raise BadInput(
+                        f"the log of tenant `{self._tenant}` was written with other schema ids; set `registry_url` as "
+                        "it was then, or restore the registry from its backup"
+                    )
             return self._snapshot(state, record)
         return self._command(_later(state, record), record)
 
@@ -151,14 +162,14 @@ class ControlFold:
             return self._member(state, record, event)
         if isinstance(event, LoginChecked):
             return self._login(state, record, event)
-        if event is None and self._is_newer(state, record):
+        if event is None and self._is_operators(state, record):
             state = msgspec.structs.replace(state, unknown_at=record.offset)
         if not isinstance(event, Command):
             return _refused(state, "", "malformed")
         return self._obeyed(state, record, event)
 
-    def _is_newer(self, state: ControlState, record: Record) -> bool:
-        """Whether unreadable bytes may be a command. Only an operator's count, who could pause everything anyway."""
+    def _is_operators(self, state: ControlState, record: Record) -> bool:
+        """Whether bytes may be an event and an operator signed them. Nobody else can stop a process with them."""
         by = dict(record.headers).get(KEY_ID, b"").decode(errors="replace")
         likely = record.value.startswith(bytes([MAGIC])) and by.startswith("operator/")
         return likely and self._checked(record, by, self._commanding(state, record)) is None

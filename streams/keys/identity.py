@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey,
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.payload import framed
 from sluicegate.streams.contract.engine import Headers
+from sluicegate.streams.contract.log_format import FORMAT_HEADER, format_stamp
 
 KEY_ID: Final = "sg_key_id"
 ISSUED_AT: Final = "sg_issued_at_ms"
@@ -164,13 +165,14 @@ def signed_message(topic: str, key_id: str, record_id: str, issued_at_ms: int, k
 
 
 def sign(signer: Signer, topic: str, record_id: str, issued_at_ms: int, key: bytes, value: bytes) -> Headers:
-    """The headers that carry a signature. ``topic`` is the Kafka name."""
+    """The headers that carry a signature, and on a snapshot the format of the log. ``topic`` is the Kafka name."""
     signature = signer.sign(signed_message(topic, signer.key_id, record_id, issued_at_ms, key, value))
     return (
         (RECORD_ID, record_id.encode()),
         (KEY_ID, signer.key_id.encode()),
         (ISSUED_AT, str(issued_at_ms).encode()),
         (SIGNATURE, signature),
+        *([(FORMAT_HEADER, format_stamp())] if topic.endswith("policy.snapshots") else ()),
     )
 
 

@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager
 from typing import Any, Final, Protocol
 
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.text.urls import mask_passwords
 
 ANSWER_SEC_MAX: Final = 5
 _CONTEXT: Final = {"purpose": "sluicegate key store"}
@@ -89,6 +90,7 @@ def _explained(name: str) -> Iterator[None]:
     except ImportError:
         raise BadInput(f"KMS key `{name}` needs a client library; run `pip install 'sluicegate[kms]'`") from None
     except Exception as error:  # noqa: BLE001  # the libraries and their HTTP clients share no base class
+        cause = mask_passwords(str(error), os.environ.get("VAULT_ADDR", ""))
         raise Unavailable(
-            f"KMS key `{name}` cannot be used ({error}); check the address, and the right to encrypt and decrypt"
+            f"KMS key `{name}` cannot be used ({cause}); check the address, and the right to encrypt and decrypt"
         ) from None

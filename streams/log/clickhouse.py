@@ -20,6 +20,7 @@ from clickhouse_connect.driver.client import Client
 from clickhouse_connect.driver.exceptions import ClickHouseError
 
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.schemas.text.urls import mask_passwords, mask_url
 from sluicegate.streams.contract.topics import DEFAULT_TENANT
 from sluicegate.streams.log.tables import EVENTS, KEPT_TOPICS, LOG_ENDS, column_sql, tables
 
@@ -152,8 +153,9 @@ class ReadingRoom:
         try:
             return clickhouse_connect.get_client(dsn=self.dsn, database=database, settings=dict(settings), **more)
         except Exception as error:  # noqa: BLE001  # the driver raises many kinds of errors; all mean the same here
+            cause = mask_passwords(_engine_text(error), self.dsn)
             raise Unavailable(
-                f"ClickHouse does not open at `{_without_password(self.dsn)}` ({_engine_text(error)}); "
+                f"ClickHouse does not open at `{mask_url(self.dsn)}` ({cause}); "
                 "only one process can open the embedded ClickHouse; a server must be running"
             ) from None
 
@@ -320,9 +322,3 @@ class ReadingRoom:
             for _ in range(READERS):
                 self._readers.get().close()
         self._writer.close()
-
-
-def _without_password(dsn: str) -> str:
-    """A DSN without its password, for messages."""
-    scheme, found, rest = dsn.partition("://")
-    return f"{scheme}://{rest.rsplit('@', 1)[-1]}" if found else "the given DSN"

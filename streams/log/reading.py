@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import closing
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
@@ -11,8 +12,16 @@ import msgspec
 
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.log_format import check_tenant_format
 from sluicegate.streams.contract.topics import BY_NAME, logical, physical, spec_of
-from sluicegate.streams.kafka.client import METADATA_TIMEOUT_SEC, BrokerErrors, Tail, error_for, plain_consumer
+from sluicegate.streams.kafka.client import (
+    METADATA_TIMEOUT_SEC,
+    BrokerErrors,
+    Tail,
+    error_for,
+    patiently,
+    plain_consumer,
+)
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.keys.logins import READER
 from sluicegate.streams.log.segments import Segments
@@ -63,6 +72,24 @@ def log_topics(settings: Settings, user: str = READER) -> dict[str, int]:
             f"`{user}` sees no topic of tenant `{settings.tenant}`; start `sluicegate up` once to create them"
         )
     return topics
+
+
+def check_log_format(settings: Settings, user: str) -> None:
+    """Raises BadInput if the tenant has a log that this version cannot read; other errors as `read_log`.
+
+    No signature is checked, since a new run folder lacks the old keys. Kafka lets no agent write the record that tells.
+    """
+    settings.check_format()
+    if settings.embedded:
+        return
+    place = ("policy.snapshots", 0)
+    topic = physical(settings.tenant, place[0])
+    with closing(plain_consumer(settings, user, BrokerErrors(user))) as consumer:
+        if topic not in patiently(consumer, [topic], user, lambda sec: consumer.list_topics(timeout=sec)).topics:
+            return
+    with closing(Tail(settings, user, (), start={place: 0}, once=True)) as tail:
+        for record in _to_ends(tail, {place: min(1, tail.span(*place)[1])}, int):
+            check_tenant_format(settings.tenant, record)
 
 
 def by_time(record: Record) -> tuple[int, int, int]:

@@ -4,25 +4,16 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Any
 
 from house import pyproject
 
 from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.schemas.export import export
+from sluicegate.streams.contract.log_format import RELEASED_FORMAT
 from sluicegate.streams.contract.registry import file_id
 
 RELEASED = Path(__file__).parents[2] / "schemas" / "released"
-
-
-def without_texts(schema: Any) -> Any:
-    """A schema without its descriptions: names, order, types, defaults."""
-    if isinstance(schema, list):
-        return [without_texts(part) for part in schema]
-    if isinstance(schema, dict):
-        return {key: without_texts(value) for key, value in schema.items() if key != "doc"}
-    return schema
 
 
 def changed_events(released: Path) -> list[str]:
@@ -30,8 +21,7 @@ def changed_events(released: Path) -> list[str]:
     return [
         file.stem
         for file in sorted(released.glob("*/*.avsc"))
-        if file.stem not in EVENT_TYPES
-        or without_texts(schema_json(file.stem)) != without_texts(json.loads(file.read_text("utf-8")))
+        if file.stem not in EVENT_TYPES or schema_json(file.stem) != json.loads(file.read_text("utf-8"))
     ]
 
 
@@ -39,18 +29,19 @@ def test_released_schemas_stay_as_they_were() -> None:
     """A record names its schema by a hash, so even a field with a default would make old records unreadable."""
     is_free = pyproject()["project"]["version"].startswith("0.3.0.dev")
     assert is_free or (RELEASED / "0.3.0" / "Decision.avsc").exists(), "run `make released-schemas`"
+    assert is_free or RELEASED_FORMAT == "0.3", "set it in streams/contract/log_format.py"
     assert changed_events(RELEASED) == [], "add an event instead"
 
 
 def test_a_change_since_a_release_is_noticed(tmp_path: Path) -> None:
-    """A new field and a removed event are changes. A new description is none."""
+    """A new field and a removed event are changes. So is a description: a registry server gives it a new id."""
     release = tmp_path / "0.3.0"
     export(release)
     intent = schema_json("Intent")
     (release / "Intent.avsc").write_text(json.dumps(intent | {"fields": intent["fields"][:-1]}))
     (release / "Removed.avsc").write_text(json.dumps(intent))
     (release / "Grant.avsc").write_text(json.dumps(schema_json("Grant") | {"doc": "other words"}))
-    assert changed_events(tmp_path) == ["Intent", "Removed"]
+    assert changed_events(tmp_path) == ["Grant", "Intent", "Removed"]
 
 
 def test_the_id_of_a_schema_stays() -> None:

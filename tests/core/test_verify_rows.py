@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import copy
-import io
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-import fastavro
-import msgspec
 import pytest
 from fixtures_clickhouse import project, record, sample
 from world import CODEC, TENANT, World
@@ -21,11 +17,8 @@ from sluicegate.processors.clickhouse.projection import rows_of
 from sluicegate.processors.clickhouse.service import Audit, AuditService
 from sluicegate.processors.verify.report import Report
 from sluicegate.processors.verify.rows import RoomReport, RoomVerifier, Spans, columns_of
-from sluicegate.schemas.avro import schema_json
-from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import Event, Noted
+from sluicegate.schemas.events import Noted
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import FileRegistry
 from sluicegate.streams.log.clickhouse import ReadingRoom
 from sluicegate.streams.log.reading import Log
 from sluicegate.streams.settings import Settings
@@ -167,29 +160,6 @@ def test_each_changed_row_is_named(room: ReadingRoom, records: list[Record], tmp
     assert sorted(found) == sorted([*expected, *[("row_foreign", place) for place in made_up]])
 
 
-class OlderRequests(FileRegistry):
-    """The schemas of today, and under an id of its own `ApprovalRequest` from before two fields had come."""
-
-    ID: Final = 4242
-
-    def schema_of(self, schema_id: int) -> dict[str, Any]:
-        """As in any registry."""
-        if schema_id != self.ID:
-            return super().schema_of(schema_id)
-        older = copy.deepcopy(schema_json("ApprovalRequest"))
-        fields = {field["name"]: field for field in older["fields"]}
-        thresholds = fields["thresholds"]["type"]["items"]
-        thresholds["fields"] = [field for field in thresholds["fields"] if field["name"] != "approve"]
-        return {**older, "fields": [field for name, field in fields.items() if name != "constraints"]}
-
-    def written(self, event: Event) -> bytes:
-        """The bytes of an event under the older schema."""
-        out = io.BytesIO()
-        schema = fastavro.parse_schema(self.schema_of(self.ID))
-        fastavro.schemaless_writer(out, schema, msgspec.to_builtins(event, builtin_types=(bytes,)))
-        return b"\0" + self.ID.to_bytes(4, "big") + out.getvalue()
-
-
 CELLS_BLANKED: Final = (
     ("approval_requests", "agent_id", ""),
     ("approval_requests", "reason", ""),
@@ -204,26 +174,19 @@ CELLS_BLANKED: Final = (
 )
 
 
-def test_a_row_from_before_its_schema_grew_lacks_only_what_is_new() -> None:
-    """An earlier build could not write what it did not know; whatever else is not there was taken out."""
-    registry = OlderRequests()
-    codec = Codec(registry)
-    value = registry.written(sample("ApprovalRequest"))
-    one = record("approval.requests", 0, value)
-    made = rows_of(one, codec)
-    body = msgspec.json.decode(made.event[columns_of("events").index("body")])
-    del body["constraints"], body["thresholds"][0]["approve"]
+def test_a_blanked_cell_is_named() -> None:
+    """Whatever is not in a row was taken out."""
+    one = record("approval.requests", 0, CODEC.encode(sample("ApprovalRequest")))
+    made = rows_of(one, CODEC)
     honest = {
-        "events": dict(zip(columns_of("events"), made.event, strict=True))
-        | {"body": msgspec.json.encode(body).decode()},
-        "approval_requests": dict(zip(columns_of("approval_requests"), made.typed, strict=True))
-        | {"constraints": "", "thresholds.approve": [0]},
+        "events": dict(zip(columns_of("events"), made.event, strict=True)),
+        "approval_requests": dict(zip(columns_of("approval_requests"), made.typed, strict=True)),
     }
 
     def faults(table: str, changed: dict[str, Any]) -> list[str]:
         ends = {("approval.requests", 0): 1}
         report = Report(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
-        RoomVerifier(codec, [one], ({}, ends), ends, report).take(table, [list((honest[table] | changed).values())])
+        RoomVerifier(CODEC, [one], ({}, ends), ends, report).take(table, [list((honest[table] | changed).values())])
         return [fault.message for fault in report.faults]
 
     assert faults("events", {}) + faults("approval_requests", {}) == []

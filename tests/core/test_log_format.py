@@ -1,0 +1,78 @@
+"""A log of another format is left as it is, and the error says which version reads it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from called import Cli
+from control_log_world import OLGA, OPERATORS
+from world import CODEC, TENANT
+
+from sluicegate.schemas.avro import schema_json
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.events import SnapshotPublished
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.log_format import FORMAT_HEADER, format_stamp, log_format
+from sluicegate.streams.control.fold import ControlFold
+from sluicegate.streams.control.state import SNAPSHOTS, ControlState
+from sluicegate.streams.keys.identity import Ed25519Signer, Signer, sign
+from sluicegate.streams.settings import Settings
+
+STAMPS = [(None, "0.2.0 (commit 8118a3c)"), (b"0123abcd 0.3.0.dev7", "0.3.0.dev7"), (b"\xff", "damaged")]
+SNAPSHOT = CODEC.encode(SnapshotPublished(name="v1:0", digest="0", publisher=OLGA.key_id, git_dirty=False))
+
+
+@pytest.mark.parametrize(("stamp", "reader"), STAMPS)
+def test_an_older_run_folder_is_left_as_it_is(
+    stamp: bytes | None,
+    reader: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """No command and no client writes to it. Policy files can still be checked."""
+    monkeypatch.chdir(tmp_path)
+    kafka, cli = tmp_path / ".sluicegate" / "kafka", Cli(capsys)
+    kafka.mkdir(parents=True)
+    (kafka / "endpoint").write_text("127.0.0.1:1")
+    if stamp:
+        (kafka / "log-format").write_bytes(stamp)
+    before = set(tmp_path.rglob("*"))
+    for command in ("init", "up", "verify", "run gate", "agents token coder", "policy publish", "tail"):
+        answer = cli(*command.split())
+        assert (answer.code, reader in answer.err) == (2, True), (command, answer)
+    with pytest.raises(BadInput, match="is left as it is"):
+        _ = Settings().servers
+    assert cli("policy", "check").code == 0
+    assert set(tmp_path.rglob("*")) == before
+
+
+def fold_snapshot(signer: Signer, stamp: bytes | None, offset: int = 0, value: bytes = SNAPSHOT) -> ControlState:
+    headers = dict(sign(signer, SNAPSHOTS, "r", 1, b"0", value)) | {FORMAT_HEADER: stamp}
+    record = Record(SNAPSHOTS, 0, offset, b"0", value, tuple((name, text) for name, text in headers.items() if text), 1)
+    return ControlFold(CODEC, TENANT, OPERATORS)(ControlState(), record)
+
+
+@pytest.mark.parametrize(("stamp", "reader"), STAMPS)
+def test_only_an_operators_first_snapshot_tells_the_format(stamp: bytes | None, reader: str) -> None:
+    """Whoever else writes an old record stops nobody."""
+    with pytest.raises(BadInput) as refused:
+        fold_snapshot(OLGA, stamp)
+    assert reader in str(refused.value)
+    assert fold_snapshot(OLGA, stamp, offset=1).last_snapshot is not None
+    for key_id in ("agent/coder", OLGA.key_id):
+        assert fold_snapshot(Ed25519Signer(key_id, b"z" * 32), stamp).snapshots == {}
+
+
+def test_a_registry_with_other_ids_stops_the_process() -> None:
+    """A registry that has lost its data would make a dead letter of every record."""
+    with pytest.raises(BadInput, match="other schema ids"):
+        fold_snapshot(OLGA, format_stamp(), value=b"\0\0\0\0\x07" + SNAPSHOT[5:])
+
+
+def test_a_changed_schema_is_a_new_format(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Until 0.3.0 nobody has to remember to raise a number."""
+    before = log_format()
+    monkeypatch.setitem(schema_json("Result"), "fields", [])
+    assert log_format.__wrapped__() != before
