@@ -111,7 +111,7 @@ def common_text(server: str) -> str:
 # All tools of `{server}`, also future ones. An entry above this one can say otherwise for its tool.
 - topics: ["job.{server}.*"]
   run_by: agent       # the tool runs on the agent's side, so the agent could walk around the gate
-  audience: internal  # review removes keys and payment data; `agent` also removes addresses and holds keys
+  audience: agent     # a model reads the output: it keeps addresses and accounts, and gets no keys or card numbers
 """
 
 

@@ -3,7 +3,7 @@
 # every key.
 
 # The first rule that matches topic and audience applies. `audience` in actions.yaml says who reads the outputs of a
-# topic: customer, internal or agent. The default is customer.
+# topic: customer, internal or agent. The default is agent for a tool that the agent runs itself, else customer.
 rules:
   # For customers: no internal data, no personal data, and no promises made by a machine.
   - id: customer
@@ -41,18 +41,19 @@ rules:
       legal_threat: quarantine
       vip: quarantine
 
-  # For other agents, who put it into their prompts: no keys, no personal numbers, no data of other tenants.
+  # For a model, which works on with it: it keeps the addresses and accounts that its next call needs. It gets no keys,
+  # no card or social security numbers and no data of other tenants. What it then sends is judged as an intent.
   - id: agent
     match: { topics: ["*"], audience: [agent] }
     remove: [system_prompt, chain_of_thought, scratchpad, raw_prompt]
     detect:
-      credential: quarantine
+      credential: redact
       foreign_tenant: quarantine
       card: redact
-      iban: redact
       ssn: redact
-      email: redact
-      phone: redact
+      iban: allow
+      email: allow
+      phone: allow
       ip: allow
 
   # For colleagues: addresses are fine, but no keys and no payment data.

@@ -34,11 +34,12 @@ actions:
     risk_tags: [write]
     retry: ask
     reversible: true
+#: if sensitive
+    # audience: internal          # who reads the output. The default is customers, for whom most is removed
+#: endif
 
   - topics: ["job.*.read", "job.*.list"]          # yours: everything that only reads
     risk_tags: [read]
     retry: safe         # reading twice does no harm
     reversible: true
-#: if sensitive
-    # audience: internal          # who reads the output. The default is customers, for whom most is removed
-#: endif
+    audience: agent     # a model reads it, and keeps the addresses and accounts that its next call needs

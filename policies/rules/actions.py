@@ -16,6 +16,7 @@ from sluicegate.policies.parsing.titles import TitleTemplate
 from sluicegate.policies.rules.declared import Declared, declared
 from sluicegate.policies.rules.payload_schema import PayloadSchema
 from sluicegate.policies.rules.windows import COUNT
+from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.paths import MISSING, compile_path, read_path
 
 DEFAULT_POOL: Final = "default"
@@ -44,6 +45,7 @@ class Action(msgspec.Struct, frozen=True):
     groups: Mapping[str, str] = {}
     reversible: bool | None = None
     audience: str | None = None
+    """Who reads the output. That of a tool which the agent runs itself goes back to its model."""
     phrases: bool = False
     """Whether phrases found in a payload add risk tags."""
     payload_schema: PayloadSchema | None = None
@@ -96,15 +98,16 @@ class Actions:
             groups.update({COUNT: group, **dict.fromkeys(entry.facts, group)})
         schema = _first(fitting, "payload_schema")
         target = _first(fitting, "target")
+        pool = _first(fitting, "runs_in") or DEFAULT_POOL
         return Action(
             risk_tags=tuple(sorted({tag for entry in fitting for tag in entry.risk_tags})),
-            pool=_first(fitting, "runs_in") or DEFAULT_POOL,
+            pool=pool,
             retry_safe=_first(fitting, "retry") == "safe",
             category=_first(fitting, "category"),
             facts=facts,
             groups=groups,
             reversible=_first(fitting, "reversible"),
-            audience=_first(fitting, "audience"),
+            audience=_first(fitting, "audience") or ("agent" if pool == AGENT_POOL else None),
             phrases=any(entry.phrases for entry in fitting),
             payload_schema=None if schema is None else PayloadSchema(schema),
             retry_identity=tuple(map(compile_path, _first(fitting, "retry_identity") or ())),

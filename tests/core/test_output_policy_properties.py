@@ -42,7 +42,7 @@ SECRETS: Final = (
     "AKIAQ4J7XW2MN5RTB3KD",
     "ghp_x7Kq2LmN9vTzR4bYw8sDfG3hJ6pQcV1aE5uZ",
 )
-"""Of classes that leave to no audience."""
+"""Of classes that leave to no audience, but for the account that a model needs."""
 WORDS: Final = (
     "parcel",
     "order 4711",
@@ -161,7 +161,8 @@ def check(seed: int, audience: AudienceWord, policy: OutputPolicy = POLICY) -> R
     document, planted = documents(seed)
     content = json.dumps(document).encode()
     said = review(content, topic="job.x", audience=audience, tenant=None, policy=policy)
-    assert survivors(said, planted) == set(), f"seed {seed}"
+    needed = {"DE89370400440532013000"} if audience == "agent" else set()
+    assert survivors(said, planted) <= needed, f"seed {seed}"
     assert said.redacted is not None, f"seed {seed}: {said.reason}"
     again = review(said.redacted, topic="job.x", audience=audience, tenant=None, policy=policy)
     assert (again.decision, again.document, again.details) == ("ALLOW", said.redacted, ()), f"seed {seed}"
@@ -177,7 +178,7 @@ def check(seed: int, audience: AudienceWord, policy: OutputPolicy = POLICY) -> R
 def test_nothing_detected_leaves_and_a_second_review_is_content(audience: AudienceWord) -> None:
     """In no decoding, neither in what leaves nor in what may be released nor in what is said of it."""
     decisions = {check(seed, audience).decision for seed in range(SEEDS)}
-    assert {"REDACT", "QUARANTINE" if audience != "internal" else "REDACT"} <= decisions
+    assert {"REDACT", "QUARANTINE" if audience == "customer" else "REDACT"} <= decisions
 
 
 REMOVING: Final = OutputPolicy(

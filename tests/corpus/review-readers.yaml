@@ -28,12 +28,12 @@ cases:
     decision: REDACT
     details: [['["[REDACTED]"]', Credential detected, removed]]
     leaves: { ok: true }
-  - name: a key for another agent holds the output
+  - name: a key is taken out for a model and its run goes on
     audience: agent
     document: { key: AKIAQ4J7XW2MN5RTB3KD }
-    decision: QUARANTINE
-    details: [[key, Credential detected, held]]
-    released: { key: "[REDACTED]" }
+    decision: REDACT
+    details: [[key, Credential detected, replaced]]
+    leaves: { key: "[REDACTED]" }
   - { name: an agent reads notes, audience: agent, document: { internal_notes: call back }, decision: ALLOW, leaves: same }
   - name: an agent reads no other agent's prompt
     audience: agent
@@ -41,11 +41,11 @@ cases:
     decision: REDACT
     details: [[system_prompt, System internals exposed, removed]]
     leaves: { answer: 1 }
-  - name: an agent reads no e-mail address
+  - name: a model keeps what its next call needs, but no card
     audience: agent
-    document: { to: ada@mail-example.org }
+    document: { to: ada@mail-example.org, phone: "+49 30 901820", iban: DE89370400440532013000, card: "4111111111111111" }
     decision: REDACT
-    details: [[to, PII detected, replaced]]
-    leaves: { to: "[REDACTED]" }
+    details: [[card, Payment data detected, replaced]]
+    leaves: { to: ada@mail-example.org, phone: "+49 30 901820", iban: DE89370400440532013000, card: "[REDACTED]" }
   - { name: an agent reads an address of the network, audience: agent, document: { host: 85.214.132.117 }, decision: ALLOW, leaves: same }
   - { name: an agent reads a promise, audience: agent, document: { draft: We guarantee a full refund }, decision: ALLOW, leaves: same }

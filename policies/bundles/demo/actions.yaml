@@ -66,8 +66,12 @@ actions:
     audience: internal
     retry: safe
 
+  - topics: ["job.crm.read", "job.crm.list"]
+    audience: customer  # these records are shown in the customers' portal
+
   - topics: ["job.*.read", "job.*.list"]
     risk_tags: [read]
+    audience: agent     # the model works on with what it reads, so it keeps addresses and accounts
     retry: safe         # reading twice does no harm
     reversible: true
 

@@ -28,6 +28,7 @@ actions:
 
   - topics: ["job.finance.*.read", "job.finance.*.list"]
     risk_tags: [read]
+    audience: agent     # the model works on with what it reads, so it keeps addresses and accounts
     retry: safe
     reversible: true
 

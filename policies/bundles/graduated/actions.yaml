@@ -28,6 +28,7 @@ actions:
 
   - topics: ["job.*.read", "job.*.list", "job.*.search"]
     risk_tags: [read]
+    audience: agent     # the model works on with what it reads, so it keeps addresses and accounts
     retry: safe
     reversible: true
 

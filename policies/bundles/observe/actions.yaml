@@ -26,5 +26,6 @@ actions:
 
   - topics: ["job.*.read", "job.*.list"]
     risk_tags: [read]
+    audience: agent     # the model works on with what it reads, so it keeps addresses and accounts
     retry: safe
     reversible: true

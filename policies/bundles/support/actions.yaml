@@ -32,5 +32,6 @@ actions:
 
   - topics: ["job.support.read", "job.support.*.read", "job.support.*.list", "job.support.analyze-refund"]
     risk_tags: [read]
+    audience: agent     # the model works on with what it reads, so it keeps addresses and accounts
     retry: safe
     reversible: true

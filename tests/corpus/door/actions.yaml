@@ -3,6 +3,7 @@ actions:
     run_by: worker
   - topics: ["job.claude.*", "job.hooked.*"]
     run_by: agent
+    audience: customer  # so that a key holds the output
   - topics: ["job.order.read"]
     description: "Look up an order"
     payload_schema:
@@ -11,3 +12,4 @@ actions:
       properties: { id: { type: string } }
   - topics: ["job.order.*", "job.refund.*"]
     run_by: agent
+    audience: customer  # so that a key holds the output
