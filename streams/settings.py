@@ -51,7 +51,7 @@ class Settings(BaseSettings):
     run_dir: Path = Path(".sluicegate")
     """Folder for passwords, keys, logs, state, and the data of the embedded Kafka and ClickHouse."""
     policies: Path = Path("policies")
-    """Folder of the policy files that `sluicegate up` publishes first."""
+    """Folder of the policy files, unless `sluicegate up --policies` has named another since."""
     enrolment: Enrolment | None = Field(default=None, exclude=True)
     """Role, login and keys of this host; `sluicegate enrol` writes it."""
 

@@ -2,28 +2,35 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 from typer import Argument, Option
 
-from sluicegate.cli.printing.configuration import policies_folder, settings
+from sluicegate.cli.policy.obeyed import say_refusals
+from sluicegate.cli.printing.configuration import (
+    editable_folder,
+    folder_argument,
+    is_built_in,
+    policies_folder,
+    settings,
+)
+from sluicegate.cli.printing.folder_record import Documents
 from sluicegate.cli.printing.options import AsOperator, JsonOption
-from sluicegate.cli.printing.output import Output
+from sluicegate.cli.printing.output import NEGATIVE, Output
 from sluicegate.cli.printing.visible import visible
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.keys.logins import OPERATOR
 
 if TYPE_CHECKING:
+    from sluicegate.streams.control.state import ControlState
     from sluicegate.streams.settings import Settings
 
 app = typer.Typer(no_args_is_help=True, help="Add agents, set their autonomy level, report incidents.")
 
-FILE = "agents.yaml"
-FolderOption = Annotated[
-    str, Option("--policies", metavar="FOLDER", help="The folder. Default: the setting `policies`.")
-]
+FolderOption = Annotated[str, Option("--policies", metavar="FOLDER", help="The folder. Default: the folder of `up`.")]
 
 
 @app.command()
@@ -39,45 +46,93 @@ def add(
 ) -> None:
     """Add an agent: an entry in `agents.yaml`, a token for the door, a login for Kafka, and a key file.
 
-    An existing entry stays as it is, and what is missing is added. The gate accepts the agent once you have published
-    the policies.
+    An existing entry stays as it is, and what is missing is added. The entry is published at once, without any other
+    edit of the folder, so the token works unless people must sign off first.
     """
     from sluicegate.cli.operate import tokens
     from sluicegate.cli.operate.agents_file import with_agent
+    from sluicegate.cli.policy.control_log import control_state
+    from sluicegate.cli.policy.sync import find_file
     from sluicegate.infra.plan.check import administered
+    from sluicegate.policies.snapshot.load import read_folder
 
     out = Output(as_json)
     found = settings()
     folder = _own_folder(found, policies)
     key = {"kind": "ed25519", "public_key": public_key} if public_key else {"kind": "hmac"}
     entry: dict[str, Any] = {"id": agent, "owner": owner, "version": version, "key": key, "class": agent_class}
-    added, shared = with_agent(folder, FILE, entry)
+    state = None if tokens.kafka_is_down(found) else control_state(found)
+    active_entry = _find_entry(json.loads(state.active.documents), agent) if state and state.active else None
+    if active_entry is not None and public_key and active_entry["key"] != key:
+        raise BadInput(f"agent `{agent}` has another key in the active policy; edit its entry, and publish that")
+    file = find_file(read_folder(folder), "agents")
+    added, shared = with_agent(folder, file, active_entry or entry)
     key_file = _key(found, agent) if shared else None
     ours = administered(found)
     login = _login(found, agent) if ours else None
+    missing = None if active_entry else _publish_entry(out, found, state, folder, agent, operator)
     access = tokens.renew(out, found, agent, operator) if shared and not tokens.has_one(found, agent) else {}
     out.result(
         {
             "agent": agent,
-            "file": str(folder / FILE),
+            "file": str(folder / file),
             "added": added,
+            "active": missing is None,
             "key_file": None if key_file is None else str(key_file),
             "login": None if login is None else f"agent.{agent}",
             **access,
         }
     )
-    out.say(f"{visible(agent)} {'added to' if added else 'is already in'} {folder / FILE}")
+    out.say(f"{visible(agent)} {'added to' if added else 'is already in'} {folder / file}")
     if key_file is not None:
         out.say(f"key file {key_file}; only an agent that uses Kafka directly needs it")
     if not ours:
-        plan = f"sluicegate kafka plan --policies {folder} --only agent.{agent}"
+        plan = f"sluicegate kafka plan{folder_argument(found, folder, '--policies')} --only agent.{agent}"
         out.say(f"to use Kafka directly it needs a login; `{plan}` prints the commands for Kafka's admin")
     else:
         out.say(
             f"login agent.{agent}" if login is not None else "its login will be created by the next `sluicegate up`"
         )
     tokens.say(out, access)
-    out.next(f"sluicegate policy publish {folder}" if login or not ours else f"sluicegate up --policies {folder}")
+    if missing is not None:
+        out.note(f"the gate does not accept {visible(agent)} yet: {missing}")
+
+
+def _find_entry(documents: Documents, agent: str) -> dict[str, Any] | None:
+    from sluicegate.cli.policy.sync import find_file
+
+    entries = documents.get(find_file(documents, "agents"), {}).get("agents", ())
+    return next((entry for entry in entries if entry["id"] == agent), None)
+
+
+def _publish_entry(
+    out: Output, found: Settings, state: ControlState | None, folder: Path, agent: str, operator: str
+) -> str | None:
+    """Add the folder's entry of an agent to the active policy; what is still to do, or None if it is active."""
+    from sluicegate.cli.policy.activation import publish_edit
+    from sluicegate.cli.policy.prepare import read_bundle
+    from sluicegate.cli.policy.sync import FolderSync, find_file
+
+    if state is None or state.active is None:
+        return f"start `sluicegate up{folder_argument(found, folder, '--policies')}`"
+    sync = FolderSync(found, state, folder, read_bundle(found, folder))
+    if sync.pending is not None:
+        again = "" if _find_entry(sync.proposed or {}, agent) else "; then run this command again"
+        return f"people must run `sluicegate policy sign-off {sync.pending.snapshot.name}`{again}"
+
+    def edit(documents: Documents) -> Documents:
+        if _find_entry(documents, agent):
+            return documents
+        file = find_file(documents, "agents")
+        document = documents.get(file, {"agents": []})
+        return {**documents, file: {**document, "agents": [*document["agents"], _find_entry(sync.written, agent)]}}
+
+    bundle, obeyed, _ = publish_edit(out, sync, edit, f"add agent {agent}", operator)
+    if not say_refusals(out, obeyed):
+        raise typer.Exit(NEGATIVE)
+    out.say(f"published {bundle.snapshot_name}: the active policy with this agent")
+    # Every policy that asks for a sign-off needs one. The gates' answer says so only while a gate runs.
+    return f"people must run `sluicegate policy sign-off {bundle.snapshot_name}`" if bundle.settings.sign_off else None
 
 
 @app.command()
@@ -107,16 +162,14 @@ def token(
 
 
 def _own_folder(found: Settings, given: str) -> Path:
-    from sluicegate.cli.printing.configuration import shipped_policies
-
-    folder = policies_folder(found, given)
-    if not folder.is_dir():
-        raise BadInput(f"`{folder}` is not a folder of policies; give one with --policies")
-    if folder == shipped_policies():
+    if is_built_in(policies_folder(found, given)):
         raise BadInput(
             "the built-in policies cannot be edited; write your own with `sluicegate policy new`, and name the folder "
             "with --policies or the setting `policies`"
         )
+    folder = editable_folder(found, given)
+    if not folder.is_dir():
+        raise BadInput(f"`{folder}` is not a folder of policies; give one with --policies")
     return folder
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 import shutil
 import sys
 from pathlib import Path
@@ -13,7 +12,7 @@ from typer import Argument, Option
 
 from sluicegate.cli.operate.agents import FolderOption
 from sluicegate.cli.policy.loading import text_of
-from sluicegate.cli.printing.configuration import editable_folder, settings
+from sluicegate.cli.printing.configuration import editable_folder, folder_argument, settings
 from sluicegate.cli.printing.options import JsonOption
 from sluicegate.cli.printing.output import Output
 from sluicegate.cli.printing.visible import visible
@@ -69,8 +68,8 @@ def draft(
     if claude_code:
         out.say("once this policy is active, export URL and token and run `sluicegate hooks install` in your project")
     if drafted.files:
-        where = f" --policies {shlex.quote(policies)}" if policies else ""
-        first = f"up{where}" if drafted.reviewer else f"policy publish {shlex.quote(str(folder))}"
+        where = folder_argument(found, folder, "--policies")
+        first = f"up{where}" if drafted.reviewer else f"policy publish{folder_argument(found, folder)}"
         out.next(f"sluicegate {first}; after a day: sluicegate policy impact{where}")
 
 

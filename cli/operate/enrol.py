@@ -9,8 +9,8 @@ import typer
 from typer import Argument, Option
 
 from sluicegate.cli.policy.obeyed import say_refusals, send
-from sluicegate.cli.printing.configuration import policies_folder, settings, shipped_policies
-from sluicegate.cli.printing.options import AsOperator, JsonOption
+from sluicegate.cli.printing.configuration import settings
+from sluicegate.cli.printing.options import AsOperator, JsonOption, PreferOption
 from sluicegate.cli.printing.output import NEGATIVE, Output
 from sluicegate.cli.printing.visible import visible
 from sluicegate.cli.printing.words import when
@@ -35,17 +35,18 @@ FIRST_USE: Final = {
 
 
 def init(
-    policies: Annotated[str, Option(metavar="FOLDER", help="Publish these policies.")] = "", as_json: JsonOption = False
+    policies: Annotated[str, Option(metavar="FOLDER", help="The policy folder. It is remembered.")] = "",
+    prefer: PreferOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Prepare keys, topics, logins and the policy as `up` does, but start no process.
 
     Run it again after an upgrade, or when a policy names a new pool. What exists stays.
     """
-    from sluicegate.cli.policy.prepare import prepare
+    from sluicegate.cli.policy.prepare import prepare_for_command
 
     out, found = Output(as_json), settings()
-    folder = policies_folder(found, policies)
-    prepared = prepare(found, folder, keep=folder == shipped_policies() and not policies)
+    prepared = prepare_for_command(out, found, policies, OPERATOR, prefer)
     if prepared.broker is not None:
         prepared.broker.stop()
     active, awaiting = prepared.activated.snapshot, prepared.activated.awaiting

@@ -55,7 +55,7 @@ def door_url(settings: Settings) -> str:
 
 def has_one(settings: Settings, agent: str) -> bool:
     """Whether an agent has a token, as far as that can be known while Kafka does not run."""
-    if _kafka_is_down(settings):
+    if kafka_is_down(settings):
         return any((settings.run_dir / "door" / each / agent).exists() for each in ("waiting", "published"))
     return agent in folded_control(settings).tokens.values()
 
@@ -83,7 +83,7 @@ def say(out: Output, access: Mapping[str, str]) -> None:
 
 
 def _change(out: Output, settings: Settings, agent: str, operator: str, digest: str | None) -> None:
-    if _kafka_is_down(settings):
+    if kafka_is_down(settings):
         agent_signer(settings, agent)  # also checks that the name is one for a file
         write_private(settings.run_dir / "door" / "waiting" / agent, (digest or "").encode())
         out.note("this applies as soon as `sluicegate up` has started Kafka")
@@ -98,7 +98,8 @@ def _published(settings: Settings, agent: str) -> None:
     (settings.run_dir / "door" / "waiting" / agent).unlink(missing_ok=True)
 
 
-def _kafka_is_down(settings: Settings) -> bool:
+def kafka_is_down(settings: Settings) -> bool:
+    """Whether Kafka is the embedded one and does not run. Raises Unavailable if that cannot be told."""
     if not settings.embedded:
         return False
     try:

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from typer import Option
 
-from sluicegate.cli.printing.configuration import policies_folder, settings, shipped_policies
-from sluicegate.cli.printing.options import AsOperator, JsonOption
+from sluicegate.cli.printing.configuration import settings
+from sluicegate.cli.printing.options import AsOperator, JsonOption, PreferOption
 from sluicegate.cli.printing.output import Output
 from sluicegate.cli.printing.visible import visible
 from sluicegate.schemas.errors import BadInput, SluicegateError
@@ -32,7 +32,8 @@ LAG_NAMES: Final = ("lag_records", "behind", "waiting_requests")
 
 
 def up(
-    policies: Annotated[str, Option(metavar="FOLDER", help="Publish these policies first.")] = "",
+    policies: Annotated[str, Option(metavar="FOLDER", help="The policy folder. It is remembered.")] = "",
+    prefer: PreferOption = None,
     instances: Annotated[list[str] | None, Option(metavar="NAME=COUNT", help="Run several: `gate=2`.")] = None,
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
@@ -40,25 +41,21 @@ def up(
     """Start Sluicegate on this machine, until Ctrl-C.
 
     It starts Kafka and ClickHouse, unless the settings `bootstrap` and `clickhouse_dsn` name yours, publishes the
-    policies, and runs every processor, the reviewers' page and the door for agents. The first start downloads Kafka.
-    The data stays in the run folder. With --json it prints one document once everything is ready.
+    policy folder if it has changed, and runs every processor, the reviewers' page and the door for agents. The first
+    start downloads Kafka. The data stays in the run folder. With --json it prints one document once all is ready.
     """
     out = Output(as_json)
     counts = dict([_count(each) for each in instances or ()])
     found = settings()
-    folder = policies_folder(found, policies)
-    keep = folder == shipped_policies() and not policies
     from sluicegate.cli.operate.tokens import publish_waiting
-    from sluicegate.cli.policy.prepare import prepare
+    from sluicegate.cli.policy.prepare import prepare_for_command
     from sluicegate.infra.forks import warm
     from sluicegate.infra.supervisor import NOTIFY, PROCESSORS, WEB, Supervisor
     from sluicegate.streams.process.notify_file import wants_notify
 
     with _ended_by_signals():
-        out.say(f"starting in {found.run_dir}, policies from {folder}{' unless others are active' if keep else ''}")
         warm()
-        with out.reporting(lambda: "preparing Kafka"):
-            prepared = prepare(found, folder, operator, keep=keep)
+        prepared = prepare_for_command(out, found, policies, operator, prefer)
         try:
             publish_waiting(prepared.settings, operator)
             names = (*PROCESSORS, WEB, DOOR, *([NOTIFY] if wants_notify(prepared.settings) else []))
@@ -146,7 +143,8 @@ def _say_ready(out: Output, prepared: Prepared, supervisor: Supervisor) -> None:
     if activated.awaiting:
         name = activated.awaiting
         out.note(f"{name} is proposed, not active: people must sign it off with `sluicegate policy sign-off {name}`")
-    out.next("in another terminal: sluicegate tail; sluicegate job submit job.report.read --as researcher --wait 5")
+    example = "; sluicegate job submit job.report.read --as researcher --wait 5"
+    out.next(f"in another terminal: sluicegate tail{example if 'researcher' in prepared.policy.agents else ''}")
 
 
 def _watch(out: Output, prepared: Prepared, supervisor: Supervisor, operator: str) -> None:

@@ -18,6 +18,7 @@ from sluicegate.cli.policy.control_log import compared, snapshot_of
 from sluicegate.cli.policy.obeyed import ADVICE
 from sluicegate.cli.policy.prepare import topicless_pools, with_public_keys
 from sluicegate.cli.policy.proposal import bundle_of, check_signers
+from sluicegate.cli.policy.sync import pending_proposal
 from sluicegate.cli.printing.configuration import policies_folder
 from sluicegate.clients.operator import Obeyed, Operator, acknowledgements
 from sluicegate.infra.plan.check import administered
@@ -197,9 +198,7 @@ def _active(state: ControlState) -> Snapshot:
 
 
 def _waiting(state: ControlState) -> Proposal | None:
-    """The state forgets an expired proposal only with the next command."""
-    found = state.proposed
-    return found if found is not None and now_ms() - found.appended_at_ms <= PROPOSAL_MS_MAX else None
+    return pending_proposal(state, now_ms())
 
 
 @lru_cache(maxsize=4)

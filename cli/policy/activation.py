@@ -2,14 +2,25 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 from typer import Argument, Option
 
 from sluicegate.cli.policy.obeyed import finish, send
+from sluicegate.cli.policy.observing import warn_of_observing
 from sluicegate.cli.policy.proposal import bundle_of, check_signers, open_proposal, say_proposal
-from sluicegate.cli.printing.configuration import policies_folder, settings, speaker
+from sluicegate.cli.printing.configuration import (
+    is_built_in,
+    is_gone,
+    is_policy_folder,
+    policies_folder,
+    quote_path,
+    settings,
+    speaker,
+)
+from sluicegate.cli.printing.folder_record import FolderRecord
 from sluicegate.cli.printing.options import AsOperator, AsPerson, JsonOption, ReasonOption
 from sluicegate.cli.printing.output import Output
 from sluicegate.cli.printing.visible import visible
@@ -17,8 +28,10 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.keys.logins import OPERATOR
 
 if TYPE_CHECKING:
-    from sluicegate.clients.operator import Operator
+    from sluicegate.cli.policy.sync import Edit, FolderSync
+    from sluicegate.clients.operator import Obeyed, Operator
     from sluicegate.policies.snapshot.load import Bundle
+    from sluicegate.streams.contract.step_settings import StepSettings
     from sluicegate.streams.control.state import ControlState, Snapshot
     from sluicegate.streams.settings import Settings
 
@@ -33,40 +46,116 @@ def publish(
     """Publish policies, activate them, and wait until every gate uses them.
 
     Policies with an error are refused and change nothing. Where the active policy asks for a sign-off, people must
-    agree first, also for a rollback. Exit code 1: a gate refused or did not answer.
+    agree first, also for a rollback. Without FOLDER it takes that of `up`, and refuses to undo what was published in
+    another way since. Exit code 1: a gate refused or did not answer.
     """
-    from sluicegate.cli.policy.control_log import compared, control_state, snapshot_of
-    from sluicegate.cli.policy.prepare import git_state, read_bundle, topicless_pools
-    from sluicegate.infra.plan.check import administered
+    from sluicegate.cli.policy.control_log import control_state
+    from sluicegate.cli.policy.prepare import git_state
 
     out, found = Output(as_json), settings()
     if back:
-        state = control_state(found)
-        new, step_settings, shown = earlier(state, folder), state.settings, dict[str, Any]()
-        bundle = bundle_of(new)
-        said = f"went back to {new.name}"
+        state, place = control_state(found), None
+        bundle = bundle_of(earlier(state, folder))
+        built_in = FolderRecord.load(found).built_in
+        if not folder and bundle.snapshot_digest in built_in and state.activated[-1] not in built_in:
+            command = f"sluicegate policy publish --rollback {bundle.snapshot_name}"
+            raise BadInput(f"the previous policy is a built-in one; to replace yours with it, run `{command}`")
+        obeyed, shown = _activate(out, found, state, bundle, state.settings, reason, operator, None)
+        said = f"went back to {bundle.snapshot_name}"
     else:
-        place = policies_folder(found, folder)
-        bundle, step_settings = read_bundle(found, place), found.step_settings()
-        (commit, dirty), new, state = git_state(place), snapshot_of(bundle), control_state(found)
-        shown = {"git_commit": commit, "git_dirty": dirty, "pools_without_topic": topicless_pools(found, bundle)}
-        said = f"published {new.name} from {visible(str(place))}"
-        _warn(out, bundle, place, shown["pools_without_topic"] if administered(found) else [])
-        shown["kafka"] = [] if administered(found) else kafka_gaps(found, state, bundle)
+        bundle, sync = _read_publishable(out, found, folder)
+        place, git = sync.folder, git_state(sync.folder)
+        _warn(out, bundle, place)
+        gaps = check_kafka(out, found, sync.state, bundle)
+        obeyed, shown = _activate(out, found, sync.state, bundle, found.step_settings(), reason, operator, git)
+        shown |= {"git_commit": git[0], "git_dirty": git[1], **gaps}
+        said = f"published {bundle.snapshot_name} from {visible(str(place))}"
+        if not obeyed.refused:
+            sync.record_published()
+        if not is_policy_folder(found, place):
+            out.note(f"other commands still take `{policies_folder(found)}`; `sluicegate up --policies` changes that")
+    finish(out, obeyed, shown, said, shown["difference"])
+    warn_of_observing(out, found, bundle, place)
+    out.next("sluicegate control show" if obeyed.awaiting else "sluicegate tail")
+
+
+def _read_publishable(out: Output, found: Settings, named: str) -> tuple[Bundle, FolderSync]:
+    """The policies to publish. Raises BadInput if something would be lost although the user named no folder."""
+    from sluicegate.cli.policy.control_log import control_state
+    from sluicegate.cli.policy.prepare import read_bundle
+    from sluicegate.cli.policy.sync import FolderSync
+
+    folder, advice = policies_folder(found, named), "name one: `sluicegate policy publish FOLDER`"
+    if not named and is_built_in(folder) and folder != found.policies:
+        raise BadInput(f"`{found.run_dir}` knows no policy folder of yours; {advice}")
+    if not named and is_gone(found, folder):
+        raise BadInput(f"the policy folder `{folder}` is gone or empty; {advice}")
+    bundle = read_bundle(found, folder)
+    sync = FolderSync(found, control_state(found), folder, bundle)
+    loss = sync.describe_loss()
+    if loss is not None and not named:
+        raise BadInput(
+            f"nothing was published: publishing `{folder}` {loss}\n{sync.export_active()}\n"
+            f"to publish the folder as it is, name it: `sluicegate policy publish {quote_path(folder)}`"
+        )
+    if loss is not None and sync.base is not None and is_policy_folder(found, folder):
+        out.note(f"warning: this {visible(loss)}")
+    return bundle, sync
+
+
+def publish_edit(
+    out: Output, sync: FolderSync, edit: Edit, reason: str, operator: str
+) -> tuple[Bundle, Obeyed, dict[str, Any]]:
+    """Publish the active policy with one change that the folder has got too, and with nothing else of the folder.
+
+    Returns the new policy, the gates' answer, and the fields for --json. Raises BadInput while a proposal is pending,
+    or if the change does not fit the active policy.
+    """
+    from sluicegate.policies.parsing.faults import PolicyFaults
+    from sluicegate.policies.snapshot.load import parse_documents
+
+    state = sync.state
+    assert state.active is not None
+    if sync.pending is not None:
+        raise BadInput(f"this would discard the proposal {sync.pending.snapshot.name}; run it again after the sign-off")
+    try:
+        bundle = parse_documents(edit(json.loads(state.active.documents)))
+    except PolicyFaults as faults:
+        raise BadInput(f"{faults}\nthis needs other edits of `{sync.folder}`; publish the folder first") from None
+    obeyed, shown = _activate(out, sync.settings, state, bundle, state.settings, reason, operator, (None, False))
+    if not obeyed.refused:
+        sync.record_edit(edit, bundle.snapshot_digest)
+    if files := sync.unpublished_files(edit):
+        out.note(f"your other edits are not published: {visible(', '.join(files))}")
+    return bundle, obeyed, shown
+
+
+def _activate(
+    out: Output,
+    found: Settings,
+    state: ControlState,
+    bundle: Bundle,
+    step_settings: StepSettings,
+    reason: str,
+    operator: str,
+    git: tuple[str | None, bool] | None,
+) -> tuple[Obeyed, dict[str, Any]]:
+    """The gates' answer and the fields for --json. ``git`` is None for a snapshot that is in the log already."""
+    from sluicegate.cli.policy.control_log import compared, snapshot_of
+
+    new = snapshot_of(bundle)
     check_signers(found, state, new, operator)
     told = compared(state, bundle, step_settings)
 
     def write(speaking: Operator) -> str:
-        if not back:
-            speaking.publish_snapshot(new, shown["git_commit"], shown["git_dirty"])
+        if git is not None:
+            speaking.publish_snapshot(new, *git)
         return speaking.activate(new, reason or None, step_settings, **told)
 
-    obeyed = send(out, found, write, operator=operator)
-    finish(out, obeyed, {"snapshot": new.name, "digest": new.digest, **shown, **told}, said, told["difference"])
-    out.next("sluicegate control show" if obeyed.awaiting else "sluicegate tail")
+    return send(out, found, write, operator=operator), {"snapshot": new.name, "digest": new.digest, **told}
 
 
-def _warn(out: Output, bundle: Bundle, place: Path, poolless: list[str]) -> None:
+def _warn(out: Output, bundle: Bundle, place: Path) -> None:
     from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 
     written = parse_bundle(read_folder(place)).snapshot_name
@@ -74,9 +163,18 @@ def _warn(out: Output, bundle: Bundle, place: Path, poolless: list[str]) -> None
         out.note(f"the folder itself is {written}; the public keys of people were added from the run folder")
     for fault in bundle.warnings:
         out.note(f"warning: {visible(str(fault))}")
-    for pool in poolless:
-        why = "has no topic, so no job can run there; start `sluicegate up` with this folder once to create it"
+
+
+def check_kafka(out: Output, found: Settings, state: ControlState, bundle: Bundle) -> dict[str, list[str]]:
+    """Warn of what Kafka lacks for a policy; the same as fields for --json."""
+    from sluicegate.cli.policy.prepare import topicless_pools
+    from sluicegate.infra.plan.check import administered
+
+    pools, ours = topicless_pools(found, bundle), administered(found)
+    for pool in pools if ours else ():
+        why = "has no topic, so no job can run there; start `sluicegate up` again to create it"
         out.note(f"warning: pool `{visible(pool)}` {why}")
+    return {"pools_without_topic": pools, "kafka": [] if ours else kafka_gaps(found, state, bundle)}
 
 
 def kafka_gaps(found: Settings, state: ControlState, bundle: Bundle) -> list[str]:

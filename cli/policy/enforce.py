@@ -4,59 +4,117 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
+import typer
 from typer import Argument, Option
 
-from sluicegate.cli.policy.activation import publish
+from sluicegate.cli.policy.activation import check_kafka, publish, publish_edit
 from sluicegate.cli.policy.loading import write_texts
+from sluicegate.cli.policy.obeyed import finish
+from sluicegate.cli.policy.observing import observed_files, warn_of_observing
 from sluicegate.cli.printing.configuration import editable_folder, settings
+from sluicegate.cli.printing.folder_record import Documents
 from sluicegate.cli.printing.options import AsOperator, JsonOption, ReasonOption
 from sluicegate.cli.printing.output import Output
 from sluicegate.cli.printing.visible import visible
-from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.keys.logins import OPERATOR
+
+if TYPE_CHECKING:
+    from sluicegate.cli.policy.sync import Edit, FolderSync
 
 
 def enforce(
     names: Annotated[
         list[str] | None, Argument(metavar="[NAME]...", help="Files, without suffix. Default: all.")
     ] = None,
-    policies: Annotated[str, Option(metavar="FOLDER", help="The folder. Default: the setting `policies`.")] = "",
+    policies: Annotated[str, Option(metavar="FOLDER", help="The folder. Default: the folder of `up`.")] = "",
     reason: ReasonOption = "",
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Turn `mode: observe` into `mode: enforce`, and publish the folder with all your other edits.
+    """Turn `mode: observe` into `mode: enforce`, and publish these files, but no other edit.
 
     Classes of agents that are only observed stay so. `sluicegate policy publish --rollback` goes back.
     """
+    from sluicegate.cli.policy.control_log import control_state
+    from sluicegate.cli.policy.prepare import read_bundle
+    from sluicegate.cli.policy.sync import FolderSync
     from sluicegate.policies.snapshot.load import read_folder
 
-    out, folder = Output(as_json), editable_folder(settings(), policies)
+    out, found = Output(as_json), settings()
+    folder = editable_folder(found, policies)
     before = read_folder(folder)
     changed, removed = enforced(before, names or ())
+    reason = reason or f"enforce {', '.join(changed)}"
+    sync = FolderSync(found, control_state(found), folder, read_bundle(found, folder))
     write_texts(folder, changed)
     for name in removed:
         (folder / name).unlink()
+    published = False
     try:
-        publish(str(folder), reason=reason or f"enforce {', '.join(changed)}", operator=operator, as_json=as_json)
-    except (SluicegateError, KeyboardInterrupt):  # the files must not say that they are enforced
-        write_texts(folder, {name: before[name] for name in (*changed, *removed)})
+        if sync.has_own_policy:
+            bundle, obeyed, shown = publish_edit(out, sync, _plan_edit(sync, list(changed), removed), reason, operator)
+            published = not obeyed.refused
+            shown |= check_kafka(out, found, sync.state, bundle)
+            finish(out, obeyed, shown, f"published {bundle.snapshot_name}", shown["difference"])
+            warn_of_observing(out, found, bundle, folder)
+        else:
+            publish(str(folder), reason=reason, operator=operator, as_json=as_json)
+            published = True
+    except typer.Exit:
+        published = published or control_state(found).active != sync.state.active  # a gate may only have been silent
         raise
+    finally:
+        if not published:  # the files must not say that they are enforced
+            write_texts(folder, {name: before[name] for name in (*changed, *removed)})
     out.note(visible("; ".join([*(f"changed {each}" for each in changed), *(f"removed {each}" for each in removed)])))
+
+
+def _plan_edit(sync: FolderSync, files: Sequence[str], removed: Sequence[str]) -> Edit:
+    """The change that enforces these files, with the user's edits of them and of their actions, `job.NAME.*`.
+
+    Raises BadInput if one of these has changed in the active policy too.
+    """
+    from sluicegate.cli.policy.sync import find_file
+
+    written, base, actions = sync.written, sync.base or sync.active, find_file(sync.written, "actions")
+    prefixes = tuple(f"job.{Path(file).stem}." for file in files)
+
+    def select_actions(documents: Documents, *, related: bool = True) -> list[Any]:
+        entries = documents.get(actions, {}).get("actions", [])
+        return [entry for entry in entries if all(topic.startswith(prefixes) for topic in entry["topics"]) == related]
+
+    edited = [file for file in files if written[file] != base.get(file) or file not in sync.active]
+    added_actions = [] if select_actions(sync.active) else select_actions(written)
+    if not added_actions and select_actions(written) not in (select_actions(base), select_actions(sync.active)):
+        if select_actions(written, related=False) != select_actions(sync.active, related=False):
+            raise BadInput(f"`{actions}` differs from the active policy in these and other actions; publish it first")
+        edited.append(actions)
+    if conflicts := [file for file in sync.overwritten_files() if file in edited]:
+        raise BadInput(
+            f"nothing was enforced: the active policy has changes in {', '.join(conflicts)} that `{sync.folder}` lacks"
+            f"; publish what you want first\n{sync.export_active()}"
+        )
+
+    def edit(before: Documents) -> Documents:
+        after = {file: body for file, body in before.items() if file not in removed or body != written[file]}
+        after |= {file: written[file] for file in edited}
+        if added_actions and not select_actions(after):
+            entries = [*select_actions(after, related=False), *added_actions]
+            after[actions] = {**(after.get(actions) or written[actions]), "actions": entries}
+        return after | {file: {**after[file], "mode": "enforce"} for file in files}
+
+    return edit
 
 
 def enforced(texts: Mapping[str, str], names: Sequence[str]) -> tuple[dict[str, str], list[str]]:
     """The files that change, with their texts, and those to remove. Raises PolicyFaults, or BadInput for no effect."""
     from sluicegate.adapters.drafting import meanwhile
     from sluicegate.policies.snapshot.load import parse_bundle
-    from sluicegate.schemas.files.source import mapping_of
 
-    documents = parse_bundle(texts).documents
-    observed = {
-        Path(file).stem: file for file, document in documents.items() if mapping_of(document).get("mode") == "observe"
-    }
+    observed = observed_files(parse_bundle(texts).documents)
     if not observed:
         raise BadInput("no file says `mode: observe`; `sluicegate policy publish` activates the folder as it is")
     if unknown := sorted(set(names) - observed.keys()):

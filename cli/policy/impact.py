@@ -13,6 +13,7 @@ from sluicegate.cli.log.since import newest_of, read_back, since_ms
 from sluicegate.cli.policy.impact_words import say_report
 from sluicegate.cli.policy.loading import ready_bundle, text_of, whole_answer
 from sluicegate.cli.printing import output
+from sluicegate.cli.printing.configuration import quote_path, settings
 from sluicegate.cli.printing.options import JsonOption, LogOption, PoliciesOption, SinceOption
 from sluicegate.cli.printing.output import Output
 from sluicegate.cli.printing.visible import visible
@@ -74,7 +75,7 @@ def impact(
         basis = f"one person and {each_sec:g} s each{'' if handling_sec else ' (assumed; see --handling-sec)'}"
         out.say(f"minutes of people: {minutes:g}, for {counted(report.after.held, 'request')} with {basis}")
     if report.only_observed:
-        out.next(f"sluicegate policy enforce{f' --policies {policies[0]}' if policies else ''}")
+        out.next(f"sluicegate policy enforce{f' --policies {quote_path(policies[0])}' if policies else ''}")
 
 
 def _of_log(out: Output, log: Path | None, policy: CompiledPolicy, since: str) -> Report:
@@ -89,7 +90,6 @@ def _of_log(out: Output, log: Path | None, policy: CompiledPolicy, since: str) -
 
 def keyring(out: Output) -> Keyring:
     """Keys from the key service; without the auditor's key, sealed payloads are counted as skipped."""
-    from sluicegate.cli.printing.configuration import settings
     from sluicegate.schemas.sealing import NoKeyring
     from sluicegate.streams.keys.seeds import auditor_keyring
 

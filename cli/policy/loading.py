@@ -12,7 +12,7 @@ import typer
 from typer import Argument
 
 from sluicegate.cli.printing import output
-from sluicegate.cli.printing.configuration import policies_folder, settings
+from sluicegate.cli.printing.configuration import policies_folder, quote_path, settings
 from sluicegate.cli.printing.options import JsonOption
 from sluicegate.cli.printing.output import Output
 from sluicegate.cli.printing.visible import visible
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 def places_of(given: Sequence[Path] | None) -> list[Path]:
-    """The named files and folders, or else the folder of the settings."""
+    """The named files and folders, or else the policy folder."""
     return list(given or ()) or [policies_folder(settings(offline=True))]
 
 
@@ -158,7 +158,7 @@ def check_workflows(
     for definition in found.definitions.values():
         out.say(f"ok: {definition.name}, {counted(len(definition.steps), 'step')}, started by {definition.trigger}")
     if len(files) == 1:
-        out.next(f"sluicegate workflow simulate {files[0]} --draw")
+        out.next(f"sluicegate workflow simulate {quote_path(files[0])} --draw")
 
 
 def are_workflows(places: Sequence[Path]) -> bool:

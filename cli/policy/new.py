@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 import sys
 from collections.abc import Mapping
 from pathlib import Path
@@ -12,7 +11,7 @@ import typer
 from typer import Argument, Option
 
 from sluicegate.cli.policy.loading import write_texts
-from sluicegate.cli.printing.configuration import shipped_policies
+from sluicegate.cli.printing.configuration import quote_path, shipped_policies
 from sluicegate.cli.printing.options import JsonOption
 from sluicegate.cli.printing.output import Output
 from sluicegate.cli.printing.visible import visible
@@ -50,7 +49,7 @@ def new(
     answers, folder = _completed(given, to)
     files = _written(folder, answers)
     patterns, notes = called_for(answers), cautions(answers)
-    place = shlex.quote(str(folder))
+    place = quote_path(folder)
     following = {
         f"sluicegate policy check {place}": "check the files and run their cases",
         f"grep -rn yours: {place}": "find the lines to change: your topics, agents and people",

@@ -28,7 +28,7 @@ from sluicegate.cli.policy.loading import (
     whole_answer,
 )
 from sluicegate.cli.printing import output
-from sluicegate.cli.printing.configuration import settings
+from sluicegate.cli.printing.configuration import folder_argument, is_built_in, settings
 from sluicegate.cli.printing.options import JsonOption, PlacesArgument, PoliciesOption
 from sluicegate.cli.printing.output import Output, json_text
 from sluicegate.cli.printing.visible import visible
@@ -88,8 +88,10 @@ def check(
     layers = ", ".join(bundle.layers) or "no rules"
     passed = f", {counted(len(cases), 'case')} passed" if cases else ""
     out.say(f"ok: {bundle.snapshot_name}, {counted(len(bundle.documents), 'document')}, layers {layers}{passed}")
-    if len(places) == 1:
-        out.next(f"sluicegate policy publish {places[0]}")
+    if not paths and is_built_in(places[0]):
+        out.note("these are built-in policies; to check your own, name their folder")
+    elif len(places) == 1 and out.on_terminal:
+        out.next(f"sluicegate policy publish{folder_argument(settings(offline=True), places[0])}")
 
 
 def _worker_faults(file: Path, places: Sequence[Path], bundle: Bundle | None) -> tuple[Fault, ...]:

@@ -6,14 +6,24 @@ It can run again at any time: what exists stays, what is missing is created.
 from __future__ import annotations
 
 import subprocess
+import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
+import typer
 
+from sluicegate.cli.policy.observing import observed_files, warn_of_observing
+from sluicegate.cli.policy.sync import FolderSync, add_public_keys, differing_files, pending_proposal
+from sluicegate.cli.printing.configuration import is_built_in, is_gone, policies_folder
+from sluicegate.cli.printing.options import Side
+from sluicegate.cli.printing.output import Output
+from sluicegate.cli.printing.visible import visible
 from sluicegate.infra.plan.wanted import Plan, tenant_plan
+from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
+from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import ADMIN, OPERATOR, READER, forget_logins, member_logins, revoked_logins
@@ -52,18 +62,116 @@ class Prepared(msgspec.Struct, frozen=True):
     activated: Activated
 
 
-def prepare(settings: Settings, folder: Path, operator: str = OPERATOR, *, keep: bool = False) -> Prepared:
-    """Create keys, broker, topics, logins and access control lists; then publish the folder unless it is active.
+def prepare_for_command(out: Output, settings: Settings, named: str, operator: str, prefer: Side | None) -> Prepared:
+    """`prepare` with the options of `up` and `init`. A folder that nobody named is no reason to lose a policy."""
+    folder = policies_folder(settings, named)
+    if not named and is_built_in(folder) and folder != settings.policies:
+        prefer = "active"
+    elif not named and prefer is None and is_gone(settings, folder):
+        out.note(f"warning: the policy folder `{folder}` is gone or empty; name its new place with --policies")
+        prefer = "active"
+    unless = " unless others are active" if prefer == "active" else ""
+    out.say(f"starting in {settings.run_dir}, policies from {folder}{unless}")
+    return prepare(settings, folder, operator, prefer=prefer, out=out)
 
-    With ``keep`` an active policy stays active, and the folder is only used when there is none.
-    Raises PolicyFaults before anything is started, BadInput, Unavailable, or an error of the drift check.
+
+def prepare(
+    settings: Settings, folder: Path, operator: str = OPERATOR, *, prefer: Side | None = None, out: Output | None = None
+) -> Prepared:
+    """Create keys, broker, topics, logins and access control lists; then publish the folder if it has changed.
+
+    If the active policy has changed too, ``out`` asks; without a terminal that raises BadInput. ``prefer`` decides in
+    advance: with `active` the folder is only needed if no policy is active. Otherwise PolicyFaults is raised before
+    anything is started. Also raises Unavailable, or an error of the drift check.
     """
     from sluicegate.cli.policy.control_log import control_state
     from sluicegate.cli.policy.proposal import bundle_of
     from sluicegate.infra.plan.check import administered
 
+    out = out or Output(as_json=True)
     settings.refuse_if_enrolled("run `up` or `init`")
     settings.check_format()
+    _make_keys(settings, operator)
+    try:
+        written = read_bundle(settings, folder, make_keys=True)
+    except (PolicyFaults, PolicyUnreadable):
+        if prefer != "active":
+            raise
+        written = None
+    # Without an admin, the folder's pools and agents need not exist if another policy stays active.
+    expected = written if prefer != "active" or administered(settings) else None
+    ready, agents = settings, tuple[str, ...]()
+    if expected is not None:
+        policy = compile_bundle(expected)
+        ready, agents = _with_keys(settings, policy), _agents(policy)
+    with out.reporting(lambda: "waiting for Kafka and its topics"):
+        broker = start_broker(ready, agents)
+    try:
+        state = control_state(ready)
+        if state.active is None:
+            written = written or read_bundle(settings, folder)  # raises what was put off above
+        sync = None if written is None else FolderSync(settings, state, folder, written)
+        active = None if state.active is None else bundle_of(state.active)
+        publishes = sync is not None and (active is None or (prefer or choose_side(out, sync)) == "folder")
+        bundle = written if publishes else active
+        assert bundle is not None
+        policy = compile_bundle(bundle)
+        if expected is None or expected.snapshot_digest != bundle.snapshot_digest:
+            ready = _with_keys(ready, policy)
+            make_tenant(ready, _agents(policy))
+        _update_members(ready, state)
+        held = None if publishes else _keep_proposal(out, settings, state)
+        activated = held or activate_if_new(ready, state, bundle, folder, operator)
+        if sync is not None and publishes:
+            sync.record_published(adopt=True)
+        elif sync is not None:
+            sync.record_kept()
+        in_force = active if activated.awaiting and active is not None else bundle
+        same_modes = written is not None and observed_files(written.documents) == observed_files(in_force.documents)
+        warn_of_observing(out, settings, in_force, folder if same_modes else None)
+    except BaseException:
+        if broker is not None:
+            broker.stop()
+        raise
+    return Prepared(settings=ready, broker=broker, bundle=bundle, policy=policy, activated=activated)
+
+
+def choose_side(out: Output, sync: FolderSync) -> Side:
+    """Whether a start publishes the folder or keeps the active policy. Raises BadInput if nobody can be asked."""
+    if sync.written == (sync.proposed or sync.active):
+        return "folder"  # at most keys and settings are new
+    if sync.written == sync.active:
+        return "active"
+    if sync.written == sync.base:
+        files = visible(", ".join(differing_files(sync.written, sync.active)))
+        out.note(f"`{sync.folder}` has not changed, so the active policy stays, although it differs in {files}")
+        out.note(f"{sync.export_active()}; `--prefer folder` publishes the folder instead")
+        return "active"
+    loss = sync.describe_loss()
+    if loss is None:
+        return "folder"
+    conflict = f"`{sync.folder}` has changes, but publishing it {visible(loss)}\n{sync.export_active()}"
+    if out.can_ask:
+        out.note(conflict)
+        answer = typer.prompt("type `active` to keep the active policy, or `folder` to publish", default="stop")
+        if answer in ("active", "folder"):
+            return "folder" if answer == "folder" else "active"
+        conflict = "nothing was published"
+    advice = "run this again with `--prefer active` to keep the active policy, or `--prefer folder` to replace it"
+    raise BadInput(f"{conflict}\n{advice}")
+
+
+def _keep_proposal(out: Output, settings: Settings, state: ControlState) -> Activated | None:
+    """The policy as it is, if a proposal is pending: any activation would discard that."""
+    pending = pending_proposal(state, time.time_ns() // 1_000_000)
+    if pending is None or state.active is None:
+        return None
+    if settings.step_settings() not in (state.settings, pending.settings):
+        out.note("warning: changed settings would discard the proposal; start again after its sign-off")
+    return Activated(None, state.active.name, pending.snapshot.name)
+
+
+def _make_keys(settings: Settings, operator: str) -> None:
     keys.make_master(settings)
     keys.make_audit_master(settings)
     make_service_secrets(settings)
@@ -73,33 +181,10 @@ def prepare(settings: Settings, folder: Path, operator: str = OPERATOR, *, keep:
     keys.new_operator(settings, OPERATOR)
     keys.new_operator(settings, operator)
     keys.new_monitor(settings, MONITOR)
-    bundle = read_bundle(settings, folder, make_keys=True)
-    policy = compile_bundle(bundle)
-    ready = _with_keys(settings, policy)
-    # Without an admin, the folder's pools and agents need not exist if another policy stays active.
-    unknown = keep and not administered(settings)
-    broker = start_broker(settings, ()) if unknown else start_broker(ready, _agents(policy))
-    try:
-        state = control_state(ready)
-        if keep and state.active is not None and state.active.digest != bundle.snapshot_digest:
-            bundle = bundle_of(state.active)
-            policy = compile_bundle(bundle)
-            ready = _with_keys(settings if unknown else ready, policy)
-            make_tenant(ready, _agents(policy))
-        elif unknown:
-            make_tenant(ready, _agents(policy))
-        _update_members(ready, state)
-        activated = activate_if_new(ready, state, bundle, folder, operator)
-    except BaseException:
-        if broker is not None:
-            broker.stop()
-        raise
-    return Prepared(settings=ready, broker=broker, bundle=bundle, policy=policy, activated=activated)
 
 
 def _update_members(settings: Settings, state: ControlState) -> None:
     """Give enrolled hosts their rights. The log says who is revoked: the logins file may come from a backup."""
-    from sluicegate.cli.printing.output import Output
     from sluicegate.infra import admin
     from sluicegate.infra.plan.check import administered
 
@@ -155,27 +240,8 @@ def read_bundle(settings: Settings, folder: Path, *, make_keys: bool = False) ->
 
 def with_public_keys(settings: Settings, bundle: Bundle, *, make_keys: bool = False) -> Bundle:
     """As `read_bundle`, for policies that are parsed already. Raises PolicyFaults."""
-    documents: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(dict(bundle.documents)))
-    filled = False
-    for person in _entries(documents, "reviewers", "people"):
-        there = (keys.keys_dir(settings) / f"person.{person['id']}.key").exists()
-        if person.get("public_key") is None and (there or make_keys):
-            person["public_key"] = keys.new_person(settings, person["id"])
-            filled = True
-        if make_keys and OPERATOR in person.get("roles", ()) and not keys.has_secret(settings, keys.HANDED_OUT):
-            keys.new_operator(settings, person["id"])  # signs their commands on the page
-    if filled:
-        bundle = parse_documents(documents)
-    return bundle
-
-
-def _entries(documents: dict[str, Any], stem: str, name: str) -> list[dict[str, Any]]:
-    """The entries of a document, whatever its suffix; empty without one."""
-    for file, document in documents.items():
-        if Path(file).stem == stem:
-            found: list[dict[str, Any]] = document[name]
-            return found
-    return []
+    documents = add_public_keys(settings, bundle.documents, make_keys=make_keys)
+    return bundle if documents == bundle.documents else parse_documents(documents)
 
 
 def start_broker(settings: Settings, agents: tuple[str, ...]) -> EmbeddedBroker | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 from typer import Argument, Option
 
@@ -19,13 +19,15 @@ ReasonOption = Annotated[str, Option("--reason", help="Why. It is recorded.")]
 WaitOption = Annotated[float, Option("--wait", min=0, metavar="SEC", help="Seconds to wait for an answer.")]
 PoliciesOption = Annotated[
     list[Path] | None,
-    Option(
-        "--policies", metavar="PATH", help="A file or folder of policies; repeatable. Default: the setting `policies`."
-    ),
+    Option("--policies", metavar="PATH", help="A file or folder of policies; repeatable. Default: the folder of `up`."),
 ]
 PlacesArgument = Annotated[
     list[Path] | None,
-    Argument(metavar="[PATH]...", help="Files or folders of policies. Default: the setting `policies`."),
+    Argument(metavar="[PATH]...", help="Files or folders of policies. Default: the folder of `up`."),
+]
+Side = Literal["folder", "active"]
+PreferOption = Annotated[
+    Side | None, Option("--prefer", help="Publish the folder, or keep the active policy, whichever has changed.")
 ]
 SinceOption = Annotated[str, Option("--since", metavar="TIME", help="Only since then: `12h`, `7d`, or a UTC time.")]
 LogOption = Annotated[Path | None, Option("--log", metavar="FILE", help="Read a copy of the log instead of Kafka.")]

@@ -103,9 +103,14 @@ class Output:
         if self.on_terminal and not self.as_json:
             typer.secho(f"next: {text}", fg="cyan")
 
+    @property
+    def can_ask(self) -> bool:
+        """Whether a person is there to answer a question."""
+        return not self.as_json and self.on_terminal and sys.stdin.isatty()
+
     def confirm(self, word: str, effect: str, otherwise: str, off_terminal: str) -> None:
         """Ask for a typed word. Raises BadInput (``off_terminal``) without a terminal; exits 1 for another word."""
-        if self.as_json or not self.on_terminal or not sys.stdin.isatty():
+        if not self.can_ask:
             raise BadInput(off_terminal)
         if typer.prompt(f"type {word} to {effect}", default="no", show_default=False) != word:
             self.note(otherwise)

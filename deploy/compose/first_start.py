@@ -89,7 +89,7 @@ def make_certificate(role: str) -> None:
 def enrol() -> None:
     """Prepare the tenant, and give each role its file. A later start leaves the active policy alone."""
     new = [volume for volume in roles() if not (volume / "enrolment.yaml").exists()]
-    commands = [["init", "--policies", "/policies"] if new == roles() else ["init"]]
+    commands = [["init", "--policies", "/policies"] if new == roles() else ["init", "--prefer", "active"]]
     commands += [["enrol", each.name, f"{each.name}-1", "--out", str(each / "enrolment.yaml")] for each in new]
     for command in commands:
         if code := run(command):

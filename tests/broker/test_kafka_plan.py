@@ -117,12 +117,14 @@ def test_daily_commands_need_no_admin(theirs: Settings, ours: Settings, capsys: 
     prepare(ours, ours.policies)
     added = cli("agents", "add", "late", "--owner", "ken")
     assert (added.code, "--only agent.late" in added.out) == (0, True), added
-    assert cli("kafka", "plan", "--only", "agent.late").code == 0
+    with (ours.policies / "agents.yaml").open("a") as agents:  # `late` is active already, so its login is not new
+        agents.write('  - { id: later, owner: ken, version: "1", key: { kind: hmac } }\n')
+    assert cli("kafka", "plan", "--only", "agent.late", "--only", "agent.later").code == 0
     _keep_for(theirs, 86_400_000)
     try:
         shorter = f"`{t}.job.results` retention.ms: expected -1, found 86400000"
         published = cli("policy", "publish", "--json").json()
-        assert published["kafka"] == [shorter, f"login `{t}.agent.late` does not exist, or has another password"]
+        assert published["kafka"] == [shorter, f"login `{t}.agent.later` does not exist, or has another password"]
         verified = cli("verify", "--json")
         assert (verified.json()["clean"], verified.json()["kafka"]) == (True, [shorter])
         assert f"warning: {shorter}" in verified.err

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import httpx2
 import psutil
 import pytest
 from called import Cli
@@ -349,18 +350,17 @@ def test_a_bundle_with_faults_is_not_published(cli: Cli, up: Tenant, tmp_path: P
     assert cli("control", "show", "--json").json() == before
 
 
-def test_an_enrolled_agent_counts_once_published(cli: Cli, up: Tenant) -> None:
-    """Enrol, be refused a key, publish, be judged: login, key and document are all there, comments too."""
+def test_an_added_agent_counts_at_once(cli: Cli, up: Tenant) -> None:
+    """Token, login, key and entry all work without another command, and the folder is the active policy."""
     said = cli("agents", "add", "crawler", "--owner", "ken", "--json").json()
     assert said["login"] == "agent.crawler"
     assert Path(said["key_file"]).stat().st_mode & 0o077 == 0
-    early = cli("job", "submit", "job.report.read", "--as", "crawler", "--wait", "1", "--json")
-    assert early.code == 3
-    assert "`agent/crawler` is not in the active policy; add it and publish" in early.err
+    headers = {"Authorization": f"Bearer {said['token']}"}
+    assert httpx2.get(f"{said['url']}/v1/tools", headers=headers, trust_env=False).status_code == 200
+    judged = cli.submitted("crawler", "job.report.read")
     published = cli("policy", "publish", "--json")
     assert published.code == 0, published
     assert published.json()["acknowledged"] == ["0"]
-    judged = cli.submitted("crawler", "job.report.read")
     assert judged["decision"]["decision"] == "ALLOW"
     assert judged["decision"]["policy_snapshot"] == published.json()["snapshot"] != up.ready["policy_snapshot"]
     rows = {row["agent"]: row for row in cli("agents", "list", "--json").json()}
@@ -376,7 +376,7 @@ def test_a_pool_without_a_topic_is_warned_of(cli: Cli, up: Tenant, tmp_path: Pat
     said = cli("policy", "publish", str(folder), "--json")
     assert said.json()["pools_without_topic"] == ["moonbase"]
     assert "moonbase" in said.err
-    assert cli("policy", "publish").code == 0
+    assert cli("policy", "publish", str(up.policies)).code == 0
 
 
 def test_an_auditor_checks_keeps_and_hands_over(cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

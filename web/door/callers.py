@@ -89,7 +89,7 @@ class Callers:
         assert control.active is not None, "the door's control waits for a policy"
         catalogue = catalogue_of(control.active.documents)
         if agent_id not in catalogue.policy.agents:
-            advice = "add it to `agents.yaml` and run `sluicegate policy publish`"
+            advice = f"run `sluicegate agents add {agent_id} --owner PERSON`, which says if a sign-off is missing"
             raise Declined("unknown_agent", f"agent `{agent_id}` is not in the active policy; {advice}")
         if agent_id not in self._known:
             try:
