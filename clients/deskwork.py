@@ -16,6 +16,8 @@ from sluicegate.streams.kafka.client import Published
 from sluicegate.streams.keys.identity import Signer
 
 WAIT_SEC: Final = 55.0
+LOOKS_MAX: Final = 100_000
+"""How many of its own looks a client remembers."""
 
 
 class Deskwork:
@@ -24,6 +26,7 @@ class Deskwork:
     def __init__(self, view: DeskView, person_id: str, signer: Signer) -> None:
         self.desk_view, self.person_id = view, person_id
         self._signer = signer
+        self._looks: set[tuple[str, bool]] = set()
 
     def claim(self, request_id: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
         """Claim a request for some minutes, until ``until_ms`` of the answer. Claim again to renew."""
@@ -41,9 +44,18 @@ class Deskwork:
         """End your claim, and do not be offered the request until ``until_ms``, which must be before its deadline."""
         return self._handle(request_id, "snooze", timeout_sec, until_ms=until_ms)
 
-    def look(self, request_id: str, shown_ms: int | None = None) -> None:
-        """Record that you opened a request, or with ``shown_ms`` how long it was open. Waits for no answer."""
-        self._handle(request_id, "look", 0, shown_ms=shown_ms)
+    def look(self, request_id: str, shown_ms: int | None = None, *, whole: bool = False, once: bool = False) -> None:
+        """Record that you are given a request's texts, or with ``shown_ms`` how long it was open.
+
+        ``whole``: all of them. ``once``: write nothing if this client has recorded as much before. It waits for Kafka
+        but not for the desk, and raises Unavailable; then show nothing.
+        """
+        if once and not self._looks.isdisjoint({(request_id, whole), (request_id, True)}):
+            return
+        self._handle(request_id, "look", 0, shown_ms=shown_ms, whole=whole)
+        if len(self._looks) >= LOOKS_MAX:
+            self._looks.clear()
+        self._looks.add((request_id, whole))
 
     def extend(self, request_id: str, until_ms: int, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
         """Extend the deadline, at most to ``latest_ms`` of the request."""
@@ -89,6 +101,7 @@ class Deskwork:
         note: str | None = None,
         until_ms: int | None = None,
         shown_ms: int | None = None,
+        whole: bool = False,
     ) -> VerdictAnswer:
         at_ms = now_ms()
         handling = Handling(
@@ -100,6 +113,7 @@ class Deskwork:
             note=note,
             until_ms=until_ms,
             shown_ms=shown_ms,
+            whole=whole,
         )
         return self._send(handling, handling.handling_id, request_id, at_ms, timeout_sec)
 

@@ -82,21 +82,31 @@ class Reviewer(Deskwork):
             self.desk_view.close()
 
     def requests(self, queue: str | None = None, *, texts: bool = True) -> list[Request]:
-        """The open requests now, oldest first. Without ``texts`` only titles are decrypted, which is faster."""
+        """The open requests now, oldest first.
+
+        With ``texts`` the log records that you got each one's. Without, only titles are decrypted, which is faster.
+        """
         self.desk_view.refresh()
         views = self.desk_view.requests(queue, reader=self.person_id)
-        if not texts:
-            return views
+        return self.with_texts(views) if texts else views
+
+    def with_texts(self, views: Iterable[Request]) -> list[Request]:
+        """These requests with their decrypted texts. The log records that you got them."""
         found = [self.desk_view.find(view.request_id, self.keys, reader=self.person_id) for view in views]
-        return [request for request in found if request is not None]
+        return [self._record_look(request) for request in found if request is not None]
 
-    def show(self, request_id: str) -> Request:
-        """One request, open or closed. Raises BadInput if there is none with this id."""
+    def show(self, request_id: str, *, texts: bool = True) -> Request:
+        """One request, open or closed; ``texts`` as in `requests`. Raises BadInput if there is none with this id."""
         self.desk_view.refresh()
-        return self._found(request_id)
+        request = self._found(request_id, texts=texts)
+        return self._record_look(request) if texts else request
 
-    def _found(self, request_id: str) -> Request:
-        found = self.desk_view.find(request_id, self.keys, reader=self.person_id)
+    def _record_look(self, request: Request) -> Request:
+        self.look(request.request_id, whole=request.whole, once=True)
+        return request
+
+    def _found(self, request_id: str, *, texts: bool = True) -> Request:
+        found = self.desk_view.find(request_id, self.keys if texts else None, reader=self.person_id)
         if found is None:
             raise BadInput(f"no request `{request_id}` at desk `{self.desk}`; see `sluicegate approvals list`")
         return found
@@ -120,8 +130,9 @@ class Reviewer(Deskwork):
         request to new values, and approves the edited payload. ``permit`` also approves repeats of the same action,
         within the limits of the request's ``permit``. ``choice`` is the path a workflow takes, if its step offers some.
 
-        An approval counts only if the reviewer could see the whole request. By default that is whether this client
-        could decrypt all of it; set ``shown_whole`` if you showed less, or ``summary_only`` if you showed a summary.
+        The verdict says `shown_whole` if you were given all texts before: by `show`, `requests`, the page or the shell.
+        Set ``summary_only`` if your program fetched them but showed a summary. The desk refuses the approval if a text
+        cannot be decrypted, or if you set ``shown_whole`` to False.
         """
         return self._decide(
             request_id,
@@ -172,7 +183,7 @@ class Reviewer(Deskwork):
         answer, and KeyErased.
         """
         at_ms = now_ms()
-        self.show(request_id)
+        self.show(request_id, texts=False)
         viewed = Viewed(
             view_id=derived_id("view", request_id, self.person_id, at_ms),
             request_id=request_id,
@@ -200,11 +211,11 @@ class Reviewer(Deskwork):
         return self._decide_many("deny", self._batch(request_ids), reason, timeout_sec)
 
     def approve_many(
-        self, request_ids: Iterable[str], reason: str, timeout_sec: float = WAIT_SEC, *, summary_only: bool = True
+        self, request_ids: Iterable[str], reason: str, timeout_sec: float = WAIT_SEC, *, summary_only: bool = False
     ) -> list[VerdictAnswer]:
         """Approve several requests of one kind; returns an answer for each, in the same order.
 
-        Set ``summary_only`` to False if you showed each of them in full; the verdicts record that.
+        Each verdict says `shown_whole` by itself; see `approve`, also for ``summary_only``.
         Raises BadInput, before anything is sent, if their topics or rules differ, or if one of them is high-risk.
         """
         found = self._batch(request_ids)
@@ -256,7 +267,8 @@ class Reviewer(Deskwork):
         severity: Severity | None = None,
     ) -> VerdictAnswer:
         at_ms = now_ms()  # the time of the call, before anything else takes time
-        shown = self.show(request_id)
+        self.desk_view.refresh()
+        shown = self._found(request_id, texts=word == "approve")
         if edits and shown.whole:
             check_edits(shown.topic, json.loads(shown.payload), edits, self._payload_fault)
         verdict = self._verdict(shown, word, reason, at_ms)
@@ -265,8 +277,10 @@ class Reviewer(Deskwork):
         verdict.error_class, verdict.severity = error_class, severity
         if edits:
             verdict.edits, verdict.edited = self._sealed(request_id, edits), sorted(edits)
-        if shown_whole is not None or summary_only:
-            verdict.shown_whole = shown_whole
+        if shown_whole is False:
+            verdict.shown_whole = False
+        elif verdict.shown_whole and summary_only:
+            verdict.shown_whole = None
         return self._send(verdict, verdict.verdict_id, request_id, at_ms, timeout_sec)
 
     def _verdict(self, shown: Request, word: VerdictWord, reason: str | None, at_ms: int) -> Verdict:
@@ -281,16 +295,24 @@ class Reviewer(Deskwork):
             job_hash=shown.job_hash,
             decision_ts_ms=at_ms,
             reason=reason,
-            shown_whole=shown.whole if word == "approve" else None,
+            shown_whole=self._was_shown_whole(shown) if word == "approve" else None,
         )
 
+    def _was_shown_whole(self, request: Request) -> bool | None:
+        if not request.whole:
+            return False
+        in_journal = any(look.whole and look.person == self.person_id for look in request.looks)
+        return True if in_journal or (request.request_id, True) in self._looks else None
+
     def keys(self, request_id: str) -> Keyring:
-        """The keyring for a request's encrypted texts."""
+        """The keyring for a request's encrypted texts. Call `look` before you show what you decrypt with it."""
         with self._lock:
             if request_id not in self._rings:
                 while len(self._rings) >= RINGS_MAX:
                     del self._rings[next(iter(self._rings))]
-                self._rings[request_id] = keyring_of(self._settings, self._signer, request_id=request_id)
+                self._rings[request_id] = keyring_of(
+                    self._settings, self._signer, request_id=request_id, records_looks=True
+                )
             return self._rings[request_id]
 
     def _sealed(self, request_id: str, edits: Mapping[str, Any]) -> Sealed:
@@ -338,6 +360,7 @@ class AsyncReviewer(AsyncClient[Reviewer]):
         super().__init__(lambda: Reviewer(settings, person_id, **more))
 
     requests = _in_thread(Reviewer.requests)
+    with_texts = _in_thread(Reviewer.with_texts)
     show = _in_thread(Reviewer.show)
     approve = _in_thread(Reviewer.approve)
     deny = _in_thread(Reviewer.deny)

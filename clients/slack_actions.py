@@ -140,7 +140,7 @@ class SlackActions:
         if person is None:
             return f"Not decided: no reviewer has the Slack id {click.user}. Add it as `slack_id` in `reviewers.yaml`."
         hand = self._hand(person)
-        shown = hand.show(click.request_id)
+        shown = hand.show(click.request_id, texts=False)
         if shown.tier != "low" or shown.kind != "intent":
             return "Not decided: you must read the whole request first. Open it on the web page."
         if click.action == DENY:

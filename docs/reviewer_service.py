@@ -7,6 +7,9 @@ It shows what any program, in any language, needs in order to decide a request: 
     KAFKA_PASSWORD=... python docs/reviewer_service.py --bootstrap HOST:PORT --person rosa \
         --key-file .sluicegate/keys/person.rosa.key --schemas avro deny request-12ab --reason "not on a Friday"
 
+It shows no payload, so its verdicts do not say `shown_whole`. A program that shows one first writes a `Handling` with
+`word: look` and `whole: true`; without that the desk drops the claim.
+
 Prints the desk's answer as JSON. Exit code 0: the verdict counts; 2: the desk refused it; 3: no request or no answer.
 """
 

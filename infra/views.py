@@ -300,15 +300,18 @@ ORDER BY at, log_topic, log_partition, log_offset"""
 # A look is told twice, when it begins and, with its length, when it is over.
 _WHO_LOOKED: Final = """
 SELECT
-    l.person AS person, l.job_id AS job_id, q.agent_id AS agent_id, toString(q.kind) AS kind,
-    l.request_id AS request_id, countIf(l.how = 'look' AND l.shown_ms IS NULL) AS looks,
-    countIf(l.how = 'unmasked') AS unmasked, ifNull(sum(l.shown_ms), 0) / 1000 AS shown_sec,
-    min(l.at) AS first_at, max(l.at) AS last_at
+    l.person AS person, if(q.request_id = '', l.job_id, q.job_id) AS job_id, q.agent_id AS agent_id,
+    toString(q.kind) AS kind, l.request_id AS request_id, countIf(l.how = 'look' AND l.shown_ms IS NULL) AS looks,
+    max(l.whole) AS whole, countIf(l.how = 'unmasked') AS unmasked, countIf(l.how = 'key') AS keys_taken,
+    ifNull(sum(l.shown_ms), 0) / 1000 AS shown_sec, min(l.at) AS first_at, max(l.at) AS last_at
 FROM (
-    SELECT log_timestamp AS at, by AS person, request_id, job_id, 'look' AS how, shown_ms
+    SELECT log_timestamp AS at, replaceRegexpOne(by, '^person/', '') AS person, request_id, job_id, 'look' AS how,
+        shown_ms, whole
     FROM {db}.handled WHERE word = 'look'
     UNION ALL
-    SELECT log_timestamp, approver_id, request_id, job_id, 'unmasked', NULL FROM {db}.view_accepted
+    SELECT log_timestamp, approver_id, request_id, job_id, 'unmasked', NULL, false FROM {db}.view_accepted
+    UNION ALL
+    SELECT log_timestamp, person, request_id, '', 'key', NULL, false FROM {db}.key_issued WHERE NOT records_looks
 ) AS l
 LEFT ANY JOIN {db}.approval_requests AS q ON q.request_id = l.request_id
 GROUP BY person, job_id, agent_id, kind, request_id

@@ -22,7 +22,7 @@ from typing import Final, Protocol
 import msgspec
 
 from sluicegate.schemas.errors import BadInput, NoSuchKey, Unavailable
-from sluicegate.schemas.events import KeysErased, KeysMade
+from sluicegate.schemas.events import KeyIssued, KeysErased, KeysMade
 from sluicegate.schemas.key_ids import KeyId, job_key, month_of
 from sluicegate.schemas.payload import framed
 from sluicegate.streams.contract.topics import DAY_MS
@@ -37,6 +37,8 @@ NAMED_MAX: Final = 100
 """How many missing units a status names."""
 AHEAD_DAYS: Final = 28
 """A backup holds the keys that today's agents will use for at least so long."""
+ISSUED_MAX: Final = 100_000
+"""How many recorded keys are remembered. One that is forgotten is only recorded again."""
 KeyEvent = KeysMade | KeysErased
 Unit = tuple[str, str]
 """Agent and month."""
@@ -50,7 +52,7 @@ class KeyLog(Protocol):
         """The events since the last call, up to the current end."""
         ...
 
-    def write(self, event: KeyEvent) -> None:
+    def write(self, event: KeyEvent | KeyIssued) -> None:
         """Add an event, and wait until it is stored."""
         ...
 
@@ -74,6 +76,7 @@ class Ledger:
         self._stored: dict[Unit, int] = {}
         self._usable: set[Unit] = set()
         self._missing: set[Unit] = set()
+        self._issued: set[str] = set()
         self._changes = 0
         """What `KeyStore.changes` was when both last agreed."""
         self._agreed = False
@@ -94,6 +97,17 @@ class Ledger:
             return self._store.seed(key_id)
         except NoSuchKey:  # the file was replaced just now
             raise Unavailable(_lacks(unit)) from None
+
+    def record_issued(self, event: KeyIssued) -> None:
+        """Write to the log that a reviewer gets a key, unless this process has written the same before."""
+        proof = self._proof(event)
+        if proof in self._issued:
+            return
+        with self._alone():
+            self._events.write(msgspec.structs.replace(event, proof=proof))
+            if len(self._issued) >= ISSUED_MAX:
+                self._issued.clear()
+            self._issued.add(proof)
 
     def compare(self) -> None:
         """Bring store and log into agreement, if the store is new to this process or somebody else has changed it."""
@@ -162,12 +176,17 @@ class Ledger:
     @contextmanager
     def _agreeing(self) -> Iterator[None]:
         """This thread alone, with a store that agrees with the whole log."""
-        if not self._lock.acquire(timeout=BUSY_SEC_MAX):
-            raise Unavailable("the key service is waiting for Kafka; try again")
-        try:
+        with self._alone():
             self._read()
             if not self._agreed or self._store.changes() != self._changes:
                 self._agree()
+            yield
+
+    @contextmanager
+    def _alone(self) -> Iterator[None]:
+        if not self._lock.acquire(timeout=BUSY_SEC_MAX):
+            raise Unavailable("the key service is waiting for Kafka; try again")
+        try:
             yield
         finally:
             self._lock.release()
@@ -206,7 +225,7 @@ class Ledger:
             else:
                 self._erased.setdefault(_what(event), event)
 
-    def _proof(self, event: KeyEvent) -> str:
+    def _proof(self, event: KeyEvent | KeyIssued) -> str:
         fields = msgspec.json.encode(msgspec.structs.replace(event, proof=""), order="sorted")
         return hmac.digest(
             self._master, framed(b"sluicegate.key_event.v1", self._tenant.encode(), fields), "sha256"

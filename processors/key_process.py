@@ -18,7 +18,7 @@ from sluicegate.processors.key_ledger import KeyEvent, Ledger
 from sluicegate.processors.key_service import KeyAnswers, KeyService
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.events import ApprovalRequest, KeysErased, KeysMade, RequestAnswered, ViewAccepted
+from sluicegate.schemas.events import ApprovalRequest, KeyIssued, KeysErased, KeysMade, RequestAnswered, ViewAccepted
 from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.kafka.client import Publisher, Tail, event_headers
@@ -138,7 +138,7 @@ class KafkaKeyLog:
         found, self._unread = self._unread, []
         return found
 
-    def write(self, event: KeyEvent) -> None:
+    def write(self, event: KeyEvent | KeyIssued) -> None:
         """As `KeyLog.write`."""
         publisher, self._publisher = self._publisher or Publisher(self._settings, USER), None
         headers = event_headers(event, f"sluicegate/{self._settings.tenant}/{USER}", event.proof)

@@ -23,6 +23,7 @@ from prometheus_client import Counter, Histogram
 
 from sluicegate.processors.key_ledger import Ledger, now_ms
 from sluicegate.schemas.errors import BadInput, KeyErased, NoSuchKey, SealingError, SluicegateError
+from sluicegate.schemas.events import KeyIssued
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.key_ids import KeyId, month_of, parse_key_id, request_digits
 from sluicegate.schemas.text.titles import title_key
@@ -141,7 +142,17 @@ class KeyAnswers:
             _check_pool(name, key_id, question)
         else:
             self._check_person(name, key_id, question)
-        return Key(self._ledger.seed(key_id, question.create).key(key_id))
+        key = Key(self._ledger.seed(key_id, question.create).key(key_id))
+        if kind == "person":
+            self._ledger.record_issued(
+                KeyIssued(
+                    agent_id=key_id.agent_id,
+                    request_id=question.request_id or "",
+                    person=name,
+                    records_looks=question.records_looks,
+                )
+            )
+        return key
 
     def _title_keys(self, key_ids: list[str]) -> TitleKeys:
         found = TitleKeys({}, self._ledger.generation())

@@ -52,7 +52,7 @@ Approver = Annotated[str, "the reviewer; must be the signer"]
 Edits = Annotated[Sealed, "JSON object of payload path to new value, encrypted; only where the rules permit edits"]
 EscalatesAt = Annotated[int, "when it moves to the next queue unless somebody decides, ms since the epoch"]
 Origin = Annotated[str, "the application that asked and gets the resolution"]
-ShownWhole = Annotated[bool, "whether the reviewer was shown everything; null where the client does not say"]
+ShownWhole = Annotated[bool, "true: the reviewer was given all texts before; false: that failed; null: no record"]
 ViewId = Annotated[str, "id of the view"]
 
 

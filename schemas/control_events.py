@@ -128,6 +128,16 @@ class KeysErased(Event, kw_only=True):
     proof: KeyProof = ""
 
 
+class KeyIssued(Event, kw_only=True):
+    """The key service gives a reviewer a key of a request. It gives none before this is in the log."""
+
+    agent_id: Annotated[str, "the agent whose job the key encrypts"]
+    request_id: Annotated[str, "the approval request"]
+    person: Annotated[str, "the reviewer"]
+    records_looks: Annotated[bool, "whether their client says that it writes a `look` for whatever it shows"]
+    proof: KeyProof = ""
+
+
 class SnapshotPublished(Event, kw_only=True):
     """One policy snapshot: all documents of a policy folder, never changed afterwards."""
 

@@ -53,6 +53,7 @@ class Handling(Event, kw_only=True):
     note: Annotated[str | None, "a note for the next reader, the question, or the recommendation"] = None
     until_ms: Annotated[int | None, "for snooze and extend: until when, ms since the epoch"] = None
     shown_ms: Annotated[int | None, "for look: how long it lasted, in milliseconds; null when it begins"] = None
+    whole: Annotated[bool, "for look: whether all texts of the request were given to the person"] = False
 
 
 class Handled(Journal, kw_only=True):
@@ -67,6 +68,7 @@ class Handled(Journal, kw_only=True):
     note: Annotated[str | None, "their words"] = None
     until_ms: Annotated[int | None, "end of the claim or snooze, or the new deadline, ms since the epoch"] = None
     shown_ms: Annotated[int | None, "for look: how long it lasted, in milliseconds"] = None
+    whole: Annotated[bool, "for look: whether all texts of the request were given to the person"] = False
     queue: Queue
 
 

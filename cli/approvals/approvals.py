@@ -68,9 +68,11 @@ def list_(
             return
         requests = [
             request
-            for request in reviewer.requests(queue or None, texts=as_json)
+            for request in reviewer.requests(queue or None, texts=False)
             if (not mine or request.held_by(reviewer.person_id)) and tier in (None, request.tier)
         ]
+        if as_json:
+            requests = reviewer.with_texts(requests)
     out.result(requests)
     out.entries(requests, OPEN, empty="no request is open")
     if requests:
@@ -113,8 +115,6 @@ def show(
             say_block(out, "output, unmasked", raw)
             return
         found = reviewer.show(request)
-        if found.outcome is None:
-            reviewer.look(request)  # when a reviewer first opened a request is evidence
     if found.outcome is None and found.kind == "level" and found.level is not None:
         ahead = _ahead(out, found, found.level + 1)
         out.result({**msgspec.to_builtins(found), "preview": ahead})
@@ -230,6 +230,6 @@ def deny(
         if len(requests) > 1:
             answers = reviewer.deny_many(requests, reason)
         else:
-            held = "destroy" in reviewer.show(requests[0]).choices
+            held = "destroy" in reviewer.show(requests[0], texts=False).choices
             answers = [(reviewer.destroy if held else reviewer.deny)(requests[0], reason)]
     report(Output(as_json), answers, "denied")

@@ -24,7 +24,7 @@ QUIET = (
     *("Progressed", "Noted", "TimerRequest", "TimerFired", "AttemptOpened", "Granted"),
     *("Handling", "Duty", "Alarm", "Question", "RequestAnswered"),
     *("Compared", "Comparison", "ComparisonAnswered", "ActionEnded"),
-    *("Titled", "RequestTitle", "RequestTitled"),
+    *("Titled", "RequestTitle", "RequestTitled", "KeyIssued"),
 )
 """Events that are hidden without --all: housekeeping, and what another event says as well."""
 REQUESTS_MAX = 100_000

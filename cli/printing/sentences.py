@@ -96,6 +96,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.MemberRevoked: "{by} revokes the enrolment {member_id}",
     ev.LoginChecked: "a page says that {issuer} knows {subject}{groups:, in the groups @}",
     ev.TokenChanged: "{by}: any earlier token of {scope} ends{token_sha256:, and it gets a new one}",
+    ev.KeyIssued: "the key service gives {person} a key of request {request_id}",
     ev.KeysMade: "the key service makes the keys of {agent_id} for {month}",
     ev.KeysErased: "{by} erases keys of {agent_id} for {month}{job_digits:, job @}: {reason}",
     ev.SnapshotPublished: "{publisher} publishes policy {name}{git_commit:, commit @}{git_dirty: with local changes}",

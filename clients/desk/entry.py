@@ -50,6 +50,8 @@ class Reading(msgspec.Struct):
     """When they opened it the last time, if it is still open; else 0."""
     shown_ms: int = 0
     """How long they had it open before that."""
+    whole: bool = False
+    """Whether they were given all its texts."""
 
     def until(self, at_ms: int) -> int | None:
         """How long they have read it until a time; None if unknown."""
@@ -237,6 +239,7 @@ class Entry:
     def _looked(self, event: Handled, by: str) -> None:
         reading = self.readings.setdefault(by, Reading())
         reading.looked_at_ms = reading.looked_at_ms or event.at_ms
+        reading.whole = reading.whole or event.whole
         if event.shown_ms is None:
             reading.opened_at_ms = event.at_ms
         else:
@@ -361,7 +364,7 @@ class Entry:
             claims=_lasting(self._claims, now_ms),
             snoozed=_lasting(self._snoozed, now_ms),
             looks=tuple(
-                Look(person=person, at_ms=reading.looked_at_ms, shown_ms=reading.shown_ms)
+                Look(person=person, at_ms=reading.looked_at_ms, shown_ms=reading.shown_ms, whole=reading.whole)
                 for person, reading in self.readings.items()
                 if reading.looked_at_ms
             ),

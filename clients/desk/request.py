@@ -71,6 +71,8 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
     person: str
     at_ms: int
     shown_ms: int = 0
+    whole: bool = False
+    """Whether they were given all its texts."""
 
 
 class Vote(msgspec.Struct, frozen=True, kw_only=True):

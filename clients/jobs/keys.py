@@ -40,6 +40,7 @@ def keyring_of(
     *,
     creates: bool = False,
     request_id: str | None = None,
+    records_looks: bool = False,
     patience_sec: float = 0.0,
     answer_sec_max: float = ANSWER_SEC_MAX,
 ) -> Keyring:
@@ -50,7 +51,9 @@ def keyring_of(
     if settings.sealing == NONE:
         return NoKeyring()
     client = key_client(settings, signer() if callable(signer) else signer, answer_sec_max)
-    return ServiceKeyring(client, creates=creates, request_id=request_id, patience_sec=patience_sec)
+    return ServiceKeyring(
+        client, creates=creates, request_id=request_id, records_looks=records_looks, patience_sec=patience_sec
+    )
 
 
 class ServiceKeyring(LeafKeyring):
@@ -60,16 +63,23 @@ class ServiceKeyring(LeafKeyring):
     """
 
     def __init__(
-        self, client: KeyClient, *, creates: bool = False, request_id: str | None = None, patience_sec: float = 0.0
+        self,
+        client: KeyClient,
+        *,
+        creates: bool = False,
+        request_id: str | None = None,
+        records_looks: bool = False,
+        patience_sec: float = 0.0,
     ) -> None:
         """A keyring that asks through ``client``.
 
         ``creates`` lets an agent create the key of a new month. ``request_id`` names the approval request that a person
         reads. A service that does not answer is asked again for ``patience_sec``. If that is 0, further keys fail at
         once for a moment, so that a caller with many keys does not wait for each.
+        ``records_looks`` is as in `KeyIssued`.
         """
         self._client, self._patience_sec = client, patience_sec
-        self._creates, self._request_id = creates, request_id
+        self._creates, self._request_id, self._records_looks = creates, request_id, records_looks
         self._silent: tuple[float, str] = (0.0, "")
         self._lock = threading.Lock()
         self._leaves: OrderedDict[str, tuple[float, bytes]] = OrderedDict()
@@ -105,7 +115,9 @@ class ServiceKeyring(LeafKeyring):
         deadline = time.monotonic() + self._patience_sec
         while True:
             try:
-                return self._client.ask(Key, key_id=key_id, create=create, request_id=self._request_id).key
+                return self._client.ask(
+                    Key, key_id=key_id, create=create, request_id=self._request_id, records_looks=self._records_looks
+                ).key
             except Unavailable as error:
                 now = time.monotonic()
                 self._silent = now + AGAIN_SEC, str(error)

@@ -30,8 +30,8 @@ ERROR_CLASS_CHARS_MAX: Final = 64
 
 
 def missing_evidence(turn: Turn, verdict: Verdict) -> list[str]:
-    """The fields of the evidence contract that a verdict lacks."""
-    names = turn.control.desk.evidence_fields
+    """The fields of the evidence contract that a verdict lacks. One may deny what one has not seen."""
+    names = [name for name in turn.control.desk.evidence_fields if name != "shown_whole" or verdict.verdict != "deny"]
     return [name for name in names if getattr(verdict, EVIDENCE_ATTRIBUTES.get(name, name)) in (None, "", 0)]
 
 
@@ -41,6 +41,8 @@ def fault(
     """Why a signed verdict does not count, whoever gave it: (code, message), or (None, "")."""
     missing = missing_evidence(turn, verdict)
     if missing and turn.control.desk.reject_if_incomplete:
+        if missing == ["shown_whole"]:
+            return "incomplete", "the verdict lacks `shown_whole`; open the whole request first, and approve it there"
         return (
             "incomplete",
             f"the verdict lacks {', '.join(f'`{name}`' for name in missing)}; send it with these fields",

@@ -65,14 +65,13 @@ def on_handling(turn: Turn, event: Handling) -> None:
         refuse(turn, event.word, event.handling_id, code or "", message, entry, key_id, authenticated=authenticated)
         return
     found = _do(turn, event, entry, principal.id, principal.key_id)
-    if isinstance(found, tuple) or entry is None:
-        said = found if isinstance(found, tuple) else ("unknown_request", "")
-        refuse(turn, event.word, event.handling_id, *said, entry, principal.key_id)
+    if isinstance(found, tuple):
+        refuse(turn, event.word, event.handling_id, *found, entry, principal.key_id)
         return
     turn.journal(
         Handled,
         request_id=event.request_id,
-        job_id=entry.job_id,
+        job_id=entry.job_id if entry else "",
         handling_id=event.handling_id,
         word=event.word,
         by=principal.key_id,
@@ -80,17 +79,21 @@ def on_handling(turn: Turn, event: Handling) -> None:
         note=event.note,
         until_ms=found.until_ms,
         shown_ms=event.shown_ms,
-        queue=entry.queue,
+        whole=event.whole,
+        queue=entry.queue if entry else "",
     )
 
 
 def _do(turn: Turn, event: Handling, entry: Open | None, who: str, key_id: str) -> Done | Fault:
-    if entry is None:
-        return "unknown_request", f"there is no request `{event.request_id}`; list the open requests"
     if len(event.note or "") > NOTE_CHARS_MAX:
         return "too_long", f"a note has at most {NOTE_CHARS_MAX} characters"
     if event.word == "look":
-        return Done()  # looking counts even if the request has ended meanwhile
+        if event.whole and entry is not None and entry.outcome is None and who not in entry.shown_to:
+            entry.shown_to = [*entry.shown_to, who]
+            turn.put(entry_name(event.request_id), entry)
+        return Done()  # a request can still be read when it has ended, and when the desk has forgotten it
+    if entry is None:
+        return "unknown_request", f"there is no request `{event.request_id}`; list the open requests"
     if entry.outcome is not None:
         return "already_resolved", f"already {entry.outcome} by `{entry.by or 'the deadline'}`"
     request = request_of(turn, entry)

@@ -43,6 +43,8 @@ class Open(msgspec.Struct, kw_only=True, omit_defaults=True):
     escalations: int = 0
     claims: dict[str, int] = {}
     """Who holds it, and until when."""
+    shown_to: list[str] = []
+    """Who was given all its texts while it was open."""
     votes: list[Vote] = []
     second_look: bool = False
     """Whether enough people have approved it, and a second reviewer must decide now."""

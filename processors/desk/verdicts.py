@@ -45,6 +45,8 @@ def on_verdict(turn: Turn, verdict: Verdict) -> None:
         return
     if entry is not None:
         _drop_gone(turn, entry)
+        if verdict.shown_whole and person not in entry.shown_to:  # the journal repeats no claim that it contradicts
+            verdict = msgspec.structs.replace(verdict, shown_whole=None)
     duty = duty_of(turn, person)
     code, message = fault(turn, verdict, person, entry, request)
     place: Place | Fault = (code or "", message)

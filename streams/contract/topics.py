@@ -182,7 +182,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "SnapshotPublished",
         single=True,
     ),
-    _spec("key.events", "agent", "keys", "keys", "KeysMade KeysErased", single=True),
+    _spec("key.events", "agent", "keys", "keys", "KeysMade KeysErased KeyIssued", single=True),
     _spec(
         "dead.letters", "the cause's", "gate outputs desk workflows", "operator", "DeadLetter", retention_ms=90 * DAY_MS
     ),

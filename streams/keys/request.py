@@ -62,6 +62,7 @@ class KeyQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit
     erasure: Erasure | None = None
     create: bool = False
     request_id: str | None = None
+    records_looks: bool = False
     issued_at_ms: int
     nonce: str
 

@@ -180,6 +180,7 @@ def test_several_approvals_are_of_one_kind_and_none_of_tier_high(desk: Desk, ros
     assert desk.verdicts() == []
     assert [answer.status for answer in rosa.approve_many(["r1"], "fine")] == ["accepted"]
     desk.asks("r4")
+    rosa.show("r4")
     rosa.approve_many(["r4"], "read it", summary_only=False)
     assert [verdict.shown_whole for verdict in desk.verdicts()] == [None, True]
 
@@ -189,6 +190,7 @@ def test_approval_says_whether_all_of_it_could_be_shown(desk: Desk, rosa: Review
     sealed = Sealed(algorithm="AES-256-GCM", key_id="nobody", nonce=b"n" * 12, content=b"c" * 40)
     desk.asks("r1")
     desk.asks("r2", context=sealed)
+    rosa.requests()
     rosa.approve("r1")
     rosa.approve("r2")
     rosa.deny("r2", "unseen")

@@ -16,11 +16,12 @@ from typing import Any
 
 import msgspec
 import pytest
-from key_log import ledger_of
+from key_log import MemoryKeyLog
 
 from sluicegate.clients.jobs import keys as key_client
 from sluicegate.clients.jobs.keys import ServiceKeyring
 from sluicegate.processors import key_service
+from sluicegate.processors.key_ledger import Ledger
 from sluicegate.processors.key_service import KeyAnswers, KeyService, Nonces
 from sluicegate.schemas.errors import BadInput, KeyErased, SealingError, Unavailable
 from sluicegate.schemas.key_ids import job_key, quarantine_key
@@ -74,8 +75,9 @@ class World:
         self.viewed: set[tuple[str, str]] = set()
         self.carried: dict[str, set[str]] = {}
         self.ahead_ms = 0
+        self.log = MemoryKeyLog([])
         self.answers = KeyAnswers(
-            ledger_of(self.store, []),
+            Ledger(self.store, self.log, TENANT, b"m" * 32),
             TENANT,
             VERIFIERS.get,
             lambda request_id, person_id: (request_id, person_id) in self.viewed,
@@ -162,6 +164,23 @@ def test_a_person_gets_what_a_named_request_carries(world: World) -> None:
     assert world.code(ROSA, key_of("j"), request_id="q") == "not_yours"
     assert world.code(ROSA, key_of("k"), request_id="r") == "not_yours"
     assert world.code(ROSA, key_of("j"), request_id="r", create=True) == "not_yours"
+
+
+def test_a_key_that_a_person_gets_is_recorded_first(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """So a client of one's own reads no payload without a trace. A refusal and a repetition add nothing."""
+    world.store.leaf(key_of("j"), create=True)
+    world.carried["r"] = {key_of("j")}
+    for request_id in ("q", "r", "r"):
+        world.code(ROSA, key_of("j"), request_id=request_id)
+    world.keyring(KEN, request_id="r", records_looks=True).leaf(key_of("j"))
+    issued = [(event.person, event.request_id, event.records_looks) for event in world.log.issued]
+    assert issued == [("rosa", "r", False), ("ken", "r", True)]
+
+    def fail(_: object) -> None:
+        raise Unavailable("Kafka does not answer")
+
+    monkeypatch.setattr(world.log, "write", fail)
+    assert world.code(KEN, key_of("j"), request_id="r") == "unavailable"
 
 
 def test_a_quarantined_output_needs_a_committed_view_of_this_person_and_request(world: World) -> None:

@@ -279,10 +279,17 @@ def test_who_looked_at_what(room: ReadingRoom) -> None:
             record("approval.events", 2, sample("Handled", **asked, word="look", by="person/mei", shown_ms=2500)),
             record("approval.events", 3, sample("ViewAccepted", **asked, approver_id="ken")),
             record("approval.events", 4, sample("Handled", **asked, word="claim", by="person/ada")),
+            record("approval.events", 5, sample("ViewAccepted", **asked, approver_id="mei")),
+            record("key.events", 6, sample("KeyIssued", request_id="r", person="ole", records_looks=False)),
+            record("key.events", 7, sample("KeyIssued", request_id="r", person="ada", records_looks=True)),
         ],
     )
-    found = rows(room, "SELECT person, job_id, agent_id, kind, looks, unmasked, shown_sec FROM who_looked")
-    assert found == [["person/mei", "j", "a", "output", 1, 0, 2.5], ["ken", "j", "a", "output", 0, 1, 0]]
+    found = rows(room, "SELECT person, job_id, agent_id, kind, looks, unmasked, shown_sec, keys_taken FROM who_looked")
+    assert found == [
+        ["mei", "j", "a", "output", 1, 1, 2.5, 0],
+        ["ken", "j", "a", "output", 0, 1, 0, 0],
+        ["ole", "j", "a", "output", 0, 0, 0, 1],
+    ]
 
 
 def test_a_run_stands_with_how_it_ended_or_where_it_waits(room: ReadingRoom) -> None:

@@ -65,7 +65,8 @@ class Rosa:
         self.shown, self.said = Shown(), Said()
         self.verdicts: list[tuple[str, str, str | None]] = []
 
-    def show(self, request_id: str) -> Shown:
+    def show(self, request_id: str, *, texts: bool = True) -> Shown:
+        assert not texts, "the log would say that the person got the payload"
         return self.shown
 
     def approve(self, request_id: str, reason: str | None = None, *, timeout_sec: float, summary_only: bool) -> Said:

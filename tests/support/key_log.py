@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from sluicegate.processors.key_ledger import KeyEvent, Ledger, now_ms
+from sluicegate.schemas.events import KeyIssued
 from sluicegate.streams.keys.store import KeyStore
 
 
@@ -13,13 +14,17 @@ class MemoryKeyLog:
 
     def __init__(self, events: list[KeyEvent]) -> None:
         self._events, self._next = events, 0
+        self.issued: list[KeyIssued] = []
 
     def read(self) -> list[KeyEvent]:
         found, self._next = self._events[self._next :], len(self._events)
         return found
 
-    def write(self, event: KeyEvent) -> None:
-        self._events.append(event)
+    def write(self, event: KeyEvent | KeyIssued) -> None:
+        if isinstance(event, KeyIssued):
+            self.issued.append(event)
+        else:
+            self._events.append(event)
 
 
 def ledger_of(store: KeyStore, events: list[KeyEvent], clock: Callable[[], int] = now_ms) -> Ledger:

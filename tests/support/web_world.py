@@ -241,8 +241,9 @@ class Hand:
     def keys(self, request_id: str) -> NoKeyring:
         return NoKeyring()
 
-    def look(self, request_id: str, shown_ms: int | None) -> None:
-        self._page.looks.put((self._person, request_id, shown_ms))
+    def look(self, request_id: str, shown_ms: int | None = None, *, whole: bool = False, once: bool = False) -> None:
+        if not once:
+            self._page.looks.put((self._person, request_id, shown_ms))
 
     def view(self, request_id: str, timeout_sec: float) -> str:
         self._page.done.append((self._person, "view", request_id))

@@ -80,6 +80,7 @@ def _requests(visit: Visit) -> Response:
 
 def _request(visit: Visit) -> Response:
     found = request_page.found(visit, visit.place("request_id"))
+    request_page.record_look(visit, found, whole=found.whole)
     return visit.json(Shown(found, request_page.hidden(found), request_page.past(visit, found).similar))
 
 

@@ -12,7 +12,7 @@ import msgspec
 from starlette.responses import Response
 
 from sluicegate.clients.desk.request import Request
-from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.web.review.limits import limits_of
 from sluicegate.web.review.payloads import laid_out
 from sluicegate.web.review.queue_page import filters, proposals
@@ -108,11 +108,7 @@ def past(visit: Visit, request: Request) -> Past:
 
 def show(visit: Visit) -> Response:
     """The page of one request; opening it is recorded."""
-    request = found(visit, visit.place("request_id"))
-    waits = request.outcome is None and request.request_id not in visit.world.outbox.under_way(visit.me.id)
-    if waits and visit.me.may("decide") and not visit.is_part:
-        look(visit, [request.request_id])
-    return page(visit, request)
+    return page(visit, found(visit, visit.place("request_id")))
 
 
 def image(visit: Visit) -> Response:
@@ -121,12 +117,21 @@ def image(visit: Visit) -> Response:
     for text in () if too_long(request) else (request.payload, request.context, request.output):
         for field in laid_out(text or ""):
             if field.image is not None and field.image.digest == visit.place("digest"):
+                record_look(visit, request, whole=False, once=True)
                 return Response(field.image.content, media_type=field.image.media_type)
     raise Refusal(HTTPStatus.NOT_FOUND, _("this request has no such image; open the request again"))
 
 
-def look(visit: Visit, request_ids: Sequence[str], shown_ms: int | None = None) -> None:
-    """Record that somebody opened requests, or how long they had each open, in the background."""
+def record_look(visit: Visit, request: Request, *, whole: bool, once: bool = False) -> None:
+    """Record that an answer holds texts of a request, as `Reviewer.look` does. Raises Unavailable."""
+    if request.payload and visit.request.method != "HEAD":
+        if not once and "kafka" in visit.world.away():  # writing would wait for half a minute
+            raise Unavailable("Kafka does not answer, so your opening this request cannot be recorded; try again")
+        visit.world.hand(visit.me.id).look(request.request_id, whole=whole, once=once)
+
+
+def look(visit: Visit, request_ids: Sequence[str], shown_ms: int) -> None:
+    """Record how long somebody had each of these requests open, in the background."""
 
     def say() -> None:
         try:
@@ -162,6 +167,14 @@ def page(
     others = visit.world.desk.requests(reader=visit.me.id) if alike(request, request) and not visit.is_part else []
     held, more = limits_of(request.constraints, visit.policy.compiled.constraint_types, given.get("limits"))
     too_large = too_long(request)
+    if not visit.is_part:
+        # A new look starts the reading time again, which a form that comes back must not do.
+        is_decided = request.request_id in visit.world.outbox.under_way(visit.me.id)
+        record_look(visit, request, whole=not hidden(request), once=is_decided or visit.request.method == "POST")
+        if earlier.before is not None and not too_large:
+            record_look(visit, earlier.before, whole=False, once=True)
+    elif any(inquiry.answer for inquiry in request.inquiries):
+        record_look(visit, request, whole=False, once=True)
     return visit.page(
         "request.html",
         status=status,

@@ -83,7 +83,10 @@ def _page(visit: Visit, names: list[str], reason: str, fault: str = "") -> Respo
         shown.append(request)
     whole = [each.request_id for each in shown if each.outcome is None and not request_page.hidden(each)]
     before = _seen(visit)
-    request_page.look(visit, [each for each in whole if each not in before.ids])
+    for request in shown:
+        request_page.record_look(
+            visit, request, whole=not request_page.hidden(request), once=request.request_id in before.ids
+        )
     return visit.page(
         "several.html",
         status=HTTPStatus.BAD_REQUEST if fault else HTTPStatus.OK,
