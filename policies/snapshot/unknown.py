@@ -1,77 +1,201 @@
-"""Warn about names in rules that nobody else knows: topics and tags without an action, agents without an entry.
+"""Warn about names that no other document knows. Most are typing errors, and what has them never applies.
 
-Such a rule never applies, and most of them are typing errors. They are warnings, because agents may submit any topic
-and add tags of their own. A rule that denies may be about what must never be there: it is only warned of if it looks
-like a typing error. Documents from the log are not checked.
+They are warnings, because agents may submit any topic and add tags of their own; what must exist is checked in
+`references` and `meaning`. Some places may rightly bring in a new name: a rule that denies what must never be there, a
+person's roles. There only a name that is close to a known one is reported. Documents from the log are not checked.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cache
 from typing import Any, Final
 
 from pydantic import BaseModel
 
 from sluicegate.policies.documents import models as docs
-from sluicegate.policies.documents.desk import ContractDocument
+from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
+from sluicegate.policies.documents.output import OutputPolicyDocument
+from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.patterns import may_meet
-from sluicegate.policies.people.requests import HIGH_TAGS, LOW_TAGS
+from sluicegate.policies.people.requests import DEFAULT_QUEUE, HIGH_TAGS, LOW_TAGS
+from sluicegate.policies.people.terms import AUDITOR, LEAD
+from sluicegate.policies.rules.facts import BUILT_IN_FACTS
 from sluicegate.schemas.files.faults import nearest, suggest
-from sluicegate.schemas.files.source import Source, mapping_of, mappings_in, texts_in
+from sluicegate.schemas.files.source import Source
+from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 
 Path = tuple[str | int, ...]
-_TAG_KEYS: Final = ("risk_tags", "risk_tags_all")
+Places = Mapping[type[BaseModel], Mapping[str, str]]
+"""For each kind of document, paths and the kind of name there. `*` is every entry, `~` every key."""
+
 USUAL_TAGS: Final = HIGH_TAGS | LOW_TAGS | {"write", "money", "outbound"}
 """Tags that agents add by themselves in the shipped policies and in the article."""
+_BUILT_IN: Final[Mapping[str, Collection[str]]] = {
+    "tag": USUAL_TAGS,
+    "category": (DEFAULT_QUEUE, "financial_actions", "security_actions"),  # the article's files route these
+    "pool": ("default", AGENT_POOL),
+    "role": (AUDITOR, LEAD, "operator"),
+    "class": ("default", docs.WITHOUT_CONFIDENCE),
+    "fact": BUILT_IN_FACTS,
+}
+_MESSAGES: Final = {
+    "topic": "no action in actions.yaml has a topic like `{}`",
+    "tag": "no action in actions.yaml has the tag `{}`, so only an agent can add it",
+    "category": "no action in actions.yaml has the category `{}`",
+    "pool": "no action in actions.yaml has the pool `{}`",
+    "agent": "no agent in agents.yaml has an id like `{}`",
+    "person": "there is no person `{}` in reviewers.yaml",
+    "skill": "nobody in reviewers.yaml has the skill `{}`",
+    "level": "the autonomy document defines no `{}`",
+    "workflow": "there is no workflow for `{}`",
+}
+"""Unknown names of other kinds are reported in `references` and `meaning`."""
+
+
+def _match_places(entry: str) -> dict[str, str]:
+    tags = {f"{entry}.match.{key}.*": "tag" for key in ("risk_tags", "risk_tags_all", "risk_tags_only")}
+    return {f"{entry}.match.topics.*": "topic", **tags, f"{entry}.thresholds.*.from.*": "role"}
+
+
+_DECLARATIONS: Final[Places] = {
+    docs.ActionsDocument: {
+        "actions.*.risk_tags.*": "tag",
+        "actions.*.category": "category",
+        "actions.*.pool": "pool",
+        "actions.*.facts.~": "fact",
+    },
+    docs.AgentsDocument: {"agents.*.id": "agent", "agents.*.class": "class"},
+    docs.AutonomyDocument: {"autonomy_levels.~": "level"},
+    ReviewersDocument: {
+        "people.*.id": "person",
+        "people.*.roles.*": "role",
+        "people.*.skills.*": "skill",
+        "oidc.groups.*.roles.*": "role",
+        "oidc.groups.*.skills.*": "skill",
+    },
+    WorkflowDocument: {"steps.*.risk_tags.*": "tag"},
+}
+_REFERENCES: Final[Places] = {
+    docs.RulesDocument: _match_places("rules.*"),
+    docs.AutonomyDocument: {
+        **_match_places("autonomy_levels.*.rules.*"),
+        "domains.*.*": "topic",
+        "promotion_criteria.topics.*": "topic",
+        "promotion_criteria.evidence.levels.*": "level",
+        "demotion_triggers.*.to_level": "level",
+    },
+    docs.AuditDocument: {
+        **_match_places("audit.mandatory.*"),
+        "audit.sampling.weights.risk_tags.~": "tag",
+        "audit.routing.~": "category",
+    },
+    ContractDocument: {**_match_places("routes.*"), "routes.*.agents.*": "agent", "routing.~": "category"},
+    docs.ActionsDocument: {"actions.*.topics.*": "topic"},  # an entry that only gives a title declares nothing
+    docs.AgentsDocument: {
+        "agents.*.id": "workflow",
+        "agents.*.owner": "person",
+        "agents.*.initial_level.signer": "person",
+        "agents.*.pools.*": "pool",
+    },
+    docs.BundleDocument: {"classes.~": "class", "sign_off.roles.*": "role", "break_glass.role": "role"},
+    ReviewersDocument: {"queues.*.skills.*": "skill"},
+    OutputPolicyDocument: {"rules.*.match.topics.*": "topic"},
+    WorkflowDocument: {"agents.*": "agent", "steps.*.topic": "topic"},
+}
 
 
 def check_unknown(sources: Iterable[Source], models: Mapping[str, BaseModel | None]) -> None:
-    """Record the warnings in each source. Without any action, or with a broken document, nothing is known."""
-    actions = [entry for model in models.values() if isinstance(model, docs.ActionsDocument) for entry in model.actions]
-    actions = [entry for entry in actions if not entry.is_only_title]
-    if not actions or None in models.values():
+    """Record the warnings in each source. With a broken document nothing is known."""
+    if None in models.values():
         return
-    patterns = tuple(sorted({pattern for entry in actions for pattern in entry.topics}))
-    tags = {*USUAL_TAGS, *[tag for entry in actions for tag in entry.risk_tags]}
+    documents = [(source, source.root.plain()) for source in sources if source.has_text and source.root is not None]
+
+    def collect(places: Places) -> list[tuple[Source, str, str, Path, bool]]:
+        return [
+            (source, kind, f"level_{name}" if isinstance(name, int) else name, path, denies)
+            for source, document in documents
+            for model, kinds in places.items()
+            if isinstance(models[source.file], model)
+            for pattern, kind in kinds.items()
+            for path, name, denies in _walk(document, pattern.split("."))
+        ]
+
+    declarations, references = collect(_DECLARATIONS), collect(_REFERENCES)
+    declared = _declared_names(_by_kind(declarations), models)
 
     @cache
-    def is_topic(pattern: str) -> bool:
-        return any(may_meet(pattern, other) for other in patterns)
+    def find_problem(kind: str, name: str, may_be_new: bool) -> tuple[str, str] | None:
+        return _reference_problem(kind, name, declared[kind], may_be_new) if kind in declared else None
 
-    for source in sources:
-        if not source.has_text or source.root is None:
-            continue
-        for path, entry in _entries(source.root.plain(), models[source.file]):
-            match, denies = mapping_of(entry.get("match")), entry.get("decision") == "deny"
-            for index, pattern in texts_in(match.get("topics")):
-                if not is_topic(pattern) and not (denies and nearest(pattern, patterns) is None):
-                    message = f"no action in actions.yaml has a topic like `{pattern}`"
-                    source.fault((*path, "topics", index), message, _advice(pattern, patterns), severity="warning")
-            for key in _TAG_KEYS:
-                for index, tag in texts_in(match.get(key)):
-                    if tag not in tags and not (denies and nearest(tag, tags) is None):
-                        message = f"no action in actions.yaml has the tag `{tag}`, so only an agent can add it"
-                        source.fault((*path, key, index), message, _advice(tag, tags), severity="warning")
+    for source, kind, name, path, denies in references:
+        # Owners and signers need not review, and titles may be for topics without an action.
+        if problem := find_problem(kind, name, denies or kind == "person" or path[0] == "actions"):
+            source.fault(path, *problem, at_key=path[-1] == name, severity="warning")
+    # A mistyped reference is reported above or elsewhere; it must not make the right declaration look mistyped.
+    names = _by_kind(declarations)
+    used = {kind: asked & names.get(kind, set()) for kind, asked in _by_kind(references).items()}
+    for source, kind, name, path, _ in declarations:
+        is_label = kind not in ("agent", "person", "level")
+        if is_label and name not in used.get(kind, ()) and (meant := _find_meant(name, used.get(kind, ()))):
+            message, fix = f"nothing asks for the {kind} `{name}`", f"did you mean `{meant}`?"
+            source.fault(path, message, fix, at_key=path[-1] == name, severity="warning")
 
 
-def _advice(name: str, known: Iterable[str]) -> str:
-    return suggest(name, known) if nearest(name, known) is not None else "add an action, or remove it"
+def _by_kind(entries: Iterable[tuple[Source, str, str, Path, bool]]) -> dict[str, set[str]]:
+    names = {kind: set(built_in) for kind, built_in in _BUILT_IN.items()}
+    for _, kind, name, _, _ in entries:
+        names.setdefault(kind, set()).add(name)
+    return names
 
 
-def _entries(document: Any, model: BaseModel | None) -> Iterator[tuple[Path, dict[str, Any]]]:
-    """Each entry of a document that has a `match`, with the path of that."""
-    body = mapping_of(document)
-    lists: list[tuple[Path, Any]] = []
-    if isinstance(model, docs.RulesDocument):
-        lists = [(("rules",), body.get("rules"))]
-    elif isinstance(model, docs.AutonomyDocument):
-        levels = mapping_of(body.get("autonomy_levels"))
-        lists = [(("autonomy_levels", name, "rules"), mapping_of(level).get("rules")) for name, level in levels.items()]
-    elif isinstance(model, docs.AuditDocument):
-        lists = [(("audit", "mandatory"), mapping_of(body.get("audit")).get("mandatory"))]
-    elif isinstance(model, ContractDocument):
-        lists = [(("routes",), body.get("routes"))]
-    for path, entries in lists:
-        for index, entry in mappings_in(entries):
-            yield (*path, index, "match"), entry
+def _declared_names(names: dict[str, set[str]], models: Mapping[str, BaseModel | None]) -> dict[str, set[str]]:
+    """The known names by kind. A kind is left out if the document that declares it is missing: then any name may be."""
+    actions = [entry for model in models.values() if isinstance(model, docs.ActionsDocument) for entry in model.actions]
+    topics = {topic for entry in actions if not entry.is_only_title for topic in entry.topics}
+    workflows = {f"{WORKFLOW}{model.name}" for model in models.values() if isinstance(model, WorkflowDocument)}
+    names = {"skill": set(), **names, "topic": topics, "workflow": workflows}
+    if "agent" in names:
+        names["agent"] |= workflows
+    undeclared = () if topics else ("topic", "tag", "category", "pool")
+    return {kind: known for kind, known in names.items() if kind in _MESSAGES and kind not in undeclared}
+
+
+def _reference_problem(kind: str, name: str, known: set[str], may_be_new: bool) -> tuple[str, str] | None:
+    """Message and fix for a name or pattern that fits none of ``known``; None if it is sound."""
+    if name in known or (kind == "workflow" and not name.startswith(WORKFLOW)):
+        return None
+    message = _MESSAGES[kind].format(name)
+    if any(may_meet(name, other) for other in known):
+        # A draft ends with an action for `job.NAME.*`, which would hide every mistyped tool.
+        meant = None if "*" in name else _find_meant(name, [other for other in known if "*" not in other])
+        return None if meant is None else (message, f"did you mean `{meant}`?")
+    if nearest(name, known) is not None:
+        return message, suggest(name, known)
+    if may_be_new:
+        return None
+    return message, "add an action, or remove it" if kind in ("topic", "tag") else suggest(name, known)
+
+
+def _find_meant(name: str, known: Iterable[str]) -> str | None:
+    """A known name that is one edit away (Damerau, 1964), case aside. Digits tell names apart on purpose."""
+    for other in sorted(known) if len(name) > 2 else ():
+        pair = [name.lower(), other.lower()]
+        for _ in ("the common start", "the common end"):
+            equal = [*map(str.__eq__, *pair), False].index(False)
+            pair = [text[equal:][::-1] for text in pair]
+        one_edit = max(map(len, pair)) <= 1 or (len(pair[0]) == 2 and pair[0] == pair[1][::-1])
+        if one_edit and not "".join(pair).isdigit():
+            return other
+    return None
+
+
+def _walk(value: Any, steps: list[str], path: Path = (), denies: bool = False) -> Iterator[tuple[Path, Any, bool]]:
+    """The values at a path of `Places`, each with its own path and whether it is in a rule that denies."""
+    if not steps and value is not None:
+        yield path, value, denies
+    elif isinstance(value, dict | list):
+        children: dict[Any, Any] = value if isinstance(value, dict) else dict(enumerate(value))
+        denies = denies or children.get("decision") == "deny"
+        for key in children if steps[0] in ("*", "~") else steps[:1]:
+            yield from _walk(key if steps[0] == "~" else children.get(key), steps[1:], (*path, key), denies)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from sluicegate.policies.parsing.faults import PolicyFaults
@@ -95,3 +97,65 @@ def test_what_nobody_could_ever_do_is_an_error_for_whoever_writes_it(files: dict
     import yaml
 
     parse_documents({f"{name}.yaml": yaml.safe_load(text) for name, text in files.items()})
+
+
+MARKED = {
+    "actions": """actions:
+- { topics: [job.pay.out], risk_tags: [finance, <prod>], category: billing, pool: bank, facts: { <amount_usd>: a } }
+- { topics: ["job.pay.*"], risk_tags: [<finance>], category: <billing>, pool: <bank> }
+- { topics: [<job.pay.out>], title: Pay }""",
+    "agents": """agents:
+- { id: helpdesk, owner: <rosa>, version: "1", key: { kind: hmac }, class: trial, pools: [<bank>] }
+- { id: <workflow/refund>, owner: rosa, version: "1", key: { kind: hmac }, class: <trial>,
+    initial_level: { level: 0, reason: new, signer: <rosa>, domains: { <pay>: 0 } } }""",
+    "bundle": "classes: { <trial>: {} }\nsign_off: { roles: [<security>] }\nbreak_glass: { role: <lead>, max_sec: 60 }",
+    "reviewers": """people:
+- { id: rosa, name: R, roles: [security, lead, <operator>], skills: [german] }
+- { id: mei, name: M, roles: [<security>], skills: [<german>] }
+queues: { fin: { members: [<rosa>, mei] }, abroad: { skills: [<german>], escalates_to: <fin> } }""",
+    "rules": """rules:
+- { match: { topics: [<job.pay.out>], risk_tags_only: [<finance>] }, decision: deny }
+- { match: { risk_tags: [<finance>] }, decision: require_approval, route: <fin>, thresholds: [{ from: [<lead>] }] }""",
+    "levels": """autonomy_levels:
+  { level_0: { name: N, rules: [{ match: { topics: [<job.pay.out>] }, decision: deny }] } }
+domains: { pay: [<job.pay.out>] }
+demotion_triggers: [{ trigger: safety_incident, to_level: 0 }]
+promotion_criteria: { min_successful_actions: 9, max_error_rate: 0.1, review_period_days: 1,
+  requires_human_sign_off: true, topics: [<job.pay.out>] }""",
+    "audit": """audit:
+  sampling: { rate: 0.1, strategy: stratified, weights: { risk_tags: { <finance>: 2 } } }
+  mandatory: [{ match: { topics: [<job.pay.out>], risk_tags_all: [<finance>] } }]
+  routing: { <billing>: <fin>, <default>: fin }
+  escalation: <fin>""",
+    "contract": """approval_queue_policy: {}
+routes: [{ match: { topics: [<job.pay.out>] }, agents: [<helpdesk>, "help*"], queue: <fin> }]
+routing: { <billing>: <fin> }""",
+    "output-policy": "rules: [{ match: { topics: [<job.pay.out>] }, detect: { <email>: allow } }]\ndefault: {}",
+    "refund": """name: refund
+trigger: refund.asked
+agents: [<helpdesk>]
+steps: { pay: { type: action, topic: <job.pay.out>, risk_tags: [<finance>] } }""",
+}
+"""A sound policy. Each name that has to agree with another place is in angle brackets."""
+SOUND = {stem: re.sub("[<>]", "", text) for stem, text in MARKED.items()}
+
+
+@pytest.mark.parametrize(
+    ("stem", "mark"), [(stem, mark) for stem, text in MARKED.items() for mark in re.finditer("<(.+?)>", text)]
+)
+def test_every_mistyped_name_is_reported(stem: str, mark: re.Match[str]) -> None:
+    """In its own line, with the name that was meant."""
+    before, name, after = MARKED[stem][: mark.start()], mark[1], MARKED[stem][mark.end() :]
+    try:
+        faults = warnings(**SOUND | {stem: re.sub("[<>]", "", before + name[:-2] + name[-1] + name[-2] + after)})
+    except PolicyFaults as error:
+        faults = str(error).splitlines()
+    place = f"{stem}.yaml:{len(before.splitlines())}:"
+    assert any(place in fault and f"did you mean `{name}`" in fault for fault in faults), faults
+
+
+def test_a_sound_policy_has_no_warning_and_an_undefined_level_has_one() -> None:
+    """Levels are numbers, so they have no typing error of the kind above."""
+    assert warnings(**SOUND) == []
+    (warning,) = warnings(**SOUND | {"levels": SOUND["levels"].replace("to_level: 0", "to_level: 7")})
+    assert "defines no `level_7`" in warning
