@@ -18,6 +18,7 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import time
 import uuid
 from base64 import urlsafe_b64encode
@@ -28,7 +29,7 @@ from typing import Any, Final, Self
 from sluicegate.infra import guard
 from sluicegate.infra.archive import ClassArchive
 from sluicegate.infra.jars import cache_folder, kafka_jars
-from sluicegate.infra.java import Java, find_java
+from sluicegate.infra.java import Java, find_java, java_environment
 from sluicegate.infra.properties import controller_properties, format_arguments, server_properties
 from sluicegate.schemas.errors import BadInput, LoginRefused, Unavailable
 from sluicegate.streams.contract.log_format import (
@@ -36,6 +37,7 @@ from sluicegate.streams.contract.log_format import (
     check_folder_format,
     format_stamp,
 )
+from sluicegate.streams.contract.native_paths import is_plain
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, new_password
 from sluicegate.streams.process.idle import IdleTimeout, run_until_idle
@@ -58,6 +60,8 @@ _SAYS_WHO_IS_DEAD: Final = tuple(
 )
 _DEAD: Final = re.compile(rb"Fencing broker .*Processed maybeFenceStaleBroker", re.DOTALL)
 """The controller declares a broker dead, and this is committed: before, a restart would find it alive."""
+_BREAKS_JAR_URL: Final = re.compile("!/|[\\ud800-\\udfff\\U00010000-\\U0010ffff]")
+"""Java resolves links and makes a URL of each jar, which it cannot read back if the path has one of these."""
 _JAVA_OPTIONS: Final = (
     "-Xmx512m",
     "-Xmn32m",  # Java would size this by the machine's memory, and use all of it
@@ -93,6 +97,7 @@ class EmbeddedBroker:
         self._pid = 0
         self._port = 0
         self._archive: ClassArchive | None = None
+        self._jar_copies: tempfile.TemporaryDirectory[str] | None = None
 
     @property
     def bootstrap(self) -> str:
@@ -124,7 +129,7 @@ class EmbeddedBroker:
         if self.running:
             return
         check_folder_format(self.folder)
-        jars = kafka_jars()
+        jars = [jar.absolute() for jar in kafka_jars()]
         java = find_java()
         for folder in (self.folder.parent, self.folder):
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -134,13 +139,16 @@ class EmbeddedBroker:
                 (self.folder / FORMAT_FILE).write_bytes(format_stamp())
             ports = self._ports()
             self._write_properties(*ports)
-            self._archive = ClassArchive(java, jars, cache_folder())
+            if is_plain(cache_folder()):
+                self._archive = ClassArchive(java, jars, cache_folder().absolute())
+            else:
+                jars = self._link_jars(jars)  # without the archives, which only save a second
             if self.log_path.exists() and self.log_path.stat().st_size > LOG_BYTES_MAX:
                 self.log_path.replace(self.log_path.with_suffix(".log.1"))
             self._format(java, jars)
             if self._was_killed():
                 self._end_last_life(java, jars, lock_fd)
-            self._spawn(java, jars, lock_fd, "server.properties", *self._archive.top())
+            self._spawn(java, jars, lock_fd, "server.properties", *(self._archive.top() if self._archive else ()))
         finally:
             os.close(lock_fd)  # from here on the guard and the broker hold the lock
         self._port = ports[0]
@@ -158,6 +166,8 @@ class EmbeddedBroker:
         self._end()
         if self._archive is not None:
             self._archive.keep()
+        if self._jar_copies is not None:
+            self._jar_copies.cleanup()
 
     def _end(self) -> None:
         assert self._guard is not None
@@ -235,7 +245,7 @@ class EmbeddedBroker:
             host=HOST,
             client_port=client_port,
             controller_port=controller_port,
-            data_dir=str(self.folder / "data"),
+            data_dir="data",  # Java runs in the folder; Kafka would split its name at commas
             passwords={**self._users, CONTROLLER: new_password()},
             partitions=self._partitions,
         )
@@ -249,13 +259,11 @@ class EmbeddedBroker:
         shutil.rmtree(self.folder / "data", ignore_errors=True)
         arguments = self.folder / "format.arguments"
         cluster_id = self._cluster_id()
-        text = format_arguments(
-            cluster_id=cluster_id, properties_path=str(self.folder / "server.properties"), passwords=self._users
-        )
+        text = format_arguments(cluster_id=cluster_id, properties_path="server.properties", passwords=self._users)
         write_private(arguments, text.encode())
         try:
-            command = [*self._java(java, jars), "kafka.tools.StorageTool", f"@{arguments}"]
-            exit_code, errors = run_until_idle(command, START_SEC_MAX)
+            command = [*self._java(java, jars), "kafka.tools.StorageTool", f"@{arguments.name}"]
+            exit_code, errors = run_until_idle(command, START_SEC_MAX, cwd=self.folder, env=java_environment())
         finally:
             arguments.unlink()
         if exit_code != 0:
@@ -268,8 +276,20 @@ class EmbeddedBroker:
         return urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=").replace("-", "A")
 
     def _java(self, java: Java, jars: list[Path]) -> list[str]:
-        assert self._archive is not None
-        return [str(java.path), *self._archive.base(), *_JAVA_OPTIONS, "-cp", ":".join(map(str, jars))]
+        archive_options = self._archive.base() if self._archive else ()
+        return [str(java.path), *archive_options, *_JAVA_OPTIONS, "-cp", ":".join(map(str, jars))]
+
+    def _link_jars(self, jars: list[Path]) -> list[Path]:
+        """Names for the jars relative to the broker's folder, because Java splits a class path at colons."""
+        source = jars[0].parent.resolve()
+        if _BREAKS_JAR_URL.search(str(source)):
+            self._jar_copies = tempfile.TemporaryDirectory(prefix="sluicegate-jars-", dir="/tmp")
+            source = Path(self._jar_copies.name)
+            for jar in jars:
+                shutil.copy(jar, source)
+        (self.folder / "jars").unlink(missing_ok=True)
+        (self.folder / "jars").symlink_to(source)
+        return [Path("jars", jar.name) for jar in jars]
 
     def _was_killed(self) -> bool:
         data = self.folder / "data"
@@ -310,7 +330,7 @@ class EmbeddedBroker:
 
     def _spawn(self, java: Java, jars: list[Path], lock_fd: int, properties: str, *more: str) -> None:
         program, *options = self._java(java, jars)
-        command = [program, *options, *more, "kafka.Kafka", str(self.folder / properties)]
+        command = [program, *options, *more, "kafka.Kafka", properties]
         with os.fdopen(os.open(self.log_path, os.O_CREAT | os.O_APPEND | os.O_WRONLY, 0o600), "ab") as log:
             self._guard = subprocess.Popen(
                 [sys.executable, "-I", "-S", guard.__file__, str(lock_fd), *command],
@@ -319,6 +339,7 @@ class EmbeddedBroker:
                 stderr=log,
                 pass_fds=(lock_fd,),
                 cwd=self.folder,
+                env=java_environment(),
                 start_new_session=True,  # Ctrl-C must not reach it: the broker stops last
             )
         assert self._guard.stdout is not None

@@ -8,11 +8,12 @@ from __future__ import annotations
 import multiprocessing
 import os
 import sys
+import tempfile
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
-from multiprocessing import forkserver
+from multiprocessing import forkserver, util
 from multiprocessing.connection import wait
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 
 _CONTEXT: Final = multiprocessing.get_context("forkserver")
 _CONTEXT.set_forkserver_preload(["sluicegate.cli.operate.preloaded"])
+_TEMP_BYTES_MAX: Final = 70
+"""The server's socket is in the temporary folder, and the path of a Unix socket has at most 107 bytes."""
 LOOK_SEC: Final = 1.0
 _LOCK: Final = threading.Lock()
 """Starting a process also reads the exit codes of all others, and each can be read only once."""
@@ -29,6 +32,13 @@ _LOCK: Final = threading.Lock()
 
 def warm() -> None:
     """Begin to import now, beside other work; without this the first fork waits for it."""
+    usual = tempfile.gettempdir()
+    if len(os.fsencode(usual)) > _TEMP_BYTES_MAX:
+        tempfile.tempdir = "/tmp"  # noqa: S108  # a private folder is made in it, once
+        try:
+            util.get_temp_dir()
+        finally:
+            tempfile.tempdir = usual
     forkserver.ensure_running()
 
 
@@ -44,6 +54,7 @@ class Fork:
         given = (module, tuple(arguments), dict(environment), log)
         self._process: ForkServerProcess = _CONTEXT.Process(target=_become, args=given, daemon=True)
         with _LOCK:
+            warm()
             self._process.start()
         assert self._process.pid is not None
         self.pid: int = self._process.pid

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import sys
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -43,6 +44,11 @@ def find_java() -> Java:
     return found
 
 
+def java_environment() -> dict[str, str]:
+    """The environment for Java, which in the locale `C` finds no file whose path has a letter outside ASCII."""
+    return {**os.environ, "LC_ALL": "C.UTF-8"} if sys.getfilesystemencoding() == "utf-8" else dict(os.environ)
+
+
 def _on_machine() -> list[Path]:
     home = os.environ.get("JAVA_HOME")
     found = [Path(home) / "bin" / "java"] if home else []
@@ -53,7 +59,7 @@ def _on_machine() -> list[Path]:
 def _ask(path: Path) -> Java | None:
     """The output of `-version`; None if the program is missing, hangs or is not Java (macOS has a stub)."""
     try:
-        exit_code, output = run_until_idle([str(path), "-version"], _ANSWER_SEC_MAX)
+        exit_code, output = run_until_idle([str(path), "-version"], _ANSWER_SEC_MAX, env=java_environment())
     except OSError:
         return None
     match = _VERSION.search(output)

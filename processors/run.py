@@ -25,6 +25,7 @@ from sluicegate.schemas.errors import BadInput, LoginRefused, NewerVersion, Slui
 from sluicegate.schemas.events import Acknowledged
 from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.engine import EngineStatus, Out, Record
+from sluicegate.streams.contract.native_paths import make_plain
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.topics import APPLICATIONS
 from sluicegate.streams.control.accepted import Listener, telling
@@ -328,7 +329,7 @@ def _run_step(
         application=APPLICATIONS[name],
         instance=instance,
         connection=kafka_config(settings, name),
-        state_dir=settings.run_dir / "state" / name / instance,
+        state_dir=make_plain(settings.run_dir) / "state" / name / instance,
         tenant=settings.tenant,
         interval_ms=settings.commit_interval_ms,
         standby=settings.standby_state,

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 
@@ -292,7 +293,9 @@ class _FileSource(PydanticBaseSettingsSource):
             raise BadInput("\n".join([str(fault) for fault in source.faults]))
         if isinstance(found.get("enrolment"), dict):
             if not is_private(path.stat().st_mode):
-                raise BadInput(f"`{path}` holds secrets and can be read by other users; run `chmod 600 {path}`")
+                raise BadInput(
+                    f"`{path}` holds secrets and can be read by other users; run `chmod 600 {shlex.quote(str(path))}`"
+                )
             found["enrolment"]["path"] = path.absolute()
         return dict(found)
 

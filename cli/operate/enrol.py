@@ -9,7 +9,7 @@ import typer
 from typer import Argument, Option
 
 from sluicegate.cli.policy.obeyed import say_refusals, send
-from sluicegate.cli.printing.configuration import settings
+from sluicegate.cli.printing.configuration import quote_path, settings
 from sluicegate.cli.printing.options import AsOperator, JsonOption, PreferOption
 from sluicegate.cli.printing.output import NEGATIVE, Output
 from sluicegate.cli.printing.visible import visible
@@ -92,7 +92,7 @@ def enrol(
         out.note(note)
     if not made:
         out.note(f"its Kafka login does not exist yet; apply `sluicegate kafka plan --only {new.login}`")
-    out.next(f"SLUICEGATE_CONFIG={path.name} {FIRST_USE.get(role, f'sluicegate run {role}')}")
+    out.next(f"SLUICEGATE_CONFIG={quote_path(Path(path.name))} {FIRST_USE.get(role, f'sluicegate run {role}')}")
 
 
 def revoke(

@@ -5,6 +5,7 @@ It can run again at any time: what exists stays, what is missing is created.
 
 from __future__ import annotations
 
+import os
 import subprocess
 import time
 from pathlib import Path
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 GIT_SEC_MAX: Final = 5.0
+RUN_DIR_BYTES_MAX: Final = 440
+"""SQLite resolves links and takes 504 bytes; the rest is for our names in the run folder."""
 MONITOR: Final = "monitor"
 GRANTS: Final = "job.grants."
 
@@ -91,6 +94,7 @@ def prepare(
     out = out or Output(as_json=True)
     settings.refuse_if_enrolled("run `up` or `init`")
     settings.check_format()
+    _check_run_dir(settings)
     _make_keys(settings, operator)
     try:
         written = read_bundle(settings, folder, make_keys=True)
@@ -169,6 +173,16 @@ def _keep_proposal(out: Output, settings: Settings, state: ControlState) -> Acti
     if settings.step_settings() not in (state.settings, pending.settings):
         out.note("warning: changed settings would discard the proposal; start again after its sign-off")
     return Activated(None, state.active.name, pending.snapshot.name)
+
+
+def _check_run_dir(settings: Settings) -> None:
+    """Raises BadInput, before anything is made, for a path that SQLite or Java cannot open under any name."""
+    path = os.fsencode(settings.run_dir.resolve())
+    if len(path) > RUN_DIR_BYTES_MAX or path.decode(errors="replace").encode() != path:
+        raise BadInput(
+            f"the whole path of the run folder `{settings.run_dir}` must be UTF-8 of at most {RUN_DIR_BYTES_MAX} "
+            "bytes; name another one with the setting `run_dir`"
+        )
 
 
 def _make_keys(settings: Settings, operator: str) -> None:

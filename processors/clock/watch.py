@@ -33,6 +33,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable, Undecodable
 from sluicegate.schemas.events import TimerFired, TimerRequest
 from sluicegate.streams.contract.changelog import WATCH_CHANGELOG
+from sluicegate.streams.contract.native_paths import make_plain
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.topics import APPLICATIONS, TIMER_OWNERS, physical
 from sluicegate.streams.engines.faust_app import (
@@ -279,7 +280,7 @@ def main(settings: Settings, instance: str, on_start: Callable[[Watch], object] 
         application=APPLICATIONS["watch"],
         instance=instance,
         bootstrap=settings.servers,
-        state_dir=settings.run_dir / "state" / "watch" / instance,
+        state_dir=make_plain(settings.run_dir) / "state" / "watch" / instance,
         credentials=faust_credentials(settings, "watch"),
         tenant=settings.tenant,
     )

@@ -32,6 +32,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable, Undecodable
 from sluicegate.schemas.events import Cause, Notice
 from sluicegate.schemas.records import NoticeWord
+from sluicegate.streams.contract.native_paths import make_plain
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.topics import APPLICATIONS, physical
 from sluicegate.streams.engines.faust_app import SEND_SEC_MAX, SESSION_TIMEOUT_SEC, FaustConfig, make_app
@@ -421,7 +422,7 @@ def main(settings: Settings, instance: str, on_start: Callable[[Notify], None] |
         application=APPLICATIONS["notify"],
         instance=instance,
         bootstrap=settings.servers,
-        state_dir=settings.run_dir / "state" / "notify" / instance,
+        state_dir=make_plain(settings.run_dir) / "state" / "notify" / instance,
         credentials=faust_credentials(settings, "notify"),
         tenant=settings.tenant,
     )

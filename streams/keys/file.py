@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 import sqlite3
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -171,5 +172,6 @@ def _check_file(path: Path, make: bool) -> None:
         ) from None
     if mode & 0o077:
         raise BadInput(
-            f"key store `{path}` can be read by other users; run `chmod 600 {path}` and find out who has read it"
+            f"key store `{path}` can be read by other users; "
+            f"run `chmod 600 {shlex.quote(str(path))}` and find out who has read it"
         )

@@ -15,6 +15,7 @@ import base64
 import json
 import os
 import secrets
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -106,7 +107,8 @@ def read_private(path: Path, remedy: str) -> bytes:
         raise BadInput(f"key file `{path}` cannot be read ({error.strerror}); {remedy}") from None
     if not is_private(mode):
         raise BadInput(
-            f"key file `{path}` can be read by other users; run `chmod 600 {path}` and consider making a new key"
+            f"key file `{path}` can be read by other users; "
+            f"run `chmod 600 {shlex.quote(str(path))}` and consider making a new key"
         )
     return content
 

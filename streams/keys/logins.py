@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import secrets
+import shlex
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -77,7 +78,8 @@ def load_logins(path: Path) -> dict[str, str]:
         raise BadInput(f"logins file `{path}` cannot be read ({error.strerror})") from None
     if not is_private(mode):
         raise BadInput(
-            f"logins file `{path}` can be read by other users; run `chmod 600 {path}` and make new passwords"
+            f"logins file `{path}` can be read by other users; "
+            f"run `chmod 600 {shlex.quote(str(path))}` and make new passwords"
         )
     try:
         found = json.loads(content)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import queue
+import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -21,6 +22,7 @@ from clickhouse_connect.driver.exceptions import ClickHouseError
 
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.text.urls import mask_passwords, mask_url
+from sluicegate.streams.contract.native_paths import is_plain, make_plain
 from sluicegate.streams.contract.topics import DEFAULT_TENANT
 from sluicegate.streams.log.tables import EVENTS, KEPT_TOPICS, LOG_ENDS, column_sql, tables
 
@@ -140,6 +142,8 @@ class ReadingRoom:
         self.database = database
         if dsn.startswith(EMBEDDED):
             Path(dsn.removeprefix(EMBEDDED)).mkdir(mode=0o700, parents=True, exist_ok=True)
+            # The driver inserts through temporary files, whose names ClickHouse reads as patterns.
+            tempfile.tempdir = str(make_plain(Path(tempfile.gettempdir())))
         self._writer = self._open({} if dsn.startswith(EMBEDDED) else SERVER_SETTINGS)
         self._retention_days = 0
         self._types: dict[tuple[str, ...], Sequence[ClickHouseType]] = {}
@@ -149,9 +153,14 @@ class ReadingRoom:
         """Free connections for reading; each takes one query at a time."""
 
     def _open(self, settings: Mapping[str, Any], database: str | None = None) -> Client:
-        more: dict[str, Any] = {"chdb_options": EMBEDDED_OPTIONS} if self.dsn.startswith(EMBEDDED) else {}
+        more: dict[str, Any] = {"dsn": self.dsn}
+        if self.dsn.startswith(EMBEDDED):
+            more["chdb_options"] = EMBEDDED_OPTIONS
+            if (folder := Path(self.dsn.removeprefix(EMBEDDED))).is_absolute() and not is_plain(folder):
+                # `file:` keeps the driver from resolving the name again.
+                more |= {"dsn": None, "interface": "chdb", "path": f"file:{make_plain(folder)}"}
         try:
-            return clickhouse_connect.get_client(dsn=self.dsn, database=database, settings=dict(settings), **more)
+            return clickhouse_connect.get_client(database=database, settings=dict(settings), **more)
         except Exception as error:  # noqa: BLE001  # the driver raises many kinds of errors; all mean the same here
             cause = mask_passwords(_engine_text(error), self.dsn)
             raise Unavailable(

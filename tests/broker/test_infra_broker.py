@@ -35,8 +35,8 @@ COMMITS = 100
 
 @pytest.fixture(scope="module")
 def settings(tmp_path_factory: pytest.TempPathFactory) -> Settings:
-    """A run folder of its own, for a broker that may be killed."""
-    return Settings(run_dir=tmp_path_factory.mktemp("own"))
+    """A run folder of its own, for a broker that may be killed. Java's properties would misread its name."""
+    return Settings(run_dir=tmp_path_factory.mktemp("own") / "Büro, a:b\\u")
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ from sluicegate.cli.main import run
 from sluicegate.cli.policy.control_log import snapshot_of
 from sluicegate.cli.policy.loading import write_texts
 from sluicegate.cli.policy.observing import warn_of_observing
-from sluicegate.cli.policy.prepare import choose_side, read_bundle
+from sluicegate.cli.policy.prepare import choose_side, prepare, read_bundle
 from sluicegate.cli.policy.sync import FolderSync
 from sluicegate.cli.printing.configuration import policies_folder, shipped_policies
 from sluicegate.cli.printing.output import Output
@@ -200,3 +200,11 @@ def test_what_only_observes_is_said(
     (warning,) = capsys.readouterr().err.splitlines()
     assert f"{part}: it only records and protects nothing yet" in warning
     assert advice in warning
+
+
+@pytest.mark.parametrize("name", ["long/" * 90, "B\udcfcro"], ids=["long", "latin-1"])
+def test_an_unusable_run_folder_is_refused_before_anything_is_made(tmp_path: Path, name: str) -> None:
+    """The error names the setting."""
+    with pytest.raises(BadInput, match="setting `run_dir`"):
+        prepare(Settings(run_dir=tmp_path / name), shipped_policies())
+    assert list(tmp_path.iterdir()) == []
