@@ -50,9 +50,9 @@ def may_meet(one: str, other: str) -> bool:
         return Glob(other).matches(one)
     if "*" not in other:
         return Glob(one).matches(other)
-    begins = [one.partition("*")[0], other.partition("*")[0]]
-    ends = [one.rpartition("*")[2], other.rpartition("*")[2]]
-    return max(begins, key=len).startswith(min(begins, key=len)) and max(ends, key=len).endswith(min(ends, key=len))
+    begins = sorted([one.partition("*")[0], other.partition("*")[0]], key=len)
+    ends = sorted([one.rpartition("*")[2], other.rpartition("*")[2]], key=len)
+    return begins[1].startswith(begins[0]) and ends[1].endswith(ends[0])
 
 
 def pattern_problem(pattern: str) -> tuple[str, str] | None:

@@ -159,3 +159,9 @@ def test_a_sound_policy_has_no_warning_and_an_undefined_level_has_one() -> None:
     assert warnings(**SOUND) == []
     (warning,) = warnings(**SOUND | {"levels": SOUND["levels"].replace("to_level: 0", "to_level: 7")})
     assert "defines no `level_7`" in warning
+
+
+@pytest.mark.parametrize(("one", "other"), [("job.pya.*", "job.pay.*"), ("*.raed", "*.read")])
+def test_different_patterns_of_equal_length_do_not_meet(one: str, other: str) -> None:
+    """Two swapped letters keep the length."""
+    assert not may_meet(one, other)
