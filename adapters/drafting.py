@@ -14,6 +14,7 @@ from typing import Any, Final, Literal, NamedTuple
 from sluicegate.schemas.files.names import RESULT_TOOL, tool_topic
 
 QUOTED_CHARS_MAX: Final = 300
+RUNS_COMMAND: Final = "It runs a command, which could do anything"
 _DELETES: Final = frozenset(
     "clean clear del delete destroy drop erase kill prune purge remove reset revoke rm rmdir terminate truncate unlink "
     "wipe".split()
@@ -27,6 +28,8 @@ _ALSO_NOUNS: Final = frozenset("commit merge patch post refund run transfer".spl
 """They count unless the name begins as `get_commit` does."""
 _READS: Final = frozenset("describe find get list read search show view".split())
 _PROGRAMS: Final = frozenset("cmd command script sql".split())
+_SHELLS: Final = frozenset("bash cmd command exec powershell sh shell terminal zsh".split())
+_SHELL_ARGUMENTS: Final = frozenset("argv cmd command commands script".split())
 _HINTS: Final = ("readOnlyHint", "destructiveHint", "idempotentHint", "openWorldHint")
 _TAGS: Final = {"read": "[read]", "write": "[write]", "delete": "[delete, write]"}
 
@@ -88,6 +91,12 @@ def _effect(tool: Mapping[str, Any]) -> tuple[Effect, str]:
     return "read", "The server says that it only reads"
 
 
+def _is_shell(guess: Guess) -> bool:
+    words = {word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", guess.tool.get("name", ""))}
+    arguments = _part(_part(guess.tool, "inputSchema"), "properties")
+    return guess.why == RUNS_COMMAND or bool(_SHELLS & words or _SHELL_ARGUMENTS.intersection(arguments))
+
+
 def action_text(guess: Guess, schema: Mapping[str, Any]) -> str:
     """The tool as an entry of `actions.yaml`. ``schema`` is one that a policy accepts, or empty."""
     claims = ", ".join(f"{name} {json.dumps(value)}" for name, value in _hints(guess.tool).items())
@@ -98,6 +107,8 @@ def action_text(guess: Guess, schema: Mapping[str, Any]) -> str:
         quoted = f'The server says: "{plain[:QUOTED_CHARS_MAX]}{"..." * (len(plain) > QUOTED_CHARS_MAX)}"'
         lines.append(f"  description: {json.dumps(quoted, ensure_ascii=False)}")
     lines.append(f"  risk_tags: {_TAGS[guess.effect]}")
+    if _is_shell(guess):
+        lines.append("  failures_count: false  # a red test is no error of the agent")
     if guess.effect == "delete":
         lines.append("  reversible: false")
     if schema:

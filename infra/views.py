@@ -348,7 +348,7 @@ _RUN_BY_AGENTS: Final = f"""
 SELECT
     agent_id, count() AS ended, countIf(outcome IN ('succeeded', 'failed')) AS reported,
     countIf(outcome = 'unknown') AS unreported, ended - reported - unreported AS never_started
-FROM {{db}}.closed
+FROM (SELECT agent_id, job_id, argMax(outcome, seq) AS outcome FROM {{db}}.closed GROUP BY agent_id, job_id)
 WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM {{db}}.granted WHERE pool = '{AGENT_POOL}')
 GROUP BY agent_id ORDER BY unreported DESC, agent_id"""
 

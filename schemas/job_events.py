@@ -52,6 +52,9 @@ from sluicegate.schemas.records import (
     WorkerId,
 )
 
+LATE_REPORT_MS_MAX = 70 * 3_600_000
+"""How long after its time an agent's report is still accepted: a weekend, and less than the door keeps a job."""
+
 BeganBy = Annotated[str, "for a job of a workflow: the agent that began the run; its owner may not approve"]
 Classes = Annotated[list[str], "kinds of sensitive data found in the output, sorted; never a value"]
 Code = Annotated[str, "why, one word for machines"]
@@ -81,6 +84,7 @@ class Intent(Event, kw_only=True):
     tenant: Tenant
     constraints: Annotated[str, "constraints that the submitter adds to those of the policy, as canonical JSON"] = "{}"
     began_by: BeganBy | None = None
+    door_fault_at_ms: Annotated[int, "when the door started or last failed this agent, ms since the epoch; else 0"] = 0
 
 
 class Withdrawal(Event, kw_only=True):
@@ -202,13 +206,14 @@ class Held(Journal, kw_only=True):
 
 
 class Closed(Journal, kw_only=True):
-    """How a job ended, for its agent."""
+    """How a job ended, for its agent. After `unknown`, a late report ends it a second time."""
 
     job_id: JobId
     agent_id: AgentId
     outcome: JobOutcome
     reason: Reason | None = None
     by: Annotated[str | None, "who or what decided"] = None
+    counts_as: Annotated[str | None, "in the agent's trust: `succeeded`, `failed`, or null for neither"] = None
     request_id: RequestId | None = None
     run_id: RunId | None = None
 

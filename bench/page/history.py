@@ -121,7 +121,10 @@ class History:
             found += self._request(held, at_ms, waited_ms, "approved", person)
             at_ms += waited_ms
         outcome = "failed" if fate == "failed" else "succeeded"
-        return [*found, self._event(e.Closed, at_ms, job, outcome=outcome, by="outputs", reason=None)]
+        return [
+            *found,
+            self._event(e.Closed, at_ms, job, outcome=outcome, by="outputs", reason=None, counts_as=outcome),
+        ]
 
     def _request(self, job: dict[str, Any], at_ms: int, waited_ms: int, fate: str, person: str) -> Iterator[e.Event]:
         job = {**job, "queue": "ops-approvers", "tier": "high", "expires_at_ms": at_ms + DAY_MS // 6}

@@ -53,6 +53,8 @@ class Backend:
         self.threads = ThreadPoolExecutor(THREADS, "door")
         self.replies: OrderedDict[tuple[int, int], Refused | Repeated] = OrderedDict()
         """The gate's last answers that belong to no job, by partition and offset of what it answers."""
+        self.fault_at_ms = time.time_ns() // 1_000_000
+        """When this door started, or last could not reach Kafka. A report may have been lost until then."""
         self.waiting = 0
         self._called_at = -QUIET_SEC
         self.stopping = self._caught_up = False
@@ -81,7 +83,11 @@ class Backend:
             return self._control.latest
         if self._confirming is None or self._confirming.done():
             self._confirming = asyncio.ensure_future(asyncio.to_thread(self._control.current))
-        return await asyncio.shield(self._confirming)
+        try:
+            return await asyncio.shield(self._confirming)
+        except BaseException:  # also if the caller gives up first
+            self.fault_at_ms = time.time_ns() // 1_000_000
+            raise
 
     @contextmanager
     def watching(self, agent_id: str, job_id: str) -> Iterator[asyncio.Event]:

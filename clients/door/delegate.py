@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Final, ParamSpec, TypeVar
 
@@ -80,6 +80,7 @@ class Delegate:
         self._signer = agent_signer(backend.settings, agent_id)
         self._keys = keyring_of(backend.settings, self._signer, creates=True, answer_sec_max=POOL_ANSWER_SEC_MAX)
         self._threads = asyncio.Semaphore(THREADS_MAX)
+        self._fault_at_ms = 0
 
     def job(self, job_id: str) -> Job:
         """A job as far as this door has read the log; its ``job_hash`` is empty if there is none."""
@@ -114,10 +115,20 @@ class Delegate:
                 changed.clear()
         return job
 
+    @contextmanager
+    def _noting_faults(self) -> Iterator[None]:
+        """Note when one of our services fails, or is so slow that the caller hangs up. A report may be lost then."""
+        try:
+            yield
+        except (Unavailable, asyncio.CancelledError):
+            self._fault_at_ms = _now_ms()
+            raise
+
     async def _answered(self, job_id: str, reached: Callable[[Job], object], who: str) -> Job:
-        job = await self.until(job_id, reached, time.monotonic() + STEP_SEC_MAX)
-        if not reached(job):
-            raise Unavailable(f"{who} has not answered about job `{job_id}` within {STEP_SEC_MAX:g} s")
+        with self._noting_faults():
+            job = await self.until(job_id, reached, time.monotonic() + STEP_SEC_MAX)
+            if not reached(job):
+                raise Unavailable(f"{who} has not answered about job `{job_id}` within {STEP_SEC_MAX:g} s")
         return job
 
     async def caught_up(self) -> None:
@@ -142,6 +153,7 @@ class Delegate:
         intent = await self.in_thread(build_intent, *whose, topic, payload, job_id=job_id, now_ms=_now_ms(), **more)
         if (job := self.job(job_id)).job_hash == intent.job_hash:
             return job
+        intent.door_fault_at_ms = max(self._fault_at_ms, self._backend.fault_at_ms)
         traced = (("traceparent", traceparent.encode()),) if traceparent else ()
         record_id = derived_id("intent", self.agent_id, job_id, intent.job_hash)
         return await self._tell_gate(job_id, intent, record_id, lambda job: job.job_hash == intent.job_hash, traced)
@@ -221,7 +233,7 @@ class Delegate:
         job = await self.until(job_id, permitted, time.monotonic() + BEHIND_SEC_MAX)
         if not permitted(job):
             raise Declined("not_permitted", "you have no permission to run this job; report only what was `permitted`")
-        if job.phase != "running":
+        if not job.accepts_report(_now_ms()):
             return job
         (grant, record), events = _granted(job), self._events(job.runner or "")
         is_error = not succeeded and len(content) <= ERROR_CHARS_MAX  # a worker does not count such a text either
@@ -274,11 +286,18 @@ class Delegate:
         """Write what a worker would, and wait until the job has moved on."""
         publish = self._backend.publisher.publish
         await self.in_thread(lambda: [publish(*msgspec.structs.astuple(out)) for out in outs])
-        return await self._answered(job.job_id, lambda now: (now.phase, now.grant) != (job.phase, job.grant), "outputs")
+
+        def has_moved(now: Job) -> bool:
+            if job.runner is not None:  # a report; the time for it may end while it is under way
+                return now.succeeded is not None
+            return (now.phase, now.grant) != (job.phase, job.grant)
+
+        return await self._answered(job.job_id, has_moved, "outputs")
 
     async def in_thread(self, function: Callable[P, T], *given: P.args, **named: P.kwargs) -> T:
         """Run what waits or computes for long in one of this agent's threads, so that other agents go on."""
         await self._threads.acquire()
         running = asyncio.get_running_loop().run_in_executor(self._backend.threads, partial(function, *given, **named))
         running.add_done_callback(lambda _: self._threads.release())  # a thread goes on when its caller hangs up
-        return await asyncio.shield(running)
+        with self._noting_faults():
+            return await asyncio.shield(running)

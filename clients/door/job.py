@@ -8,6 +8,7 @@ from typing import Final, Literal, NamedTuple
 
 from sluicegate.clients.jobs.outcomes import INTENTS, Handle, JobFold
 from sluicegate.schemas.events import (
+    LATE_REPORT_MS_MAX,
     AttemptEnded,
     Closed,
     Compared,
@@ -66,7 +67,8 @@ class Job:
         self.succeeded: bool | None = None
         self.phase: Phase = "queued"
         self._granted: Granted | None = None
-        current = _current(list(entries))
+        current = _without_revised_end(_current(list(entries)))
+        self._overdue_at_ms = max((record.timestamp_ms for record, event in current if _is_lost(event)), default=0)
         self.closed = any(isinstance(each.event, Closed) for each in current)
         """Whether the gate has ended it. The phase is `ended` only when its result is read, too."""
         for _, event in current:
@@ -79,6 +81,10 @@ class Job:
     def by_agent(self) -> bool:
         """Whether the agent runs it itself."""
         return self.decision is not None and self.decision.pool == AGENT_POOL
+
+    def accepts_report(self, now_ms: int) -> bool:
+        """Whether `outputs` would review a report now: the job runs, or has ended for lack of one not long ago."""
+        return self.phase == "running" or now_ms < self._overdue_at_ms + LATE_REPORT_MS_MAX
 
     def _see_gate(self, event: Event) -> None:
         if isinstance(event, Decision):
@@ -114,6 +120,22 @@ class Job:
                 phase = "ended" if event.output is not None or self.closed else "output_held"
         if self.phase != "ended":
             self.phase = phase or ("queued" if self.grant is None else "ready")
+
+
+def _is_lost(event: Event) -> bool:
+    """Whether an event says that the report of a job that its agent runs has not come in time."""
+    if isinstance(event, AttemptEnded):
+        return event.outcome == "lost" and (event.worker_id or "").startswith(f"{AGENT_POOL}.")
+    return isinstance(event, Closed) and (event.outcome, event.by) == ("unknown", "gate")
+
+
+def _without_revised_end(entries: list[Entry]) -> list[Entry]:
+    """Without the end as `unknown`, if a late report has followed it."""
+    is_reported = any(
+        isinstance(event, (Result, Quarantined)) or (isinstance(event, Closed) and event.by == "outputs")
+        for _, event in entries
+    )
+    return [entry for entry in entries if not (is_reported and _is_lost(entry.event))]
 
 
 def _current(entries: list[Entry]) -> list[Entry]:

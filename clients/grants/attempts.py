@@ -103,7 +103,7 @@ def finished(grant: Grant, ending: Ending, terms: Terms, *, asked: bool) -> Fini
     if isinstance(word, Returned):
         return returned(grant, bytes(word.content), terms)
     kind, message = _crash(ending.ended)
-    return _failure(grant, kind, message, stopped=asked and kind == "Crashed")
+    return _failure(grant, kind, message, stopped=asked and kind == "Crashed", interrupted=kind == "NoProcess")
 
 
 def _overran(grant: Grant, ending: Ending, terms: Terms) -> Finished:
@@ -185,7 +185,9 @@ class Attempt:
         except Exception as error:  # without an answer, the slot would stay taken for ever
             _LOGGER.exception("job %s: lost control of the handler's process", self.grant.job_id, extra=self.about)
             process.kill()
-            return _failure(self.grant, "NoProcess", f"the worker lost control of the handler's process: {error}")
+            return _failure(
+                self.grant, "NoProcess", f"the worker lost control of the handler's process: {error}", interrupted=True
+            )
 
     def _ask(self, reason: str) -> None:
         self._asked = self._asked or reason
@@ -360,7 +362,7 @@ class WorkerEvents:
             derived_id("output", grant.grant_id),
             headers,
             succeeded=done.succeeded,
-            interrupted=done.interrupted,
+            interrupted=done.interrupted or done.stopped,
             output=sealed,
             output_hash=hashlib.sha256(done.content).hexdigest(),
             output_size_bytes=len(done.content),

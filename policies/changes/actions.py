@@ -138,4 +138,9 @@ def _entry(section: int, old: Json, new: Json, asked: _Asked) -> Iterator[Change
         words = {"safe": "it is retried automatically", "ask": "a person is asked", None: "there is no setting"}
         text = f"`retry`: if the worker is lost, {words[becomes]}; before, {words[was]}"
         yield Change(section, f"{subject}: {text}", wider=becomes == "safe")
+    was, becomes = (entry.pop("failures_count", None) for entry in rest)
+    if was != becomes:
+        effects = {True: "count against the agent", False: "do not count", None: "count as by default"}
+        text = f"`failures_count`: failures {effects[becomes]}; until now they {effects[was]}"
+        yield Change(section, f"{subject}: {text}", wider=becomes is not True)
     yield from compare(Place(subject, section, _TABLE), *rest)

@@ -264,6 +264,8 @@ class ActionEntry(Strict):
     run_by: Literal["worker", "agent"] | None = None
     pool: PoolName | None = None
     retry: Literal["safe", "ask"] | None = None
+    failures_count: bool | None = None
+    """Whether a failure is an error of the agent. By default it is, unless the action only reads."""
     category: Name | None = None
     facts: dict[FactName, FactEntry] = {}
     reversible: bool | None = None

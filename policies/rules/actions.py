@@ -54,6 +54,7 @@ class Action(msgspec.Struct, frozen=True):
     """The entry that defines when two intents are retries of the same action; empty when there is none."""
     target: Steps | None = None
     title: TitleTemplate | None = None
+    failures_count: bool = True
 
     def fault(self, payload: Any) -> str | None:
         """Where the payload breaks the topic's schema, or None."""
@@ -99,8 +100,12 @@ class Actions:
         schema = _first(fitting, "payload_schema")
         target = _first(fitting, "target")
         pool = _first(fitting, "runs_in") or DEFAULT_POOL
+        tags = {tag for entry in fitting for tag in entry.risk_tags}
+        failures_count = _first(fitting, "failures_count")
+        only_reads = "read" in tags and tags.isdisjoint(("write", "delete", "destructive"))
         return Action(
-            risk_tags=tuple(sorted({tag for entry in fitting for tag in entry.risk_tags})),
+            risk_tags=tuple(sorted(tags)),
+            failures_count=not only_reads if failures_count is None else failures_count,
             pool=pool,
             retry_safe=_first(fitting, "retry") == "safe",
             category=_first(fitting, "category"),

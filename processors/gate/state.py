@@ -11,6 +11,7 @@ from sluicegate.policies.trust.autonomy import Job as Scored
 from sluicegate.policies.trust.sampling import Inclusion
 from sluicegate.processors.turn.turn import DEFAULT_DESK, REMEMBERED_MS, Card, Turn
 from sluicegate.schemas.events import (
+    LATE_REPORT_MS_MAX,
     ActionEnded,
     Closed,
     DecisionWord,
@@ -26,8 +27,21 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import AGENT_POOL, derived_id
 
+OVERDUE_KEPT_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
+"""How long a job without a report is kept: longer than `outputs` accepts one."""
 NO_CONSTRAINTS: Final = "{}"
 LOST_SAID: Final = "; an earlier attempt was lost, so its effect is unknown"
+
+
+class Unreported(msgspec.Struct, array_like=True):
+    """A job whose agent took the permission and has not reported in time."""
+
+    job_id: str
+    granted_at_ms: int
+    overdue_at_ms: int
+    reports_before: int
+    is_confirmed: bool = False
+    """Whether a later intent has shown that no outage of ours explains it."""
 
 
 class GateCard(Card, kw_only=True, omit_defaults=True):
@@ -49,6 +63,9 @@ class GateCard(Card, kw_only=True, omit_defaults=True):
     audits: int = 0
     """The number of draws and findings so far."""
     level_changes: int = 0
+    reports: int = 0
+    """How many jobs the agent has run itself and reported."""
+    unreported: list[Unreported] = msgspec.field(default_factory=list)
 
 
 class Profile(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -151,6 +168,11 @@ class Attempted(Comparing, kw_only=True, omit_defaults=True):
     grant_id: str | None = None
     by_agent: bool = False
     """Whether the agent runs this attempt itself."""
+    granted_at_ms: int = 0
+    failures_count: bool = True
+    """What the action said when the job was granted."""
+    overdue: bool = False
+    """Whether the agent has not reported in time."""
     lost: bool = False
     """Whether a worker was lost while running it. Then nobody knows whether it took effect."""
     violated: bool = False
@@ -230,6 +252,7 @@ def grant(turn: Turn, intent: Intent, job: Job) -> None:
     job.grant_id = derived_id("grant", intent.agent_id, intent.job_id, job.attempt, turn.card.seq)
     count(turn, job)
     job.phase, job.by_agent = "granted", action.pool == AGENT_POOL
+    job.granted_at_ms, job.failures_count = turn.at_ms, action.failures_count
     terms: dict[str, Any] = {
         "job_id": intent.job_id,
         "agent_id": intent.agent_id,
@@ -287,7 +310,15 @@ def hold(turn: Turn, intent: Intent, job: Job, scope: str) -> None:
     save(turn, intent, job)
 
 
-def close(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome, reason: str | None, by: str | None) -> None:
+def close(
+    turn: Turn,
+    intent: Intent,
+    job: Job,
+    outcome: JobOutcome,
+    reason: str | None,
+    by: str | None,
+    counts_as: str | None = None,
+) -> None:
     """Close the job and tell its agent. The entry stays for a while, so that the id is not used again.
 
     If an attempt was lost, the job may have taken effect, so its outcome is then `unknown`.
@@ -302,6 +333,7 @@ def close(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome, reason: str
         outcome=outcome,
         reason=reason,
         by=by,
+        counts_as=counts_as,
         request_id=job.request_id or job.permit_id,
         run_id=intent.run_id,
     )
@@ -341,8 +373,11 @@ def shut(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome) -> None:
     job.others = None
     job.phase = "closed"
     job.outcome = outcome
-    job.intent, job.title = b"", None
-    job.satisfied = []
-    job.features, job.facts, job.rules, job.questions, job.depends = [], [], [], [], {}
-    job.forget_at_ms = turn.at_ms + REMEMBERED_MS
+    if job.overdue and outcome == "unknown":  # its report may still come, and then it can be drawn for an audit
+        job.forget_at_ms = turn.at_ms + OVERDUE_KEPT_MS
+    else:
+        job.intent, job.title = b"", None
+        job.satisfied = []
+        job.features, job.facts, job.rules, job.questions, job.depends = [], [], [], [], {}
+        job.forget_at_ms = turn.at_ms + REMEMBERED_MS
     turn.retire(entry_name(intent.job_id), job.forget_at_ms)

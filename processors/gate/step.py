@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from sluicegate.policies.rules.intents import CHARS_MAX
-from sluicegate.processors.gate import audits, others, trust
+from sluicegate.processors.gate import audits, others, trust, unreported
 from sluicegate.processors.gate.edits import edited
 from sluicegate.processors.gate.facts import learn, past_of
 from sluicegate.processors.gate.judge import close_erased, intent_of, judge, paused, permit, revoked
@@ -22,6 +22,7 @@ from sluicegate.processors.gate.state import (
     GateCard,
     Job,
     close,
+    count,
     entry_name,
     hold,
     job_of,
@@ -29,7 +30,7 @@ from sluicegate.processors.gate.state import (
     timer_name,
 )
 from sluicegate.processors.gate.titles import give_title, on_title_wanted, send_title
-from sluicegate.processors.outputs.state import BREACH, DESTROY
+from sluicegate.processors.outputs.state import BREACH, DESTROY, LATE_REPORT
 from sluicegate.processors.turn.replies import tell_run
 from sluicegate.processors.turn.requests import TITLE_WANTED, withdraw
 from sluicegate.processors.turn.turn import REMEMBERED_MS, Handlers, Processor, Turn, approvers, said_by
@@ -65,7 +66,7 @@ def addressed(topic: str, event: Event) -> bool:
     if topic == "approval.resolutions":
         return getattr(event, "origin", "gate") == "gate"
     if topic == "job.results" and isinstance(event, Noted):
-        return event.kind == TITLE_WANTED
+        return event.kind in (TITLE_WANTED, LATE_REPORT)
     if topic == "job.results":
         return isinstance(event, (Result, AttemptEnded)) or (isinstance(event, Quarantined) and event.rule == BREACH)
     return True
@@ -107,6 +108,7 @@ def on_intent(turn: Turn, intent: Intent) -> None:
     if fault is not None:
         _refuse_intent(turn, intent, *fault)
         return
+    unreported.weigh(turn, intent)
     job = Job(
         phase="held",
         job_hash=intent.job_hash,
@@ -244,23 +246,46 @@ def on_result(turn: Turn, event: Result) -> None:
         turn.note("result", "not the current attempt", event.job_id, event.agent_id)
         return
     learn(past_of(turn), event.topic, job, clean=event.output_safety_decision in CLEAN, succeeded=event.succeeded)
-    _score(turn, event, job)
+    turn.card.reports += job.by_agent
+    counts_as = _score(turn, event, job)
     intent = intent_of(turn, job)
     outcome: JobOutcome = "succeeded" if event.succeeded else "failed"
     audits.finished(turn, intent, job, outcome, event)
-    close(turn, intent, job, outcome, None, "outputs")
+    close(turn, intent, job, outcome, None, "outputs", counts_as)
 
 
-def _score(turn: Turn, event: Result, job: Job) -> None:
-    """Count a finished job in its agent's trust: a destroyed output as an error, an undecided one not at all."""
-    if job.violated:
-        return
-    if not (event.succeeded or event.interrupted) or event.choice == DESTROY:
+def _score(turn: Turn, event: Result, job: Job) -> str | None:
+    """Count a finished job in its agent's trust. Returns how: `succeeded`, `failed`, or None for neither.
+
+    A destroyed output is always an error. A late job earns nothing, because it may have overrun its time.
+    """
+    is_destroyed = event.choice == DESTROY
+    if job.violated or ((event.interrupted or job.overdue) and not is_destroyed):
+        return None
+    if is_destroyed or (job.failures_count and not event.succeeded):
         trust.happened(turn, "failed", job.scored, job.domain, event.job_id)
-    elif event.succeeded and event.output is not None:
-        if job.labelled:  # a person approved it: that counts before the success does
-            trust.happened(turn, "found_correct", job.scored, job.domain, event.job_id)
-        trust.happened(turn, "succeeded", job.scored, job.domain, event.job_id)
+        return "failed"
+    if not event.succeeded or event.output is None:
+        return None
+    if job.labelled:  # a person approved it: that counts before the success does
+        trust.happened(turn, "found_correct", job.scored, job.domain, event.job_id)
+    trust.happened(turn, "succeeded", job.scored, job.domain, event.job_id)
+    return "succeeded"
+
+
+def on_note(turn: Turn, event: Noted) -> None:
+    """Outputs wants a title, or has accepted a late report. Then the job is open again until its result comes."""
+    if event.kind == TITLE_WANTED:
+        on_title_wanted(turn, event)
+        return
+    job_id = event.job_id or ""
+    unreported.forgive(turn, job_id)
+    job = job_of(turn, job_id)
+    if job is not None and job.overdue and job.outcome == "unknown" and job.grant_id == event.detail:
+        job.phase, job.outcome, job.forget_at_ms = "granted", None, 0
+        count(turn, job)
+        turn.put(entry_name(job_id), job)
+    turn.note(LATE_REPORT, event.detail, job_id, event.agent_id)
 
 
 def on_breach(turn: Turn, event: Quarantined) -> None:
@@ -322,7 +347,8 @@ def _left_by_agent(turn: Turn, intent: Intent, job: Job, event: AttemptEnded) ->
     """
     settings = turn.control.settings
     if event.outcome == "lost":
-        _violates(turn, event.job_id, job)
+        job.overdue = True
+        unreported.remember(turn, event.job_id, job)
         close(turn, intent, job, "unknown", UNREPORTED, "gate")
     elif job.attempt * settings.start_within_sec < settings.request_timeout_sec:
         permit(turn, intent, job)
@@ -416,7 +442,7 @@ HANDLERS: Final[Handlers] = {
     ("job.results", Result): on_result,
     ("job.results", AttemptEnded): on_attempt_ended,
     ("job.results", Quarantined): on_breach,
-    ("job.results", Noted): on_title_wanted,
+    ("job.results", Noted): on_note,
     ("agent.incidents", Incident): on_incident,
     ("timer.fired.gate", TimerFired): on_timer,
 }

@@ -8,6 +8,7 @@ import msgspec
 
 from sluicegate.processors.turn.turn import REMEMBERED_MS, Card, Turn
 from sluicegate.schemas.events import (
+    LATE_REPORT_MS_MAX,
     Breached,
     Ended,
     Granted,
@@ -26,6 +27,8 @@ BREACH: Final = "breach"
 """The rule that holds the output of an attempt that broke a constraint."""
 DESTROY: Final = "destroy"
 """The choice to never release a held output."""
+LATE_REPORT: Final = "late_report"
+"""The kind of the note that an agent's report is accepted after its time. Its detail is the grant's id."""
 LEASES_MAX: Final = 32
 """How many running jobs of an agent share one timer for their leases. Each further one has its own."""
 BREACHES_MAX: Final = 20
@@ -66,6 +69,8 @@ class Attempt(msgspec.Struct, kw_only=True):
     judged_tags: list[str] = []
     breached: list[str] = []
     """Constraints that the worker broke or tried to break, as it says."""
+    overdue: bool = False
+    """Whether it has ended only because the agent's report is missing."""
     forget_at_ms: int = 0
     """Set when the attempt ends. Until then the entry is kept, however long that takes."""
 
@@ -108,6 +113,6 @@ def over(turn: Turn, job_id: str, attempt: Attempt) -> None:
     """End the attempt. Later events about it are late."""
     runs_no_more(turn, job_id)
     attempt.phase = "ended"
-    attempt.forget_at_ms = turn.at_ms + REMEMBERED_MS
+    attempt.forget_at_ms = turn.at_ms + (LATE_REPORT_MS_MAX if attempt.overdue else REMEMBERED_MS)
     turn.put(entry_name(job_id), attempt)
     turn.retire(entry_name(job_id), attempt.forget_at_ms)

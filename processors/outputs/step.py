@@ -14,6 +14,7 @@ import msgspec
 from sluicegate.processors.outputs.review import on_output, on_resolution
 from sluicegate.processors.outputs.state import (
     BREACHES_MAX,
+    LATE_REPORT,
     LEASES_MAX,
     WORKER_EVENTS,
     Attempt,
@@ -250,6 +251,8 @@ def _meet(turn: Turn, event: WorkerEvent, attempt: Attempt, appended_ms: int) ->
     elif attempt.phase == "open":
         _park(turn, event, appended_ms)
     elif isinstance(event, Output):
+        if attempt.overdue and event.worker_id == attempt.worker_id:
+            _reopen(turn, event, attempt)
         on_output(turn, event, attempt)
     elif isinstance(event, Breached) and event.worker_id == attempt.worker_id:
         _breached(turn, event, attempt)
@@ -267,6 +270,15 @@ def _meet(turn: Turn, event: WorkerEvent, attempt: Attempt, appended_ms: int) ->
             _end(turn, event, attempt, "lapsed" if event.outcome == "lapsed" else "overran", event.detail)
         else:
             turn.note("ended", event.outcome, event.job_id, event.agent_id)
+
+
+def _reopen(turn: Turn, event: Output, attempt: Attempt) -> None:
+    """Accept an agent's late report. That is safe because its job, unlike a lost worker's, is never granted again."""
+    attempt.phase, attempt.overdue, attempt.forget_at_ms = "started", False, 0
+    attempt.lease_until_ms = turn.at_ms + turn.control.settings.attempt_lease_sec * 1000
+    _watch_lease(turn, event.job_id, attempt)  # ends it again if the output is malformed
+    turn.put(entry_name(event.job_id), attempt)
+    turn.note(LATE_REPORT, event.grant_id, event.job_id, event.agent_id)
 
 
 def _breached(turn: Turn, event: Breached, attempt: Attempt) -> None:
@@ -400,6 +412,7 @@ def _lease_over(turn: Turn, job_id: str, late_ms: int) -> int:
     untaken, detail = attempt.phase == "open", "the worker sent nothing within the lease time"
     if attempt.report_within_ms:
         detail = f"the agent {'did not take its permission' if untaken else 'reported no output'} in time"
+        attempt.overdue = not untaken
     over(turn, job_id, attempt)
     turn.journal(
         AttemptEnded,

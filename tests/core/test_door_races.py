@@ -19,7 +19,7 @@ from sluicegate.clients.door import backend, delegate
 from sluicegate.clients.door.delegate import Declined, Delegate
 from sluicegate.processors.turn.turn import SIGNED_BY
 from sluicegate.schemas.errors import KeyErased, Unavailable
-from sluicegate.schemas.events import TokenChanged
+from sluicegate.schemas.events import Intent, TokenChanged
 from sluicegate.schemas.sealing import LeafKeyring
 from sluicegate.streams.keys.identity import Ed25519Verifier
 from sluicegate.streams.settings import Settings
@@ -222,3 +222,40 @@ def test_a_call_whose_output_does_not_fit_into_the_log_has_not_failed(place: Pla
     place.take()
     found = place.ask("POST", "/output", output="x" * 1_500_000)
     assert (found["state"], found["output"]["error"]["type"]) == ("succeeded", "OutputTooLarge")
+
+
+@pytest.mark.parametrize(("hours", "state", "output"), [(0, "succeeded", "found"), (71, "unknown", None)])
+def test_a_late_report_gets_its_reviewed_output(place: Place, hours: int, state: str, output: str | None) -> None:
+    """The lid was closed during the call. The permission is not handed out again."""
+    assert place.take() == "permitted"
+    for seconds in (4_000, 30, hours * 3_600):
+        place.advance(seconds)
+    place.follow()
+    assert place.take() == "unknown"
+    answer = place.ask("POST", "/output", output="found", wait_sec=0)
+    assert (answer["state"], answer.get("output")) == (state, output)
+
+
+@pytest.mark.parametrize("away", ["kafka", "outputs", "nothing"])
+def test_the_next_intent_says_that_we_failed_a_report(place: Place, away: str) -> None:
+    """So the gate does not hold the missing report against the agent."""
+
+    def fail(*_: object) -> None:
+        raise Unavailable("away")
+
+    async def report_and_submit() -> None:
+        transport, headers = httpx2.ASGITransport(app.make_app(place.door)), {"Authorization": "Bearer token"}
+        async with httpx2.AsyncClient(transport=transport, headers=headers, base_url="http://door/v1") as http:
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(
+                    place.door.publisher,
+                    "publish",
+                    {"kafka": fail, "outputs": place.log.produce}.get(away, place.write),
+                )
+                await http.post("jobs/j/output", json={"output": 1, "wait_sec": 0})
+            await http.post("jobs", json={"job_id": "k", "topic": "job.own.pay", "payload": {}, "wait_sec": 0})
+
+    place.take()
+    place.door.fault_at_ms = 7
+    asyncio.run(report_and_submit())
+    assert (place.last("job.intents", Intent).door_fault_at_ms > 7) == (away != "nothing")

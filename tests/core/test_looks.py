@@ -122,7 +122,7 @@ SUMMARIES: dict[str, Channel] = {
     "filtered out": lambda _: run(["approvals", "list", "--json", "--mine"]),
 }
 APPROVALS: dict[str, Channel] = {
-    "form": lambda office: (office.form("/requests/r1/approve"), office.page.sender.close()),
+    "form": lambda office: office.form("/requests/r1/approve"),
     "API": lambda office: office.api("/requests/r1/approve", {}),
     "API, several": lambda office: office.api("/several", {"word": "approve", "ids": ["r1"], "reason": "fine"}),
     "Reviewer": lambda office: office.reviewer().approve("r1"),
@@ -149,6 +149,7 @@ def test_an_approval_is_shown_whole_only_after_ones_own_look(office: Office, cha
     """Approving is no look."""
     office.reviewer(reader).show("r1")
     APPROVALS[channel](office)
+    office.page.sender.close()  # sends what could still be undone
     assert (office.looks(), office.shown_whole()) == ([True], True if reader == "ann" else None)
 
 

@@ -100,21 +100,24 @@ def test_an_agent_needs_no_heartbeat_within_its_run_time(world: World) -> None:
     assert outcomes(world) == ["succeeded"]
 
 
-def test_what_is_never_reported_is_unknown_counted_and_lowers_the_level(world: World, room: ReadingRoom) -> None:
-    """It is not permitted again, even if a retry is safe, and a late report does not leave."""
+def test_what_is_never_reported_is_unknown_and_counted(world: World, room: ReadingRoom) -> None:
+    """It is not permitted again, even if a retry is safe. A late report corrects the count."""
     world.command("set_level", "agent:deployer", level=1, reason="good so far")
     grant = granted(world)
     world.start(grant)
     world.advance(300)
     world.advance(330)
-    world.finish(grant)
     assert (outcomes(world), world.events("job.results", Result)) == (["unknown"], [])
     assert world.grants("j", AGENT_POOL) == [grant]
     changed = world.last("agent.autonomy", LevelChanged)
-    assert (changed.change, changed.level) == ("demoted", 0)
+    assert (changed.change, changed.level) == ("set", 1)
     assert world.verified().faults == []
     project(room, world.records())
     assert rows(room, "SELECT agent_id, reported, unreported FROM run_by_agents") == [["deployer", 0, 1]]
+    projected = world.records()
+    world.finish(grant)
+    project(room, [record for record in world.records() if record not in projected])
+    assert rows(room, "SELECT agent_id, reported, unreported FROM run_by_agents") == [["deployer", 1, 0]]
 
 
 def test_permissions_that_nobody_takes_are_withdrawn_after_an_hour(world: World) -> None:

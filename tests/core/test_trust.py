@@ -53,6 +53,9 @@ def files(**extra: str) -> dict[str, str]:
     mine = {"levels.yaml": AUTONOMY, "forbidden.yaml": FORBIDDEN, "output-policy.yaml": OUTPUTS, **extra}
     found = policy_files(**mine)
     del found["safety-policy.yaml"]
+    actions = yaml.safe_load(found["actions.yaml"])
+    actions["actions"].append({"topics": ["job.crm.read"], "failures_count": True})  # the job that fails here
+    found["actions.yaml"] = yaml.safe_dump(actions)
     return found
 
 

@@ -244,7 +244,7 @@ async def post_tool_batch(call: Call, given: BatchEvent) -> HookAnswer:
     for use in given.tool_calls:
         if (job := call.jobs.claimed(use.tool_use_id, _session(given))) is None:
             continue
-        if job.phase == "running":
+        if job.succeeded is None:
             job = await _report_failure(call, job.job_id, NO_RESULT, interrupted=True, shown=use.tool_response)
         if job.succeeded is None or await _exposed(call, job):  # None: it ran so long that no report counted
             _stopping(answer)

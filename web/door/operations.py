@@ -68,7 +68,8 @@ async def start_job(call: Call, given: Start) -> JobStatus:
     """Wait for a job, and take its permission if you run it yourself.
 
     The same as submitting it again, by its id alone. A permission that nobody takes is withdrawn after a while, by
-    default an hour. One that is taken and never reported ends as `unknown` and lowers the agent's autonomy level.
+    default an hour. One that is taken and never reported ends as `unknown`. A late report is still reviewed;
+    a habit of not reporting lowers the agent's autonomy level.
     """
     await call.jobs.find(call.job_id)
     claim, deadline = given.claim or secrets.token_hex(16), call.began + given.wait_sec

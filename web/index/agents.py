@@ -21,28 +21,27 @@ CREATE TABLE agent_levels (agent, domain, number, at_ms, cause, control_offset, 
 CREATE TABLE agent_turns (agent, at_ms, seq, cause, control_offset, not_signed_off,
     PRIMARY KEY (agent, at_ms, seq)) WITHOUT ROWID;
 CREATE TABLE agent_scores (agent, job INTEGER, topic, ended_seq, ended_ms, outcome, wrong_seq, wrong_ms, by_audit,
-    correct, breached, PRIMARY KEY (agent, job)) WITHOUT ROWID;
+    correct, PRIMARY KEY (agent, job)) WITHOUT ROWID;
 CREATE TABLE agent_troubles (agent, kind, hour, code, at_ms, text, job_id, n,
     PRIMARY KEY (agent, kind, hour, code)) WITHOUT ROWID;
 CREATE TABLE audit_hours (agent, hour, probability, jobs, drawn, judged, wrong,
     PRIMARY KEY (agent, hour, probability)) WITHOUT ROWID;
 CREATE TABLE audit_samples (request_id PRIMARY KEY, agent, hour, probability) WITHOUT ROWID;
-CREATE INDEX outputs_withheld ON requests (agent) WHERE kind = 'output' AND outcome != 'approved';
 """
 _JOB: Final = "FROM jobs WHERE id = (SELECT max(id) FROM jobs WHERE agent = :agent AND job_id = :job_id) ON CONFLICT DO"
 _ENDED: Final = f"""INSERT INTO agent_scores (agent, job, topic, ended_seq, ended_ms, outcome)
 SELECT agent, id, topic, :seq, :at_ms, :said {_JOB} UPDATE SET ended_seq = :seq, ended_ms = :at_ms,
-outcome = iif(breached, NULL, :said)"""
+outcome = :said"""
 _WRONG: Final = f"""INSERT INTO agent_scores (agent, job, topic, wrong_seq, wrong_ms, by_audit)
 SELECT agent, id, topic, :seq, :at_ms, :said {_JOB} UPDATE SET wrong_seq = :seq, wrong_ms = :at_ms, by_audit = :said
 WHERE wrong_seq IS NULL"""
 _CORRECT: Final = f"""INSERT INTO agent_scores (agent, job, topic, correct)
 SELECT agent, id, topic, 1 {_JOB} UPDATE SET correct = 1"""
-_BREACHED: Final = f"""INSERT INTO agent_scores (agent, job, topic, breached)
-SELECT agent, id, topic, 1 {_JOB} UPDATE SET breached = 1"""
 
 # The gate's notes. Their words cannot change unnoticed: `verify` compares them byte for byte.
-_WEIGHED: Final = frozenset({"level", "incident", "breach", "finding", "second_review", "break_glass_review"})
+_WEIGHED: Final = frozenset(
+    {"level", "incident", "breach", "unreported", "finding", "second_review", "break_glass_review"}
+)
 _NOT_SIGNED_OFF: Final = (("level", "refused"), ("level", "nobody signed it off in time"))
 _FOUND_WRONG: Final = (
     ("second_review", "a second reviewer disagrees"),
@@ -83,7 +82,7 @@ def _decided(db: sqlite3.Connection, event: Decision) -> None:
 
 def _closed(db: sqlite3.Connection, event: Closed) -> None:
     _turn(db, event)
-    _score(db, _ENDED, event, event.outcome if event.by == "outputs" else None)
+    _score(db, _ENDED, event, event.counts_as)
 
 
 def _noted(db: sqlite3.Connection, event: Noted) -> None:
@@ -99,7 +98,6 @@ def _noted(db: sqlite3.Connection, event: Noted) -> None:
     elif event.kind == "incident":
         _trouble(db, event, "incident", str(event.seq), event.detail or "")
     elif event.kind == "breach" and event.detail != "not the current attempt":
-        _score(db, _BREACHED, event)
         _trouble(db, event, "breach", str(event.seq), event.detail or "")
 
 
@@ -157,5 +155,5 @@ AREA: Final = Area(
         AuditDrawn: _drawn,
         Finding: _found,
     },
-    version=1,
+    version=2,
 )

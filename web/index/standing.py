@@ -20,7 +20,6 @@ import msgspec
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.trust.autonomy import AutonomyTerms, Score
 from sluicegate.policies.trust.statistics import Estimate, Sampled, estimate
-from sluicegate.web.index.jobs import MARGIN_MS
 from sluicegate.web.index.store import HOUR_MS, Index
 
 CONFIDENCE: Final = Fraction(95, 100)
@@ -32,18 +31,13 @@ SAMPLES_MAX: Final = 500
 
 _MOVES: Final = """SELECT *, max(number) FROM agent_levels
 WHERE agent IN (SELECT value FROM json_each(?)) AND change != 'requested' GROUP BY agent, domain"""
-_WITHHELD: Final = f"""SELECT (SELECT max(id) FROM jobs WHERE agent = r.agent AND job_id = r.job_id
-AND +at_ms <= opened_ms + {MARGIN_MS}) AS job, outcome FROM requests AS r
-WHERE agent = :agent AND kind = 'output' AND outcome != 'approved'"""
-_SCORED: Final = f"""WITH withheld AS MATERIALIZED ({_WITHHELD}),
-ended AS (SELECT *, outcome = 'succeeded' AND job NOT IN (SELECT job FROM withheld WHERE job) AS succeeded,
-    (outcome = 'failed' OR outcome = 'succeeded' AND job IN (SELECT job FROM withheld WHERE outcome = 'denied'))
-        AND (wrong_seq IS NULL OR ended_seq < wrong_seq) AS failed
+_SCORED: Final = """WITH ended AS (SELECT *, outcome = 'succeeded' AS succeeded,
+    outcome = 'failed' AND (wrong_seq IS NULL OR ended_seq < wrong_seq) AS failed
     FROM agent_scores WHERE agent = :agent AND topic IN (SELECT value FROM json_each(:topics))
     AND (ended_ms >= :read_from_ms OR wrong_ms >= :read_from_ms) AND (by_audit AND ended_seq <= :anew) IS NOT TRUE),
 scored AS NOT MATERIALIZED (SELECT *, iif(failed, ended_seq, wrong_seq) AS erred_seq,
     iif(failed, ended_ms, wrong_ms) AS erred_ms FROM ended)"""
-"""A destroyed output is an error, one that nobody decided is nothing, and an audit of an earlier version is nothing."""
+"""`outcome` is how the gate counted the job (`Closed.counts_as`). An audit of an earlier version is nothing."""
 _COUNTS: Final = f"""{_SCORED} SELECT
 count(*) FILTER (WHERE ended_seq > :begun AND ended_ms >= :from_ms AND wrong_seq IS NULL AND succeeded),
 count(*) FILTER (WHERE erred_seq > :begun AND erred_ms >= :from_ms),
