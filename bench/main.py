@@ -18,6 +18,7 @@ import msgspec
 
 from bench import desk, door, figures, gate, jobs, latency, projection, review, trust, verify
 from bench.figures import Findings
+from bench.honest import alterations
 from bench.page import times as page
 from bench.stage import Stage
 
@@ -88,6 +89,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     ),
     "verify": lambda stage, found, size: verify.measure(stage, found, count=size.intents // 2),
     "review": lambda _, found, size: review.measure(found, rounds=size.rounds, count=size.intents // 20),
+    "honest": lambda _, found, size: alterations.measure(found, whole=size.rounds > 1),
     "door": lambda _, found, size: door.measure(found, rounds=size.rounds, count=size.jobs // 4),
     "page": lambda stage, found, size: page.measure(
         stage, found, load=page.LARGE if size.rounds > 1 else page.SMALL, count=size.jobs // 8

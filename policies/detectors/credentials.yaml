@@ -19,7 +19,7 @@ detectors:
      pattern: '(?i)(hooks\.slack\.com/(?:services|workflows|triggers)/[a-z0-9_]{6,}/[a-z0-9_]{6,}(?:/[a-z0-9_]{6,})*)'}
   - {id: stripe_key, class: credential, confidence: high, keywords: [sk_live_, rk_live_, sk_test_, rk_test_, sk_prod_, whsec_],
      pattern: '((?:[sr]k_(?:live|test|prod)_[A-Za-z0-9]{16,})|whsec_[A-Za-z0-9+/=]{24,80})'}
-  - {id: google_api_key, class: credential, confidence: high, keywords: [aiza], pattern: '(AIza[0-9A-Za-z_-]{35})'}
+  - {id: google_api_key, class: credential, confidence: high, validator: no_identifier, keywords: [aiza], pattern: '(AIza[0-9A-Za-z_-]{35})'}
   - {id: google_oauth_secret, class: credential, confidence: high, keywords: [gocspx-], pattern: '(GOCSPX-[A-Za-z0-9_-]{28})'}
   - {id: google_oauth_token, class: credential, confidence: high, keywords: [ya29.], pattern: '\b(ya29\.[A-Za-z0-9_-]{20,})'}
   - {id: openai_key, class: credential, confidence: high, keywords: [sk-], validator: mixed,
@@ -35,7 +35,7 @@ detectors:
   - {id: mailgun_key, class: credential, confidence: high, keywords: [key-, mailgun], pattern: '(?:\b(key-[0-9a-f]{32})\b)'}
   - {id: mailchimp_key, class: credential, confidence: high, keywords: [-us], pattern: '\b([0-9a-f]{32}-us[0-9]{1,2})\b'}
   - {id: npm_token, class: credential, confidence: high, keywords: [npm_], pattern: '(npm_[A-Za-z0-9]{36})'}
-  - {id: npm_authority, class: credential, confidence: high, keywords: [_authtoken, '_auth='], validator: password, pattern: '(?i)_auth(?:token)?["'']?\s?[=:]\s?["'']?([^\s"''\x00\x01]{8,})'}
+  - {id: npm_authority, class: credential, confidence: high, keywords: [_authtoken, '_auth='], validator: literal_password, pattern: '(?i)_auth(?:token)?["'']?\s?[=:]\s?["'']?([^\s"''\x00\x01]{8,})'}
   - {id: pypi_token, class: credential, confidence: high, keywords: [pypi-], pattern: '(pypi-[A-Za-z0-9_-]{50,})'}
   - {id: rubygems_key, class: credential, confidence: high, keywords: [rubygems_], pattern: '(rubygems_[0-9a-f]{48})'}
   - {id: digitalocean_token, class: credential, confidence: high, keywords: [dop_v1_, doo_v1_, dor_v1_], pattern: '(do[opr]_v1_[0-9a-f]{64})'}
@@ -44,14 +44,14 @@ detectors:
   - {id: azure_client_secret, class: credential, confidence: high, keywords: ['8q~', '7q~'], pattern: '([A-Za-z0-9_~.-]{3}[78]Q~[A-Za-z0-9_~.-]{31,34})'}
   - {id: telegram_bot_token, class: credential, confidence: high, keywords: [':aa'], pattern: '\b([0-9]{8,10}:AA[A-Za-z0-9_-]{32,33})\b'}
   - {id: telegram_bot_token_by_word, class: credential, confidence: medium, keywords: [telegram, bot], pattern: '(?i)(?:telegram|bot)[^\x00]{0,24}?\b([0-9]{8,10}:[a-z0-9_-]{35})\b'}
-  - {id: discord_token, class: credential, confidence: high, validator: discord, pattern: '([MNO][A-Za-z0-9_-]{23,27}\.[A-Za-z0-9_-]{6}\.[A-Za-z0-9_-]{27,40})'}
+  - {id: discord_token, class: credential, confidence: high, validator: discord, pattern: '(?:\b|_)([MNO][A-Za-z0-9_-]{23,27}\.[A-Za-z0-9_-]{6}\.[A-Za-z0-9_-]{27,40})'}
   - {id: discord_webhook, class: credential, confidence: high, keywords: [api/webhooks/], pattern: '(?i)(discord(?:app)?\.com/api/webhooks/[0-9]{15,21}/[a-z0-9_-]{40,90})'}
   - {id: shopify_token, class: credential, confidence: high, keywords: [shpat_, shpca_, shppa_, shpss_], pattern: '(?i)(shp(?:at|ca|pa|ss)_[0-9a-f]{32})'}
-  - {id: square_token, class: credential, confidence: high, keywords: [sq0atp-, sq0csp-, sq0idp-, eaaa], pattern: '(sq0(?:atp|csp|idp)-[0-9A-Za-z_-]{22,60}|\bEAAA[A-Za-z0-9_-]{60})'}
-  - {id: facebook_token, class: credential, confidence: high, keywords: [eaac, eaab, eaag, eaam], pattern: '\b(EAA[CBGM][A-Za-z0-9]{60,})\b'}
+  - {id: square_token, class: credential, confidence: high, validator: no_identifier, keywords: [sq0atp-, sq0csp-, sq0idp-, eaaa], pattern: '(sq0(?:atp|csp|idp)-[0-9A-Za-z_-]{22,60}|\bEAAA[A-Za-z0-9_-]{60})'}
+  - {id: facebook_token, class: credential, confidence: high, validator: no_identifier, keywords: [eaac, eaab, eaag, eaam], pattern: '\b(EAA[CBGM][A-Za-z0-9]{60,})\b'}
   - {id: databricks_token, class: credential, confidence: high, keywords: [dapi], pattern: '\b(dapi[0-9a-f]{32}(?:-[0-9])?)\b'}
   - {id: vault_token, class: credential, confidence: high, keywords: ['hvs.', 'hvb.', 'hvr.'], pattern: '\b(hv[sbr]\.[A-Za-z0-9_-]{20,})'}
-  - {id: vault_token_old, class: credential, confidence: high, validator: mixed, pattern: '\b(s\.[A-Za-z0-9]{24})\b'}
+  - {id: vault_token_old, class: credential, confidence: high, validator: no_identifier, pattern: '\b(s\.[A-Za-z0-9]{24})\b'}
   - {id: docker_hub_token, class: credential, confidence: high, keywords: [dckr_pat_, dckr_oat_], pattern: '(dckr_[po]at_[A-Za-z0-9_-]{27,60})'}
   - {id: docker_registry_auth, class: credential, confidence: high, keywords: [auth], validator: basic, pattern: '(?i)\bauth["'']?[\x01:\s"'']{1,5}([A-Za-z0-9+/]{12,}={0,2})'}
   - {id: heroku_key, class: credential, confidence: high, keywords: [heroku, hrku-], pattern: '(?i)(?:heroku[^\x00]{0,30}?\b|HRKU-)([0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12})'}
@@ -73,12 +73,12 @@ detectors:
   - {id: cloudflare_ca_key, class: credential, confidence: high, keywords: [v1.0-], pattern: '(v1\.0-[0-9a-f]{24}-[0-9a-f]{146})'}
   - {id: dynatrace_token, class: credential, confidence: high, keywords: [dt0c01, dt0s], pattern: '(dt0[a-z][0-9]{2}\.[A-Z0-9]{24}\.[A-Z0-9]{64})'}
   - {id: adafruit_key, class: credential, confidence: high, keywords: [aio_], validator: mixed, pattern: '\b(aio_[A-Za-z0-9]{28})\b'}
-  - {id: artifactory_token, class: credential, confidence: high, validator: no_word,
+  - {id: artifactory_token, class: credential, confidence: high, validator: no_identifier,
      pattern: '(?:^|[\s\x00\x01=:"''])((?:AKC[A-Za-z0-9]{10,})|(?:AP[0-9A-F][A-Za-z0-9]{8,80}))(?:[\s\x00\x01"'']|\z)'}
   - {id: age_secret_key, class: credential, confidence: high, keywords: [age-secret-key-1], pattern: '(?i)(AGE-SECRET-KEY-1[A-Z0-9]{58})'}
-  - {id: private_key, class: credential, confidence: high, keywords: ['private key'],
+  - {id: private_key, class: credential, confidence: high, validator: key_material, keywords: ['private key'],
      pattern: '(-----BEGIN [A-Z0-9 ]{0,30}PRIVATE KEY(?: BLOCK)?-----[^\x00\x01]*?(?:-----END [A-Z0-9 ]{0,30}PRIVATE KEY(?: BLOCK)?-----|[\x00\x01]|\z))'}
-  - {id: private_key_begin, class: credential, confidence: high, keywords: ['private key', putty-user-key-file-2],
+  - {id: private_key_begin, class: credential, confidence: high, validator: key_material, keywords: ['private key', putty-user-key-file-2],
      pattern: '(?i)(BEGIN (?:[A-Z0-9]{1,12} ){0,3}PRIVATE KEY|PuTTY-User-Key-File-2)'}
   - {id: jwt, class: credential, confidence: high, keywords: [eyj, ewog], validator: jwt,
      pattern: '(?:\b|_)((?:eyJ|ewog)[A-Za-z0-9_-]{6,}={0,2}\.[A-Za-z0-9_-]{8,}={0,2}(?:\.[A-Za-z0-9_-]*)?)'}
@@ -87,52 +87,52 @@ detectors:
   - {id: database_url, class: credential, confidence: high, validator: no_placeholder,
      keywords: ['postgres', 'mysql', 'mariadb', 'mongodb', 'redis', 'amqp', 'mssql', 'sqlserver', 'jdbc:', 'clickhouse', 'kafka', 'nats', 'oracle'],
      pattern: '(?i)\b(?:postgres(?:ql)?|mysql|mariadb|mongodb|rediss?|amqps?|mssql|sqlserver|clickhouse|kafka|nats|oracle)(?:\+[a-z0-9]+)?://([^\s/:@"''<>\x00\x01]*:[^\s"''<>\x00\x01]+)@[a-z0-9\[]'}
-  - {id: connection_string_password, class: credential, confidence: high, keywords: ['pwd=', 'password=', 'passwd=', 'pwd =', 'password =', 'passwd ='], validator: password,
-     pattern: '(?i)(?:pwd|password|passwd)\s?=\s?([^\s;&"''\x00\x01]{3,})'}
-  - {id: authorization_header, class: credential, confidence: medium, keywords: [bearer, authorization], validator: secret,
+  - {id: connection_string_password, class: credential, confidence: high, keywords: ['pwd=', 'password=', 'passwd=', 'pwd =', 'password =', 'passwd ='], validator: literal_password,
+     pattern: '(?i)(?:pwd|password|passwd) ?= ?([^\s;&"''\x00\x01]{3,})'}
+  - {id: authorization_header, class: credential, confidence: medium, keywords: [bearer, authorization], validator: literal_secret,
      pattern: '(?i)(?:\bbearer[ \x01:]{1,3}|authorization["'']?[\x01:\s"'']{1,5}(?:token|apikey|api-key|digest)?\s?)([A-Za-z0-9._~+/-]{12,}=*)'}
   - {id: basic_authorization, class: credential, confidence: high, keywords: ['basic '], validator: basic,
      pattern: '(?i)\bbasic ([A-Za-z0-9+/]{8,}={0,2})'}
   - id: password_by_key
     class: credential
     confidence: medium
-    validator: password
+    validator: literal_password
     keywords: [password, passwd, passphrase, pwd, passcode, pass, client_secret, clientsecret, client-secret]
     pattern: '(?i)(?:password|passwd|passphrase|passcode|pwd|(?:^|[^a-z])pass|client[ _-]?secret)["'']?(?:[ _-]?(?:[0-9]{1,2}|value))?["'']?(?:\x01|\s?[:=]\s?["''`]|\s?:=\s?["''`]|\\?["'']\s?:\s?\\?["'']|>)([^\s\x00\x01"''`<>]{4,})(?:["''`\x00\\<>]|\z)'
   - id: password_in_text
     class: credential
     confidence: low
-    validator: password_in_text
+    validator: literal_password_in_text
     keywords: [password, passwd, passphrase, pwd, passcode, 'pass:', 'pass=']
-    pattern: '(?i)(?:password|passwd|passphrase|passcode|pwd|\bpass)(?:\s?[:=]{1,2}>?\s?| is[: ] ?| ?-> ?)["''`]?([^\s\x00\x01"''`;,<>]{6,})'
+    pattern: '(?i)(?:password|passwd|passphrase|passcode|pwd|\bpass)(?: ?[:=]{1,2}>?[ \t]?| is[: ] ?| ?-> ?)["''`]?([^\s\x00\x01"''`;,<>]{6,})'
   - id: secret_by_key
     class: credential
     confidence: medium
-    validator: secret_by_key
+    validator: literal_secret_by_key
     keywords: [secret, api_key, apikey, api-key, api key, api_token, access_key, accesskey, access-key, private_key, privatekey, auth_key, authkey, signing_key, encryption_key, master_key, service_key, account_key, app_key, deploy_key, license_key, credential]
     pattern: '(?i)(?:secret|(?:api|access|private|auth|signing|encryption|master|service|account|app|deploy|license)[ _-]?key(?:[ _-]?id)?|api[ _-]?token|credentials?|secret[ _-]?id)(?:[ _-]?(?:key|token|value|base|string|[0-9]{1,2}|live|prod|test|v[0-9])){0,2}["''\])]{0,2}(?:\x01|\s{0,3}(?:[:=]{1,3}|=>|->|:=)\s{0,3}|\s?[,(]\s?|\s?is[: ] ?)["''`]?([^\s\x00\x01"''`;,<>()\[\]{}]{8,})'
   - id: ibm_key
     class: credential
     confidence: medium
-    validator: mixed
+    validator: literal_mixed
     keywords: [softlayer, sl_key, sl-key, ibm, iam_, iam-, cloudant, clou_]
     pattern: '(?i)(?:softlayer|\bsl|ibm|iam|cloudant|\bclou)[a-z_-]{0,24}[_-]?(?:key|password|pass|pwd|pw|token)["'']?\s{0,3}(?:\x01|[:=]{1,2}|=>|\s)\s{0,3}["'']?([a-z0-9_-]{24,})'
   - id: command_line_secret
     class: credential
     confidence: medium
-    validator: secret
+    validator: literal_secret
     keywords: [-key, -token, -secret, -password]
     pattern: '(?i)--[a-z0-9-]{0,30}(?:api-?key|access-?key|secret-?key|token|secret|password)[ =]["'']?([^\s\x00\x01"''`]{8,})'
   - id: access_token_by_key
     class: credential
     confidence: medium
-    validator: secret_by_key
+    validator: literal_secret_by_key
     keywords: [token]
     pattern: '(?i)(?:(?:access|auth|refresh|bearer|bot|api|oauth|service|deploy|vault)[ _-]?token["''\])]{0,2}(?:\x01|\s{0,3}(?:[:=]{1,3}|=>|:=)\s{0,3})|[?&]token=)["''`]?([^\s\x00\x01"''`;,<>()\[\]{}&#]{16,})'
   - id: token_by_key
     class: credential
     confidence: medium
-    validator: secret
+    validator: literal_secret
     keywords: [token, auth, session_key, sessionkey, bearer, cookie, webhook_key, otp]
     pattern: '(?i)(?:(?:access|auth|refresh|bearer|bot|user|session|id|personal|deploy|service|security|csrf|x|vault|ci|app|push|device|registry|github|gitlab|slack|api|webhook|login|reset|oauth|jwt|sas)[ _-]?token|(?:^|[\x00\x01\s"''{,(])token|[\x00\x01_-]auth|session[ _-]?key|session[ _-]?cookie|set-cookie)["''\])]{0,2}(?:\x01|\s{0,3}(?:[:=]{1,3}|=>|:=)\s{0,3})["''`]?([^\s\x00\x01"''`;,<>()\[\]{}]{16,})'
   - id: assigned_secret
@@ -147,3 +147,31 @@ detectors:
     validator: compared
     keywords: ['" =', "' =", '" !', "' !", '"=', "'=", '"!', "'!"]
     pattern: '(?i)["''`]([^\s"''`\x00\x01]{8,})["''`]\s?[!=]={1,2}\s?[\w.$-]{0,40}(?:pass|pwd|secret|creds?|credential|token|auth|(?:api|access|private)[_.-]?key)'
+  # With a type, a prefix, brackets or a line break before the quotes, and as the default of a variable.
+  - id: declared_password
+    class: credential
+    confidence: medium
+    validator: literal_password
+    keywords: [password, passwd, passphrase, secret, api_key, apikey]
+    pattern: '(?:(?i:password|passwd|passphrase|secret|api_?key)(?:: ?[\w&\[\]| ]{2,24})? :?=(?: ?\(?\r?\n(?:[\w./-]*[ :]*[0-9]+[\t:→]|\+)?[ \t]+| )[bur]?|(?:(?i:env)[\w.]*\(["''][A-Z_]*(?:PASSWORD|SECRET|API_KEY)["''], ?|env\.[A-Z_]*(?:PASSWORD|SECRET|API_KEY) (?:\|\||\?\?) ))["'']([^\s"''\x00\x01]{6,})["'']'
+  - id: random_by_key
+    class: credential
+    confidence: low
+    validator: assigned
+    keywords: [key, pepper, salt, seed, session, sid, pat, jwt, bearer, hmac, psk]
+    pattern: '(?i)(?:keys?|pepper|salt|seed|session(?:id)?|sid|pat|jwt|bearer|hmac|psk)["''\]]{0,2}(?:[\x01>]|[ \t]*(?::?=>?|:)[ \t]*["''`]?)([\w+/-]{16})'
+  # Who knows such an address may use it. Its host or path says so, or the name before it.
+  - id: secret_in_path
+    class: credential
+    confidence: medium
+    validator: in_address
+    keywords: ['://']
+    pattern: '(?i)(?:(?:hook|secret|token|reset|invite|magic|login|ping|heartbeat|rpc)s?[ _-]?(?:ur[li]|link|endpoint)?["'']?[\x01:= ]+["'']?https?://[\w.:-]+|(?:https?|wss?)://(?:[\w.-]*(?:hooks?|hc-ping|infura|alchemy|quiknode)\.[\w.:-]+|[\w.:/-]+[/_-](?:(?:web)?hook\w*|tokens?|secrets?|(?:api)?keys?|reset|password|invites?|invitations?|magic(?:-link)?|verify|confirm|activate|login|auth|triggers?|push|ping|ingest|private)))(/[\w/=~@.:-]{16,})'
+  - id: secret_in_query
+    class: credential
+    confidence: medium
+    validator: in_query
+    keywords: ['key=', 'sig=', 'signature=', 'code=', 'auth=', 'ticket=', 'session=', 'sessionid=', 'sid=', 'jwt=', 'appid=']
+    pattern: '(?i)[?&#;](?:key|sig|(?:x-amz-|x-goog-)?signature|code|auth|ticket|j?session(?:id)?|sid|jwt|appid)=([\w%+/.~-]{16,}=*)'
+  - {id: token_as_user, class: credential, confidence: medium, validator: in_query, keywords: ['://'], pattern: 'https?://([\w-]{20,})@'}
+  - {id: telegram_address, class: credential, confidence: high, keywords: [/bot], pattern: '/bot([0-9]{6,12}:[\w-]{30,})'}

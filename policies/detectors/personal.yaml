@@ -3,7 +3,7 @@ detectors:
   - {id: card, class: card, confidence: high, validator: card,
      pattern: '(?:\b|[A-Za-z_])([2-6][0-9]{12,18}|[2-6][0-9]{3}(?:[ .+-][0-9]{4}){3}(?:[ .+-]?[0-9]{1,3})?|3[0-9]{3}[ .+-][0-9]{6}[ .+-][0-9]{4,5}|3[0-9]{3}(?:[ .+-][0-9]{3,4}){3})'}
   - {id: iban, class: iban, confidence: high, validator: iban,
-     pattern: '(?i)(?:\b|_|iban)((?:A[DELTZ]|B[AEGHIRY]|C[HRYZ]|D[EJKO]|E[EGS]|F[IKOR]|G[BEILRT]|H[RU]|I[ELQST]|JO|K[WZ]|L[BCITUVY]|M[CDEKNRTU]|N[ILO]|OM|P[KLST]|QA|R[OSU]|S[ACDEIKMOTV]|T[LNR]|UA|V[AG]|XK|YE)[0-9]{2}(?:[A-Z0-9]{11,30}|(?:[ +][A-Z0-9]{4}){2,7}(?:[ +][A-Z0-9]{1,3})?|(?:-[A-Z0-9]{4}){2,7}(?:-[A-Z0-9]{1,3})?))'}
+     pattern: '(?i)(?:\b|_|iban)((?:A[DELOTXZ]|B[AEFGHIJLRY]|C[FGHIMRVYZ]|D[EJKOZ]|E[EGS]|F[IKOR]|G[ABEFGILPQRTW]|H[NRU]|I[ELMQRST]|J[EO]|K[MWZ]|L[BCITUVY]|M[ACDEFGKLNQRTUZ]|N[CEILO]|OM|P[FKLMST]|QA|R[EOSU]|S[ACDEIKMNOTV]|T[DFGLNR]|UA|V[AG]|WF|XK|Y[ET])[0-9]{2}(?:[A-Z0-9]{11,30}|(?:[ +][A-Z0-9]{4}){2,7}(?:[ +][A-Z0-9]{1,3})?|(?:-[A-Z0-9]{4}){2,7}(?:-[A-Z0-9]{1,3})?))'}
   - {id: ssn, class: ssn, confidence: medium, validator: ssn,
      pattern: '(?:\b|_)([0-9]{3}(?:-[0-9]{2}-| [0-9]{2} |\.[0-9]{2}\.|\+[0-9]{2}\+)[0-9]{4})(?:\b|_)'}
   - id: ssn_by_word

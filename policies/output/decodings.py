@@ -11,7 +11,7 @@ three kinds of layers:
   them, and tag characters.
 
 The first two map every character, so a finding covers exactly what was found. For a run, the whole run is covered. A
-layer has only the entries that change.
+layer has only the lines around what changes.
 
 Not decoded: base32, base85, quoted-printable, octal escapes, compressed or encrypted content, look-alike letters of
 other scripts, letters separated by blanks, and runs of base64 under `RUN_CHARS_MIN` characters. Sources: RFC 3986 2.1,
@@ -22,11 +22,13 @@ from __future__ import annotations
 
 import html
 import re
+import string
 import unicodedata
+from array import array
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cache
-from itertools import chain
+from itertools import accumulate, chain, product
 from typing import Any, Final
 
 import re2
@@ -42,44 +44,91 @@ CHARACTERS_KEPT_MAX: Final = 20_000
 STRETCH_CHARS_MIN: Final = 6
 """Shorter readable stretches inside decoded bytes are treated as chance."""
 
-Edit = tuple[int, int, bytes]
+LONG_RUN_BYTES: Final = 1024
+LONG_RUN_STRETCH_CHARS_MIN: Final = 11
+"""The same in a long run, where chance makes longer ones."""
+CONTEXT_BYTES: Final = 512
+"""How much of the text before and after a change is at least decoded with it."""
+NEAR_BYTES: Final = 128
+"""A value further from every change means what it meant before decoding."""
+LINE_BYTES_MAX: Final = 4096
 
 
 class Layer:
-    """A decoded text: ``starts[i]`` is where stretch i begins, and ``origins[i]`` is its (start, end, exact)."""
+    """A decoded text, made of stretches. Each knows where it begins and which span of the parent it came from."""
 
-    __slots__ = ("data", "depth", "origins", "parent", "starts", "trivial")
+    __slots__ = ("_exact", "_from", "_pieces", "_starts", "_to", "data", "depth", "kind", "parent", "steps")
 
-    def __init__(self, data: bytes, parent: Layer | None = None) -> None:
+    def __init__(self, data: bytes, parent: Layer | None = None, kind: str = "") -> None:
         self.data = data
         self.parent = parent
-        self.depth: int = 0 if parent is None else parent.depth + 1
-        self.starts: list[int] = []
-        self.origins: list[tuple[int, int, bool]] = []
-        self.trivial = False
-        """Whether only backslashes were removed, as in a Windows path, or cells were put beside their names. Such a
-        layer does not count towards the limit.
+        self.kind = kind
+        self.steps: int = 0 if parent is None else parent.steps + 1
+        self.depth: int = 0 if parent is None else parent.depth + (kind not in ("backslashes", "cells", "visible"))
+        """How many of the steps undid an encoding. Backslashes, as in a Windows path, are none."""
+        self._pieces: list[bytes] = []
+        self._starts, self._from, self._to = array("i", [0]), array("i"), array("i")
+        self._exact = bytearray()
+
+    def add(self, piece: bytes, start: int, end: int, *, exact: bool) -> None:
+        """Append a stretch that came from this span of the parent; ``exact`` if it is a copy."""
+        self._pieces.append(piece)
+        self._starts.append(self._starts[-1] + len(piece))
+        self._from.append(start)
+        self._to.append(end)
+        self._exact.append(exact)
+
+    def add_edited(self, start: int, parts: list[bytes], decode: Callable[[bytes], bytes]) -> None:
+        """Append an entry: the parent's text from ``start``, split so that every second part is to be decoded.
+
+        There is no loop over the parts, because a text may have millions.
         """
+        edited = parts.copy()
+        edited[1::2] = map(decode, parts[1::2])
+        if edited == parts:
+            return
+        bounds = array("i", accumulate(map(len, parts), initial=start))
+        self._pieces.append(b"".join(edited))
+        self._starts.extend(accumulate(map(len, edited), initial=self._starts.pop()))
+        self._from += bounds[:-1]
+        self._to += bounds[1:]
+        self._exact += b"\1\0" * (len(parts) // 2) + b"\1"
+        self.add(ENTRY, bounds[-1] - 1, bounds[-1], exact=True)
+
+    def finish(self) -> Iterator[Layer]:
+        """This layer with its text, unless nothing was added."""
+        self.data, self._pieces = b"".join(self._pieces), []
+        if self.data:
+            yield self
 
     def origin(self, start: int, end: int) -> tuple[int, int]:
         """The span of the first layer from which this span was decoded."""
-        layer = self
-        while layer.parent is not None:
-            first, last = bisect_right(layer.starts, start) - 1, bisect_right(layer.starts, end - 1) - 1
-            from_start, _, start_exact = layer.origins[first]
-            last_start, last_end, end_exact = layer.origins[last]
-            start = from_start + start - layer.starts[first] if start_exact else from_start
-            end = min(last_start + end - layer.starts[last], last_end) if end_exact else last_end
-            end = max(end, start + 1)
-            layer = layer.parent
-        return start, end
+        if self.parent is None:
+            return start, end
+        first, last = bisect_right(self._starts, start) - 1, bisect_right(self._starts, end - 1) - 1
+        start = self._from[first] + (start - self._starts[first] if self._exact[first] else 0)
+        end = min(self._from[last] + end - self._starts[last], self._to[last]) if self._exact[last] else self._to[last]
+        return self.parent.origin(start, max(end, start + 1))
 
     def unchanged(self, start: int, end: int) -> bool:
         """Whether the span was the same in the layer before, where it was already scanned."""
         if self.parent is None:
             return False
-        first = bisect_right(self.starts, start) - 1
-        return first == bisect_right(self.starts, end - 1) - 1 and self.origins[first][2]
+        first = bisect_right(self._starts, max(start, 0)) - 1
+        return self._exact.find(0, first, bisect_right(self._starts, end - 1)) < 0
+
+
+class _Memo(dict[bytes, bytes]):
+    """The results of a decoding of short texts, each computed when it is first needed."""
+
+    def __init__(self, decode: Callable[[bytes], bytes]) -> None:
+        self._decode = decode
+
+    def __missing__(self, encoded: bytes) -> bytes:
+        decoded = self._decode(encoded)
+        if len(self) < CHARACTERS_KEPT_MAX:
+            self[encoded] = decoded
+        return decoded
 
 
 def _bytewise(pattern: bytes) -> Any:
@@ -89,19 +138,43 @@ def _bytewise(pattern: bytes) -> Any:
     return re2.compile(pattern, options)
 
 
-_ODD_CHARACTER: Final = re.compile("[^\t\n\r\x00\x01\x20-\x7e]")
-_ESCAPED: Final = _bytewise(rb"%u?[0-9A-Fa-f]{2}|\\[\"\\/uxnrtbf]|&#[0-9xX]|&[A-Za-z]{2,8};")
-_ESCAPE: Final = re.compile(
-    rb"%(?P<percent>[0-9A-Fa-f]{2})|[\\%]u(?P<unit>[0-9A-Fa-f]{4})|\\u\{(?P<point>[0-9A-Fa-f]{1,6})\}"
-    rb"|\\x(?P<byte>[0-9A-Fa-f]{2})|\\(?P<letter>[\"\\/nrtbf])|(?P<reference>&#[0-9]{1,7};|&#[xX][0-9A-Fa-f]{1,6};"
-    rb"|&[A-Za-z]{2,8};)|(?P<space>\+)"
+_ODD_CHARACTER: Final = re.compile(
+    rb"([\x02-\x08\x0b\x0c\x0e-\x1f\x7f\xc2-\xcf\xd2-\xe3\xea\xef-\xf4][\x80-\xbf]{0,3})"
 )
+"""Characters that may look like others. Cyrillic letters, ideographs and hangul do not."""
+_ESCAPED: Final = _bytewise(rb"%u?[0-9A-Fa-f]{2}|\\[\"\\/uxnrtbf]|&#[0-9xX]|&[A-Za-z]{2,8};")
+_ESCAPES: Final = (
+    rb"%[0-9A-Fa-f]{2}|%u[0-9A-Fa-f]{4}|\\(?:[\"\\/nrtbf]|u[0-9A-Fa-f]{4}|u\{[0-9A-Fa-f]{1,6}\}|x[0-9A-Fa-f]{2})"
+    rb"|&(?:#[0-9]{1,7}|#[xX][0-9A-Fa-f]{1,6}|[A-Za-z]{2,8});"
+)
+_ESCAPE: Final = re.compile(b"(%b)" % _ESCAPES)
+_FORM_ESCAPE: Final = re.compile(rb"(%b|\+(?<=[A-Za-z0-9]\+)(?=[A-Za-z0-9]))" % _ESCAPES)
+"""In a form (`application/x-www-form-urlencoded`) a plus is a space."""
 _PERCENT: Final = re.compile(rb"%[0-9A-Fa-f]{2}")
 _LETTERS: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"", b"f": b""}
-_RUN: Final = _bytewise(
-    # A long run of hex digits and dashes is a hash or a UUID, and not the base64 of a text.
-    rb"[0-9A-Fa-f-]{0,15}[G-Zg-z+/_][A-Za-z0-9+/_-]{14,}={0,2}"
-)
+
+
+def _utf8_group() -> bytes:
+    """A pattern for four characters of base64 whose three bytes may follow each other in UTF-8.
+
+    The first two bits of a byte tell: 0 and 1 are ASCII, 2 continues a character, 3 starts one.
+    """
+    digits = [*string.ascii_uppercase, *string.ascii_lowercase, *string.digits, r"+\-", "/_"]
+    plain, going_on, starting = (0, 1), (2,), (3,)
+    impossible = {(plain, going_on), (starting, plain), (starting, starting)}
+
+    def characters(kind: tuple[int, ...], shift: int) -> str:
+        return f"[{''.join(digit for value, digit in enumerate(digits) if value >> shift & 3 in kind)}]"
+
+    triples = [
+        kinds for kinds in product((plain, going_on, starting), repeat=3) if not {kinds[:2], kinds[1:]} & impossible
+    ]
+    return rb"(?:%b)[\w+/-]" % "|".join("".join(map(characters, kinds, (4, 2, 0))) for kinds in triples).encode()
+
+
+_RUN: Final = _bytewise(rb"(?:^|[^\w+/-])(?:(?:%b){3}|[/_][/_v][4-9][\w+/-]{9})[\w+/-]{3,}" % _utf8_group())
+"""A run that starts like UTF-8 or with a byte order mark, and the sign before it. Few names and paths do."""
+_HASH: Final = re.compile(rb"[0-9A-Fa-f-]{16}")
 _LINES: Final = _bytewise(rb"(?:[A-Za-z0-9+/]{60,80}\r?\n[ \t]*)+[A-Za-z0-9+/]{2,80}={0,2}")
 _ASCII_RUN: Final = _bytewise(
     # Four characters of base64 for three ASCII bytes: the first bit of each byte is 0, and the first byte is printable.
@@ -116,10 +189,12 @@ _TAGS: Final = re.compile(rb"(?:\xf3\xa0(?:\x80[\xa0-\xbf]|\x81[\x80-\xbe])){6,}
 _RUN_AT: Final = re.compile(rb"[A-Za-z0-9+/_-]*={0,2}")
 _RUN_BEFORE: Final = re.compile(rb"[A-Za-z0-9+/_-]*")
 _HEX_AT: Final = re.compile(rb"[0-9A-Fa-f]*")
-_UNREADABLE: Final = re.compile(rb"[^\t\n\r -~]+")
+_READABLE: Final = bytes(byte in b"\t\n\r" or 0x20 <= byte < 0x7F for byte in range(256))
 _FILLERS: Final = frozenset("\u115f\u1160\u2065\u2800\u3164\uffa0")
 _DASHES: Final = frozenset("\u02d7\u2043\u207b\u208b\u2212")
 """Characters that look like dashes, but are not dashes in Unicode."""
+_PROSE_DASHES: Final = "\u2013\u2014"
+"""Between spaces, as much prose has them, they are no part of a value and no reason to decode."""
 _DOTS: Final = frozenset("\u00b7\u2027\u22c5")
 _LEFT_OUT: Final = frozenset({"Cf", "Cc", "Mn", "Me"})
 _BLOCKS: Final = (
@@ -152,17 +227,29 @@ def _seen(code: int) -> str:
     return plain if plain.isascii() else letter
 
 
-class _Visible(dict[int, str]):
-    """The visible form of each character, computed when it is first needed."""
-
-    def __missing__(self, code: int) -> str:
-        seen = _seen(code)
-        if len(self) < CHARACTERS_KEPT_MAX:
-            self[code] = seen
-        return seen
+def _decode_character(encoded: bytes) -> bytes:
+    letters = encoded.decode("utf-8", "surrogateescape")
+    return "".join(_seen(ord(letter)) for letter in letters).encode("utf-8", "surrogateescape")
 
 
-_VISIBLE: Final = _Visible()
+def _decode_escape(escape: bytes) -> bytes:
+    """The bytes that an escape stands for, without our separators; the escape itself when it is not valid."""
+    if escape == b"+":
+        return b" "
+    if escape[:1] == b"&":
+        meant = html.unescape(escape.decode()).encode("utf-8", "surrogatepass")
+    elif len(escape) == 2:
+        meant = _LETTERS.get(escape[1:], escape[1:])
+    elif escape[1:2] == b"u":
+        code = int(escape[2:].strip(b"{}"), 16)
+        meant = chr(code).encode("utf-8", "surrogatepass") if code <= 0x10FFFF else escape
+    else:
+        meant = bytes((int(escape[-2:], 16),))
+    return meant.translate(None, ENTRY + AFTER_KEY)
+
+
+_VISIBLE: Final = _Memo(_decode_character)
+_MEANT: Final = _Memo(_decode_escape)
 
 
 @cache
@@ -173,20 +260,20 @@ def odd_characters() -> Any:
     """
     ranges: list[list[int]] = []
     for code in chain.from_iterable(_BLOCKS):
-        if _seen(code) != chr(code):
+        if _seen(code) != chr(code) and chr(code) not in _PROSE_DASHES:
             if ranges and ranges[-1][1] == code - 1:
                 ranges[-1][1] = code
             else:
                 ranges.append([code, code])
     odd = "".join(f"\\x{{{first:x}}}-\\x{{{last:x}}}" for first, last in ranges)
-    return re2.compile(f"[\\x02-\\x08\\x0b\\x0c\\x0e-\\x1f{odd}]".encode())
+    return re2.compile(
+        f"[\\x02-\\x08\\x0b\\x0c\\x0e-\\x1f{odd}]|[^ ][{_PROSE_DASHES}]|[{_PROSE_DASHES}](?:[^ \n]| [0-9])".encode()
+    )
 
 
 def layers_of(layer: Layer) -> Iterator[Layer]:
     """All layers that one decoding step gives."""
-    for made in (_visible(layer), _unescaped(layer), _runs(layer)):
-        if made is not None:
-            yield made
+    return chain(_visible(layer), _unescaped(layer), _runs(layer))
 
 
 def entry_around(data: bytes, at: int) -> tuple[int, int]:
@@ -195,120 +282,59 @@ def entry_around(data: bytes, at: int) -> tuple[int, int]:
     return data.rfind(ENTRY, 0, at) + 1, len(data) if end < 0 else end
 
 
-def _entries(data: bytes, gate: Any) -> Iterator[tuple[int, int]]:
-    """Each entry in which the gate pattern matches."""
-    at = 0
-    while (found := gate.search(data, at)) is not None:
-        start, end = entry_around(data, found.start())
+def _windows(data: bytes, gate: Any) -> Iterator[tuple[int, int]]:
+    """The lines around the matches of the gate pattern, each span within one entry."""
+    end = 0
+    while (match := gate.search(data, end)) is not None:
+        first, at = max(end, data.rfind(ENTRY, end, match.start()) + 1), match.end()
+        start = max(first, match.start() - CONTEXT_BYTES)
+        first = max(first, start - LINE_BYTES_MAX)
+        start = max(first, data.rfind(b"\n", first, start) + 1)
+        while True:
+            end = data.find(b"\n", at + 2 * CONTEXT_BYTES, at + LINE_BYTES_MAX)
+            end = min(len(data), at + LINE_BYTES_MAX) if end < 0 else end
+            if (entry_end := data.find(ENTRY, at, end + CONTEXT_BYTES)) >= 0:
+                end = entry_end
+                break
+            if end == len(data) or (match := gate.search(data, end - CONTEXT_BYTES, end + CONTEXT_BYTES)) is None:
+                break
+            at = match.end()
         yield start, end
-        at = end
 
 
-def _edited(layer: Layer, changes: list[tuple[int, int, list[Edit]]]) -> Layer | None:
-    """A layer with the edited entries."""
-    if not changes:
-        return None
-    data, made, out, size = layer.data, Layer(b"", layer), [], 0
-
-    def add(piece: bytes, start: int, end: int, exact: bool) -> None:
-        nonlocal size
-        if piece:
-            made.starts.append(size)
-            made.origins.append((start, end, exact))
-            out.append(piece)
-            size += len(piece)
-
-    for start, end, edits in changes:
-        at = start
-        for edit_start, edit_end, text in edits:
-            add(data[at:edit_start], at, edit_start, True)
-            add(text, edit_start, edit_end, False)
-            at = edit_end
-        add(data[at:end], at, end, True)
-        add(ENTRY, end - 1, end, False)
-    made.data = b"".join(out)
-    return made
+def _visible(layer: Layer) -> Iterator[Layer]:
+    made = Layer(b"", layer, "visible")
+    # These steps bring out no new character, and the visible form of their parent is decoded in the same way.
+    for start, end in _windows(layer.data, odd_characters()) if layer.kind not in ("backslashes", "visible") else ():
+        made.add_edited(start, _ODD_CHARACTER.split(layer.data[start:end]), _VISIBLE.__getitem__)
+    return made.finish()
 
 
-def _visible(layer: Layer) -> Layer | None:
-    data = layer.data
-    changes = []
-    for start, end in _entries(data, odd_characters()):
-        text = data[start:end].decode("utf-8", "surrogateescape")
-        if text.translate(_VISIBLE) == text:
-            continue
-        edits: list[Edit] = []
-        at_character, at = 0, start
-        for found in _ODD_CHARACTER.finditer(text):
-            at += found.start() - at_character
-            at_character = found.end()
-            width = len(found[0].encode("utf-8", "surrogateescape"))
-            seen = _VISIBLE[ord(found[0])]
-            if seen != found[0]:
-                edits.append((at, at + width, seen.encode("utf-8", "surrogateescape")))
-            at += width
-        changes.append((start, end, edits))
-    return _edited(layer, changes)
+def _unescaped(layer: Layer) -> Iterator[Layer]:
+    windows = list(_windows(layer.data, _ESCAPED))
+    if not windows:
+        return
+    made, hides = Layer(b"", layer, "backslashes"), False
+    for start, end in windows:
+        text = layer.data[start:end]
+        parts = (_FORM_ESCAPE if b"+" in text and _PERCENT.search(text) else _ESCAPE).split(text)
+        hides = hides or any(len(escape) > 2 and _MEANT[escape] != escape for escape in set(parts[1::2]))
+        made.add_edited(start, parts, _MEANT.__getitem__)
+    if hides:
+        made.kind, made.depth = "escapes", made.depth + 1
+    yield from made.finish()
 
 
-def _unescaped(layer: Layer) -> Layer | None:
-    changes, trivial = [], True
-    for start, end in _entries(layer.data, _ESCAPED):
-        edits: list[Edit] = []
-        form: bool | None = None
-        for found in _ESCAPE.finditer(layer.data, start, end):
-            if found.lastgroup == "space":
-                # In a form (`application/x-www-form-urlencoded`) a plus is a space.
-                form = _PERCENT.search(layer.data, start, end) is not None if form is None else form
-                between = layer.data[found.start() - 1 : found.end() + 1] if form and found.start() > start else b""
-                meant = b" " if between[:1].isalnum() and between[2:].isalnum() else None
-            else:
-                meant = _meant(found)
-            if meant is not None:
-                trivial = trivial and found.lastgroup == "letter"
-                edits.append((found.start(), found.end(), meant.replace(b"\x00", b"").replace(b"\x01", b"")))
-        if edits:
-            changes.append((start, end, edits))
-    made = _edited(layer, changes)
-    if made is not None:
-        made.trivial = trivial
-    return made
-
-
-def _meant(found: re.Match[bytes]) -> bytes | None:
-    """The bytes that an escape stands for; None when it is not valid."""
-    kind, text = str(found.lastgroup), found[found.lastgroup or 0]
-    if kind in {"percent", "byte"}:
-        return bytes((int(text, 16),))
-    if kind in {"unit", "point"}:
-        code = int(text, 16)
-        return chr(code).encode("utf-8", "surrogatepass") if code <= 0x10FFFF else None
-    if kind == "letter":
-        return _LETTERS.get(text, text)
-    name = text.decode()
-    meant = html.unescape(name)
-    return None if meant == name else meant.encode("utf-8", "surrogatepass")
-
-
-def _runs(layer: Layer) -> Layer | None:
-    data, made, out, size = layer.data, Layer(b"", layer), [], 0
+def _runs(layer: Layer) -> Iterator[Layer]:
+    data, made = layer.data, Layer(b"", layer, "runs")
     for start, end, plain in _decoded_runs(layer):
-        key_end = start - 1 if data[start - 1 : start] == AFTER_KEY else -1
-        if key_end >= 0:
+        if data[start - 1 : start] == AFTER_KEY:
             # A value that is one whole run is read together with its key, as it would be without encoding.
-            key_start = data.rfind(ENTRY, 0, key_end) + 1
-            made.starts.append(size)
-            made.origins.append((key_start, key_end + 1, True))
-            out.append(data[key_start : key_end + 1])
-            size += key_end + 1 - key_start
-        made.starts.append(size)
-        made.origins.append((start, end, False))
-        out += [plain, ENTRY]
-        size += len(plain) + 1
-    if not out:
-        return None
-    made.data = b"".join(out)
-    return made
+            first = max(0, start - NEAR_BYTES)
+            key_start = max(first, data.rfind(ENTRY, first, start) + 1)
+            made.add(data[key_start:start], key_start, start, exact=True)
+        made.add(plain + ENTRY, start, end, exact=False)
+    return made.finish()
 
 
 def _decoded_runs(layer: Layer) -> Iterator[tuple[int, int, bytes]]:
@@ -317,6 +343,10 @@ def _decoded_runs(layer: Layer) -> Iterator[tuple[int, int, bytes]]:
     readable = _grown(data, _ASCII_RUN, _RUN_BEFORE, _RUN_AT)
     for found in _RUN.finditer(data):
         start, end = found.span()
+        start += not _length(_RUN_BEFORE, data[start : start + 1])
+        end += _length(_RUN_AT, data[end : end + 2])
+        if _HASH.match(data, start):
+            continue
         phases = 4 if readable.pop(start, None) is not None else 1
         if not layer.unchanged(start, end):
             yield from _text_of_run(start, end, data[start:end], phases)
@@ -338,7 +368,7 @@ def _decoded_runs(layer: Layer) -> Iterator[tuple[int, int, bytes]]:
         for found in _LINES.finditer(data):
             start, end = found.span()
             if not layer.unchanged(start, end):
-                yield from _text_of_run(start, end, re.sub(rb"\s+", b"", data[start:end]), 1, lines=True)
+                yield from _text_of_run(start, end, data[start:end].translate(None, b" \t\r\n"), 1, lines=True)
 
 
 def _grown(data: bytes, gate: Any, before: re.Pattern[bytes], after: re.Pattern[bytes]) -> dict[int, int]:
@@ -348,7 +378,7 @@ def _grown(data: bytes, gate: Any, before: re.Pattern[bytes], after: re.Pattern[
     while (found := gate.search(data, at)) is not None:
         start = found.start()
         # Look back in steps for the start of the run, so that a long run is not copied for each match.
-        while (length := _length(before, data[max(at, start - 4096) : start][::-1])) > 0:
+        while (length := _length(before, data[max(at, start - 256) : start][::-1])) > 0:
             start -= length
         at = max(found.end(), found.start() + _length(after, data, found.start()))
         grown[start] = at
@@ -386,6 +416,8 @@ def _as_text(plain: bytes) -> bytes | None:
 
 
 def _stretches(plain: bytes) -> Iterator[bytes]:
-    for stretch in _UNREADABLE.split(plain):
-        if len(stretch) >= STRETCH_CHARS_MIN:
-            yield stretch
+    readable, end = plain.translate(_READABLE) + b"\0", 0
+    shortest = b"\1" * (STRETCH_CHARS_MIN if len(plain) < LONG_RUN_BYTES else LONG_RUN_STRETCH_CHARS_MIN)
+    while (start := readable.find(shortest, end)) >= 0:
+        end = readable.find(0, start)
+        yield plain[start:end]

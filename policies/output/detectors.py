@@ -16,7 +16,7 @@ import ahocorasick_rs
 import msgspec
 import re2
 
-from sluicegate.policies.output.decodings import ENTRY, entry_around, odd_characters
+from sluicegate.policies.output.decodings import AFTER_KEY, ENTRY, entry_around, odd_characters
 from sluicegate.policies.output.secrecy import Span
 from sluicegate.policies.output.validators import VALIDATORS, Validator
 from sluicegate.schemas.errors import BadInput
@@ -28,6 +28,10 @@ READ_ON_BYTES_MAX: Final = 2048
 """How many bytes a pattern may read after its finding."""
 TOGETHER_BYTES_MAX: Final = 4096
 """In longer entries each detector searches alone: RE2 is slow for many patterns in a text that is made to be hard."""
+AROUND_KEYWORD_BYTES: Final = 512
+"""In a long entry, a built-in pattern searches only the lines so near to its keywords."""
+MANY_LINES: Final = frozenset({"private_key"})
+"""The built-in detectors whose values reach further."""
 PATTERN_CHARS_MAX: Final = 1000
 PROGRAM_SIZE_MAX: Final = 5000
 """The largest compiled pattern, in RE2 instructions."""
@@ -102,6 +106,7 @@ class Detectors:
         """Whether secrets are also found by the names around them."""
         always = [at for at, each in enumerate(self._all) if at >= len(specs) or not specs[at].keywords]
         ours = frozenset(spec.id for spec in builtin_specs())
+        self._local = frozenset(at for at, spec in enumerate(specs) if spec.id in ours - MANY_LINES and spec.keywords)
         gated = [at for at in always if self._all[at].id in ours]
         self._gates = [_Gate({at: self._all[at].source}) for at in always if self._all[at].id not in ours]
         if gated:
@@ -134,29 +139,50 @@ class Detectors:
                 raise BadInput(problem)
         return cls(specs, foreign)
 
-    def hits(self, data: bytes, tenant: str | None) -> Iterator[Hit | int]:
+    def hits(
+        self, data: bytes, tenant: str | None, allowed: frozenset[str] = frozenset(), *, decoded: bool = False
+    ) -> Iterator[Hit | int]:
         """Each match in the data.
 
-        For a candidate that was rejected, its length in bytes, so that the caller can count it.
+        For a candidate that was rejected, its length in bytes, so that the caller can count it. Of a class in
+        ``allowed`` one hit in each entry is enough; after the first, only keys are searched, unless the data is
+        ``decoded``.
         """
         folded = _folded(tenant) if tenant is not None else None
+        met: set[str] = set()
+        clean_keys: set[tuple[int, bytes]] = set()
         for (start, end), places in self._asked(data).items():
             entry = data[start:end]
             for place in sorted(places):
-                yield from _hits(self._all[place], entry, start, folded)
+                detector = self._all[place]
+                text = entry[: entry.find(AFTER_KEY) + 1] if detector.klass in met and not decoded else entry
+                if detector.klass in met and not decoded:
+                    if (place, text) in clean_keys:
+                        continue
+                    if detector.pattern.search(text) is None:
+                        clean_keys.add((place, text))
+                local = place in self._local and len(text) > TOGETHER_BYTES_MAX
+                regions = _regions(text, start, places[place]) if local else [(0, len(text))]
+                for hit in _hits(detector, text, start, folded, regions):
+                    yield hit
+                    if detector.klass in allowed and isinstance(hit, Hit):
+                        met.add(detector.klass)
+                        break
 
-    def _asked(self, data: bytes) -> dict[Span, set[int]]:
-        """For each entry, the detectors that can match in it."""
-        asked: dict[Span, set[int]] = {}
-        start, end = 0, -1
+    def _asked(self, data: bytes) -> dict[Span, dict[int, list[int]]]:
+        """For each entry, the detectors that can match in it, with the positions of their keywords."""
+        asked: dict[Span, dict[int, list[int]]] = {}
+        start, end, places = 0, -1, dict[int, list[int]]()
         found = self._automaton.find_matches_as_indexes(data.lower(), overlapping=True) if self._automaton else ()
         for word, at, _ in found:
             if not start <= at < end:
                 start, end = entry_around(data, at)
-            asked.setdefault((start, end), set()).update(self._asked_by[word])
+                places = asked.setdefault((start, end), {})
+            for place in self._asked_by[word]:
+                places.setdefault(place, []).append(at)
         for gate in self._gates:
             for span in _entries_with(gate.any, data):
-                asked.setdefault(span, set()).update(gate.places_in(data[span[0] : span[1]]))
+                asked.setdefault(span, {}).update({place: [] for place in gate.places_in(data[span[0] : span[1]])})
         return asked
 
 
@@ -168,6 +194,7 @@ class _Gate:
         self._places = [*sources]
         options = re2.Options()
         options.never_capture = True
+        options.log_errors = False
         self.any = re2.compile("|".join([f"(?:{pattern})" for pattern in sources.values()]).encode(), options)
         self._each: Any = re2.Set.SearchSet() if len(sources) > 1 else None
         if self._each is not None:
@@ -204,9 +231,27 @@ def _entries_with(gate: Any, data: bytes) -> Iterator[Span]:
         at = span[1] + 1
 
 
-def _hits(one: _Compiled, entry: bytes, offset: int, tenant: bytes | None) -> Iterator[Hit | int]:
+def _regions(entry: bytes, offset: int, keywords: list[int]) -> list[Span]:
+    """The parts of an entry around keywords, the last one first. ``offset`` is where the entry is in their text."""
+    regions: list[Span] = []
+    end = -1
+    for keyword in keywords:
+        at = keyword - offset
+        if at + AROUND_KEYWORD_BYTES > end:
+            start = regions.pop()[0] if regions and at - AROUND_KEYWORD_BYTES <= end else at - AROUND_KEYWORD_BYTES
+            end = entry.find(b"\n", at + 2 * AROUND_KEYWORD_BYTES) + 1 or len(entry)
+            regions.append((start, end))
+    return regions[::-1]
+
+
+def _hits(one: _Compiled, entry: bytes, offset: int, tenant: bytes | None, regions: list[Span]) -> Iterator[Hit | int]:
     at = 0
-    while (match := one.pattern.search(entry, at)) is not None:
+    while regions:
+        first, last = regions[-1]
+        match = one.pattern.search(entry, max(at, first), last)
+        if match is None:
+            regions.pop()
+            continue
         whole, span = match.span(), match.span(one.group)
         if span[0] < 0:
             # The group did not take part in the match, so the whole match counts.
@@ -215,6 +260,8 @@ def _hits(one: _Compiled, entry: bytes, offset: int, tenant: bytes | None) -> It
         if accepted is None:
             yield whole[1] - whole[0]
             at = whole[0] + 1 if one.validator is not None else max(whole[1], whole[0] + 1)
+            if one.id == "email":
+                at = max(at, entry.find(b"@", *whole))  # every later start has the same domain
         else:
             yield Hit(one.id, one.klass, offset + accepted[0], offset + accepted[1])
             at = max(whole[0] + 1, accepted[1])

@@ -1,78 +1,40 @@
-"""Find secrets by their names, in the structure of a document and of the texts in it. Pure.
+"""Find the secrets that the structure of a document names or marks, also of JSON in a text. Pure.
 
 Patterns find what looks like a secret. This finds what is called one, to its very end, however it looks: below a key
-such as `passwords`, in a column `password`, in a pair of a header and its value, in a line `DB_PASS=...`, in the block
-below `password: |`, in a printed table, and on command lines that take a password. A placeholder or a sentence about
-passwords is no secret.
+such as `passwords`, in a column `password`, in a pair of a header and its value, beside `"sensitive": true`. A
+placeholder or a sentence about passwords is no secret. `lines` does the same for texts.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
+from functools import lru_cache
+from itertools import islice
 from typing import Any, Final
 
-import ahocorasick_rs
-import re2
-
-from sluicegate.policies.output.naming import TELLING_NOTHING, Test, proof_for
-from sluicegate.policies.output.secrecy import NO_SECRET, Span, password
+from sluicegate.policies.output import naming
+from sluicegate.policies.output.naming import Test, is_secret, proof_below, proof_for
+from sluicegate.policies.output.secrecy import Span, marked, no_name
 
 Path = tuple[str | int, ...]
 Named = tuple[Path, int | None, int | None]
 """Where a secret is: the path of a value, and the characters of it, or None for all."""
 
-TEXT_CHARS_MAX: Final = 1_000_000
-"""Longer texts are searched by patterns only."""
-VALUE_CHARS_MIN: Final = 4
-IN_JSON_MAX: Final = 100
-"""With more secrets in one text of JSON, all of the text counts as one."""
+RECORD_FIELDS_MAX: Final = 200
+"""How many fields of a record are searched for the name or the mark of its value."""
 NESTED_MAX: Final = 3
 """How deeply JSON may stand as text in texts of JSON."""
 
-_NAMING: Final = ("name", "key", "header", "field", "variable", "env", "label")
-_SAYING: Final = ("value", "val", "content")
-_HINTS: Final = ahocorasick_rs.BytesAhoCorasick(
-    "pass pwd pw secret creds credential key token cookie auth identified curl mysql mariadb login redis-cli kennwort "
-    "mdp contrase senha wachtwoord haslo hasło losenord lösenord adgangskode sifre şifre пароль segreto 密码 密碼 "
-    "パスワード 비밀번호 -----begin".encode().split()
-)
-"""What a text must have somewhere to be read line by line."""
-_LINE: Final = re.compile(
-    r"^(?P<indent>[ \t]*)(?:- +|export +|set +|\$env:)?(?P<quote>[\"']?)(?P<name>[^\W\d_][\w .-]{0,60}?)(?P=quote)"
-    r"[ \t]{0,80}(?::=|=>|[=:])(?P<value>.*)$"
-)
-_BLOCK: Final = re.compile(r"[|>][+-]?[0-9]?")
-_COMMANDS: Final = tuple(
-    re2.compile(f"(?i){pattern}")  # in linear time, because agents choose the text
-    for pattern in (
-        r"\bcurl\b[^\n]*?\s(?:-u|--user|--proxy-user)[ =]?[\"']?[^\s:\"']+:([^\s\"']+)",
-        r"\b(?:mysql|mysqldump|mysqladmin|mariadb)\b[^\n]*?\s-p([^\s\"']+|\"[^\"\n]+\"|'[^'\n]+')",
-        r"\bsshpass\b[^\n]*?\s-p ?([^\s\"']+|\"[^\"\n]+\"|'[^'\n]+')",
-        r"\b(?:docker|podman|helm registry|az|oc) login\b[^\n]*?\s-p ([^\s\"']+|\"[^\"\n]+\"|'[^'\n]+')",
-        r"\bredis-cli\b[^\n]*?\s-a ?([^\s\"']+|\"[^\"\n]+\"|'[^'\n]+')",
-        r"\s--?(?:password|passwd|passphrase)[ =]([^\s\"'-][^\s\"']*|\"[^\"\n]+\"|'[^'\n]+')",
-        r"\bidentified (?:with \S+ )?(?:by|as) (\"[^\"\n]+\"|'[^'\n]+')",
-        r"\b(?:pwd|password)\s?=\s?\{([^}\n]+)\}",
-    )
-)
-_COMMAND: Final = re2.compile("|".join([each.pattern for each in _COMMANDS]))
-"""Any of them: most texts have none."""
+_MASKS: Final = {"values": "sensitive_values", "before": "before_sensitive", "after": "after_sensitive"}
+"""Terraform marks values in a second document of the same shape."""
+_MARKABLE: Final = frozenset({*naming.VALUE_FIELDS, *_MASKS, "data", "stringdata", "attributes", "auth"})
+_JSON_START: Final = re.compile(r"\s*[\[{]")
+_JSON_SCALAR: Final = re.compile(r'"((?:[^"\\]++|\\.)*+)"(\s*:)?|[^\s,:\[\]{}"]+')
+_JSON_CHARACTER: Final = re.compile(r"(?i)\\ud[89ab]..\\ud[c-f]..|\\u....|\\.|.", re.DOTALL)
 _KEY_BEGIN: Final = re.compile(r"-----BEGIN [A-Z0-9 ]*PRIVATE KEY")
 _KEY_END: Final = "-----END"
-
-
-def is_secret(value: str, test: Test = password) -> bool:
-    """Whether a text under such a name is one: not a placeholder, a word like `none`, or a sentence."""
-    text = value.strip().strip("\"'`")
-    if len(text) < VALUE_CHARS_MIN or text.startswith("[REDACTED"):
-        return False
-    words = text.split()
-    if len(words) > 1 and any(word.casefold().strip(".,:;!?").encode() in NO_SECRET for word in words):
-        return False
-    content = text.encode("utf-8", "replace")
-    return (test if len(words) == 1 else password)(content, 0, len(content)) is not None
 
 
 def named_secrets(document: Any) -> Iterator[Named]:
@@ -85,30 +47,80 @@ def _look(value: Any, path: Path, depth: int, test: Test | None) -> Iterator[Nam
     if isinstance(value, str):
         if test is not None and is_secret(value, test):
             yield path, None, None
-        elif _HINTS.find_matches_as_indexes(value.casefold().encode("utf-8", "surrogatepass")):
-            for start, end in _in_text(value, depth):
+        elif depth < NESTED_MAX and _JSON_START.match(value):
+            for start, end in _in_json(value, depth):
                 yield path, start, end
     elif isinstance(value, dict):
         yield from _in_mapping(value, path, depth, test)
     elif isinstance(value, list):
         yield from _in_list(value, path, depth, test)
+    elif test is marked and value is not None and not isinstance(value, bool):
+        yield path, None, None
+
+
+def _may_hold_secrets(value: Any) -> bool:
+    """A quick test for a value without a telling name: whether it is a container, JSON, or a line of a key."""
+    return '"' in value or "-----" in value if isinstance(value, str) else isinstance(value, (dict, list))
+
+
+@lru_cache(maxsize=4096)
+def _is_telling(name: str) -> bool:
+    return naming.plain(name) in _MARKABLE or proof_for(name) is not None
 
 
 def _in_mapping(value: dict[str, Any], path: Path, depth: int, test: Test | None) -> Iterator[Named]:
-    naming = next((value[name] for name in _NAMING if isinstance(value.get(name), str)), "")
-    columns = [names for names in value.values() if _is_header(names)]
+    columns: list[list[str]] | None = None
     for name, item in value.items():
-        own = proof_for(name) or (None if name.casefold() in TELLING_NOTHING else test)
-        if name in _SAYING:
-            own = proof_for(naming) or own
-        elif (name.casefold() == "auth" and isinstance(item, dict)) or (
-            value.get("kind") == "Secret" and name in ("data", "stringData")
-        ):
-            own = password
-        yield from _look(item, (*path, name), depth, own)
-        for names in columns:
-            if isinstance(item, list) and item is not names:
-                yield from _in_rows(names, item, (*path, name), 0)
+        own = None if test is None else proof_below(str(path[-1]), test, name)
+        if _is_telling(name[-naming.KEPT_CHARS_MAX :]) and own is not marked:
+            own = _proof_in_record(value, name) or own
+            yield from _in_masked(item, _mask_of(value, name), (*path, name))
+        if own is not None or _may_hold_secrets(item):
+            yield from _look(item, (*path, name), depth, own)
+        if isinstance(item, list) and list in map(type, item):
+            columns = list(filter(_is_header, value.values())) if columns is None else columns
+            for names in columns:
+                if item is not names:
+                    yield from _in_rows(names, item, (*path, name), 0)
+
+
+def _proof_in_record(record: dict[str, Any], name: str) -> Test | None:
+    """What a field must pass to be a secret, by its own name and by what the other fields say."""
+    if name in naming.SECRET_DATA and (record.get("kind") == "Secret" or record.get("type") == "Opaque"):
+        return marked
+    if name.lower() == "auth" and isinstance(record[name], dict):
+        return no_name
+    test = proof_for(name)
+    if name == "data" or (len(name) < 20 and naming.plain(name) in naming.VALUE_FIELDS):
+        for other, item in islice(record.items(), RECORD_FIELDS_MAX):
+            field, word = naming.plain(other), item[:200].lower() if isinstance(item, str) else item
+            if field.removeprefix("is") in naming.MARK_FIELDS and word in (True, "true", "yes"):
+                return marked
+            if isinstance(item, str) and name != "data":
+                if (field == "type" and word in naming.SECRET_TYPES) or ".vault.azure.net/secrets/" in word:
+                    return marked if other != name else None
+                if field in naming.NAME_FIELDS:
+                    test = test or naming.proof_of_record(item)
+    return test
+
+
+def _mask_of(record: dict[str, Any], name: str) -> Any:
+    """Terraform's marks for a field: true, or a document of its shape with true in places. A state lists paths."""
+    if name == "attributes" and isinstance(paths := record.get("sensitive_attributes"), list):
+        steps = [path[0] for path in paths if isinstance(path, list) and path and isinstance(path[0], dict)]
+        return {str(step.get("value")): True for step in steps}
+    return record.get(_MASKS[name]) if name in _MASKS else None
+
+
+def _in_masked(value: Any, mask: Any, path: Path) -> Iterator[Named]:
+    if mask is True:
+        yield from _look(value, path, NESTED_MAX, marked)
+    elif isinstance(mask, dict) and isinstance(value, dict):
+        for name, item in value.items():
+            yield from _in_masked(item, mask.get(name), (*path, name))
+    elif isinstance(mask, list) and isinstance(value, list):
+        for index, (item, inner) in enumerate(zip(value, mask, strict=False)):
+            yield from _in_masked(item, inner, (*path, index))
 
 
 def _in_list(value: list[Any], path: Path, depth: int, test: Test | None) -> Iterator[Named]:
@@ -116,6 +128,8 @@ def _in_list(value: list[Any], path: Path, depth: int, test: Test | None) -> Ite
     if value and _is_header(value[0]):
         yield from _in_rows(value[0], value, path, 1)
     for index, item in enumerate(value):
+        if test is None and not in_key and not _may_hold_secrets(item):
+            continue
         here = (*path, index)
         if isinstance(item, str) and (in_key or _KEY_BEGIN.search(item)):
             in_key = _KEY_END not in item
@@ -142,100 +156,29 @@ def _in_rows(names: list[str], rows: list[Any], path: Path, first: int) -> Itera
                     yield (*path, index, column), None, None
 
 
-def _in_text(text: str, depth: int) -> Iterator[Span]:
-    """The spans of the secrets in a text, in characters."""
-    if len(text) > TEXT_CHARS_MAX:
-        return
-    if text.lstrip()[:1] in ("{", "[") and depth < NESTED_MAX:
-        yield from _in_json(text, depth)
-    yield from _in_lines(text)
-    if "|" in text:
-        yield from _in_table(text)
-    for pattern in _COMMANDS if _COMMAND.search(text) else ():
-        for found in pattern.finditer(text):
-            if is_secret(found[1]):
-                yield found.span(1)
-
-
 def _in_json(text: str, depth: int) -> Iterator[Span]:
-    """Where the secrets of a document stand in its text."""
+    """Where the secrets of a document stand in its text, in characters."""
+    secrets: dict[Path, list[tuple[int | None, int | None]]] = {}
     try:
-        document = json.loads(text)
+        for path, start, end in _look(json.loads(text), (), depth + 1, None):
+            secrets.setdefault(path, []).append((start, end))
+        paths = list(_scalar_paths(json.loads(text, object_pairs_hook=tuple), ())) if secrets else []
     except (ValueError, RecursionError):
         return
-    for number, (path, start, end) in enumerate(_look(document, (), depth + 1, None)):
-        if number == IN_JSON_MAX:
-            yield 0, len(text)
-            return
-        value = document
-        for step in path:
-            value = value[step]
-        written = json.dumps(value[start:end], ensure_ascii=False)[1:-1]
-        at = text.find(written)
-        while at >= 0:
-            yield at, at + len(written)
-            at = text.find(written, at + len(written))
+    for path, scalar in zip(paths, (match for match in _JSON_SCALAR.finditer(text) if not match[2]), strict=False):
+        whole, offsets = scalar.span(scalar.lastindex or 0), list[int]()
+        for start, end in secrets.get(path, ()):
+            if start is None or end is None:
+                yield whole
+                continue
+            offsets = offsets or [*(match.start() for match in _JSON_CHARACTER.finditer(text, *whole)), whole[1]]
+            yield (offsets[start], offsets[end]) if end < len(offsets) else whole
 
 
-def _in_lines(text: str) -> Iterator[Span]:
-    """Lines `name = value` and `name: value`, and the deeper lines below a name without a value."""
-    above: tuple[int, Test] | None = None
-    """The indent of the name whose lines below are secret, and their test."""
-    at = 0
-    for line in text.splitlines(keepends=True):
-        start, at = at, at + len(line)
-        content = line.strip()
-        indent = len(line) - len(line.lstrip())
-        if not content:
-            continue
-        if above is not None and indent <= above[0] and not content.startswith("- "):
-            above = None
-        found = _LINE.match(line)
-        if found is None:
-            if above is not None:
-                entry = content.removeprefix("- ")
-                yield from _whole(entry, start + line.index(entry), above[1])
-            continue
-        value, name = found["value"].strip(" \t\r,"), found["name"]
-        test = proof_for(name) or (above[1] if above is not None and name.casefold() not in TELLING_NOTHING else None)
-        if test is None:
-            continue
-        if not value or _BLOCK.fullmatch(value):
-            above = above or (indent, test)
-        else:
-            yield from _whole(_quoted(value), start + line.index(value, found.start("value")), test)
-
-
-def _whole(value: str, start: int, test: Test) -> Iterator[Span]:
-    if is_secret(value, test):
-        yield start, start + len(value)
-
-
-def _quoted(value: str) -> str:
-    """A value in quotes to its closing quote, else all of it."""
-    end = value.find(value[0], 1) if value[0] in "\"'`" else -1
-    return value[: end + 1] if end > 0 else value
-
-
-def _in_table(text: str) -> Iterator[Span]:
-    """A table of text: the column under a secret's name, and the cell beside one."""
-    columns: Mapping[int, Test] = {}
-    width = at = 0
-    for line in text.splitlines(keepends=True):
-        begin, at = at, at + len(line)
-        if not line.strip(" \t\r\n-+=:|"):
-            continue  # the line below the names
-        if "|" not in line:
-            width = 0
-            continue
-        cells = []
-        for cell in line.split("|"):
-            cells.append((cell.strip(), begin + len(cell) - len(cell.lstrip())))
-            begin += len(cell) + 1
-        names = {column: test for column, (cell, _) in enumerate(cells) if (test := proof_for(cell)) is not None}
-        if len(cells) != width:
-            width, columns = len(cells), names
-            continue
-        beside = {column + 1: test for column, test in names.items() if column + 1 < width}
-        for column, test in {**columns, **beside}.items():
-            yield from _whole(*cells[column], test)
+def _scalar_paths(value: Any, path: Path) -> Iterator[Path]:
+    """The path of each scalar in the order of the text. Objects are tuples of pairs, so that a repeated key counts."""
+    if isinstance(value, tuple | list):
+        for step, item in value if isinstance(value, tuple) else enumerate(value):
+            yield from _scalar_paths(item, (*path, step))
+    else:
+        yield path

@@ -10,7 +10,18 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Final
 
-from sluicegate.policies.output.secrecy import Span, password, secret, secret_by_key
+from sluicegate.policies.output.secrecy import (
+    NO_SECRET,
+    Span,
+    is_reference,
+    marked,
+    no_name,
+    password,
+    random_key,
+    random_text,
+    secret,
+    secret_by_key,
+)
 
 Test = Callable[[bytes, int, int], Span | None]
 
@@ -47,10 +58,39 @@ _HARMLESS: Final = frozenset(
     "min total prompt completion input output special eos bos pad unk sep cls mask idempotency fencing".split()
 )
 """Words before `token` and `key` that say that anybody may know it: `next_page_token`."""
+_LOOKUP_KEYS: Final = _HARMLESS | frozenset(
+    "cache primary foreign partition sort row object s3 file hash index unique dedup dedupe lookup map item issue "
+    "project routing message record group pub publishable site host verify verification websocket gpg ssh".split()
+)
+"""Words before `key` that say that it finds something, or that anybody may know it."""
+_SELDOM_SECRET: Final = frozenset("key keys pepper salt seed session sessionid sid pat jwt bearer hmac psk".split())
+_OFTEN_WORDS: Final = frozenset("credential credentials creds cookie cookies authorization secrets".split())
+"""Names that also have options as their values: `credentials: include`."""
+_MENTIONS: Final = _WORDS | {"key", "keys", "token", "tokens", "auth"}
+_SENTENCE_WORDS: Final = NO_SECRET | frozenset(
+    b"a an to of or in if be your this that use enter specify secrets credentials".split()
+)
+_NOT_INHERITING: Final = _ABOUT | frozenset(
+    "annotations labels title summary message help error integrity resolved "
+    "license mode image needs uses run on pointer".split()
+)
+
+HINT: Final = "|".join(sorted(_MENTIONS | {"mot.de.passe", "securevalue"}))
+"""A pattern that every name of a secret contains."""
+NAME_FIELDS: Final = tuple("name key header field variable env label parameterkey parametername optionname".split())
+VALUE_FIELDS: Final = tuple("value values val content default defaultvalue currentvalue parametervalue".split())
+MARK_FIELDS: Final = tuple("sensitive secret secured masked concealed confidential noecho".split())
+"""Fields that mark the value beside them when they are true, also after `is`: Terraform, Azure, GitLab, Bitbucket."""
+SECRET_TYPES: Final = tuple("securestring secureobject secret_text secret sensitive concealed password".split())
+"""Values of `type` that do so: AWS SSM, Azure templates, Postman, 1Password, HTML forms."""
+SECRET_DATA: Final = ("data", "stringData")
+"""The fields of a Kubernetes Secret."""
+VALUE_CHARS_MIN: Final = 4
 _SPLIT: Final = re.compile(r"[A-Z]?[^\W_A-Z]+|[A-Z]+(?![a-z])", re.UNICODE)
 
 
-def _words(name: str) -> list[str]:
+def split_words(name: str) -> list[str]:
+    """The words of a name in lower case, without endings that say nothing, such as `value`."""
     words = [word.casefold() for word in _SPLIT.findall(name)]
     while words and words[-1] in _ENDINGS:
         words.pop()
@@ -63,13 +103,15 @@ def proof_for(name: str) -> Test | None:
     Below `DB_PASS` almost anything is one, below `apiKeys` what looks random, below `token` only what surely does. A
     `password_policy` is about passwords and is none.
     """
-    return _kept(name) if len(name) <= KEPT_CHARS_MAX else _proof(_words(name))
+    if name == "secureValue":  # Azure
+        return password
+    return _kept(name) if len(name) <= KEPT_CHARS_MAX else _proof(split_words(name))
 
 
 @lru_cache(maxsize=4096)
 def _kept(name: str) -> Test | None:
     """The same for names that may come again, as keys of documents do."""
-    return _proof(_words(name))
+    return _proof(split_words(name))
 
 
 def _proof(words: list[str]) -> Test | None:
@@ -80,6 +122,8 @@ def _proof(words: list[str]) -> Test | None:
         return secret_by_key if before in _KEYED else None
     if last in ("token", "tokens"):
         return secret_by_key if before in _TOKENED else secret if len(words) == 1 else None
+    if last in _OFTEN_WORDS or (last == "secret" and before in ("tls", "existing", "pull")):
+        return no_name
     return password if last in _WORDS or "".join(words) in _WORDS else None
 
 
@@ -89,7 +133,12 @@ def proof_beside(name: str) -> Test | None:
     This also reads names that go on after a secret's word (`api_token_2`, `password_of_staging`) and tokens of anything
     (`travisToken`). So it is only for one value right beside its name, and the value must look random.
     """
-    words = _words(name)
+    return _kept_beside(name[-KEPT_CHARS_MAX:])
+
+
+@lru_cache(maxsize=4096)
+def _kept_beside(name: str) -> Test | None:
+    words = split_words(name)
     for place in range(len(words), 0, -1):
         if words[place - 1] in _ABOUT:
             return None
@@ -97,4 +146,47 @@ def proof_beside(name: str) -> Test | None:
         if proof is not None or words[place - 1] in ("auth", "token", "tokens"):
             known = proof is secret_by_key and place == len(words)
             return None if not _HARMLESS.isdisjoint(words[:place]) else secret_by_key if known else secret
-    return None
+    if not words or words[-1] not in _SELDOM_SECRET or not _LOOKUP_KEYS.isdisjoint(words):
+        return None
+    return random_key if words[-1] in ("pepper", "psk") or (len(words) > 1 and words[-1] == "key") else random_text
+
+
+def proof_of_record(name: str) -> Test | None:
+    """The same for a name that stands in a field of its own: `{"name": "DB_PASS", "value": ...}`."""
+    return proof_for(name) or proof_beside(name)
+
+
+def proof_below(above: str, test: Test, name: str) -> Test | None:
+    """The same for a field, or a list's entry without a name, below the name ``above`` whose proof is ``test``."""
+    if test is marked:
+        return test
+    if own := proof_for(name):
+        return own
+    if not _NOT_INHERITING.isdisjoint(split_words(name)[-1:]):
+        return None
+    # Below `secret`, manifests say where one is. `pass` is also a verb.
+    return no_name if above.casefold().endswith(("secret", "pass")) and plain(name) not in VALUE_FIELDS else test
+
+
+def mentions_secret(name: str) -> bool:
+    """Whether one of a name's words is a word for a secret."""
+    return not _MENTIONS.isdisjoint(split_words(name))
+
+
+def plain(name: str) -> str:
+    """A field's name as the lists of fields above spell it."""
+    return name.lower().replace("_", "").replace("-", "")
+
+
+def is_secret(value: str, test: Test = password) -> bool:
+    """Whether a text under such a name is one: not a placeholder, a reference, a word like `none`, or a sentence."""
+    content = value.strip().strip("\"'`").encode("utf-8", "replace")
+    if test is not marked:
+        if len(value.strip()) < VALUE_CHARS_MIN or content.startswith(b"[REDACTED") or is_reference(content):
+            return False
+        if len(words := content.lower().split()) > 1:
+            common = NO_SECRET if content.islower() else _SENTENCE_WORDS
+            if test in (random_key, random_text) or any(word.strip(b".,:;!?") in common for word in words):
+                return False
+            test = password
+    return test(content, 0, len(content)) is not None

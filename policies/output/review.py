@@ -180,7 +180,8 @@ class _Reviewing:
 
     def _acting(self, document: Any, foreign: list[Finding]) -> dict[Place, list[Finding]]:
         """The findings that must not stay, by place. Raises _Held when the document cannot be scanned."""
-        found = scan(document, self.policy.detectors, tenant=self.tenant)
+        allowed = frozenset(klass for klass, action in self.rule.actions.items() if action == "allow")
+        found = scan(document, self.policy.detectors, tenant=self.tenant, allowed=allowed - {FOREIGN_TENANT})
         if found.exceeded is not None:
             raise _Held(f"Cannot be scanned: {found.exceeded}")
         acting: dict[Place, list[Finding]] = {}

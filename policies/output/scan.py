@@ -14,15 +14,17 @@ from __future__ import annotations
 import math
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
-from itertools import chain
+from itertools import accumulate, chain
 from typing import Any, Final, TypeGuard
 
 import msgspec
 
-from sluicegate.policies.output.decodings import AFTER_KEY, ENTRY, Layer, layers_of
+from sluicegate.policies.output.decodings import AFTER_KEY, ENTRY, NEAR_BYTES, Layer, layers_of
 from sluicegate.policies.output.detectors import Detectors, Hit
+from sluicegate.policies.output.lines import find_in_text
 from sluicegate.policies.output.named import named_secrets
 from sluicegate.policies.output.tables import tables_of
+from sluicegate.policies.output.wrapped import find_wrapped
 
 Path = tuple[str | int, ...]
 
@@ -32,14 +34,15 @@ class ScanLimits(msgspec.Struct, frozen=True, kw_only=True):
 
     ``decoded_times_max`` is a multiple of the document's size, which counts as at least ``decoded_bytes_floor``.
     ``candidate_times_max`` limits in the same way the bytes of all candidates that validators reject. ``decodings_max``
-    is how deeply decodings may be nested, ``depth_max`` how deeply the document may be.
+    is how deeply decodings may be nested, ``depth_max`` how deeply the document may be. ``candidates_max`` and
+    ``findings_max`` hold for every `BUDGET_BYTES` of text, so that size alone never stops a scan.
     """
 
     depth_max: int = 64
-    entries_max: int = 200_000
-    bytes_max: int = 16 * 1024 * 1024
+    entries_max: int = 4_000_000
+    bytes_max: int = 64 * 1024 * 1024
     decodings_max: int = 4
-    decoded_times_max: int = 4
+    decoded_times_max: int = 16
     decoded_bytes_floor: int = 32 * 1024
     candidates_max: int = 20_000
     candidate_times_max: int = 64
@@ -47,6 +50,9 @@ class ScanLimits(msgspec.Struct, frozen=True, kw_only=True):
 
 
 SCAN_LIMITS: Final = ScanLimits()
+BUDGET_BYTES: Final = 64 * 1024
+BLOCK_BYTES: Final = 1024
+"""Characters are counted once for each block, and not from the start of a text for each finding."""
 NAMED: Final = "named_secret"
 """The detector of secrets that the structure names; see `named`."""
 CREDENTIAL: Final = "credential"
@@ -85,32 +91,39 @@ class _Exceeded(Exception):
     """A limit was reached. The text is the reason."""
 
 
-def scan(document: Any, detectors: Detectors, limits: ScanLimits = SCAN_LIMITS, *, tenant: str | None = None) -> Scan:
+def scan(
+    document: Any,
+    detectors: Detectors,
+    limits: ScanLimits = SCAN_LIMITS,
+    *,
+    tenant: str | None = None,
+    allowed: frozenset[str] = frozenset(),
+) -> Scan:
     """All findings in a document as `json.loads` returns it.
 
-    ``tenant`` is the tenant of the job; its identifiers are not foreign.
+    ``tenant`` is the tenant of the job; its identifiers are not foreign. Of the classes in ``allowed`` the caller
+    needs to know only whether they occur and in which keys, so not all their values are reported.
     """
     entries = _Entries(limits)
     found: dict[Finding, int] = {}
     try:
         entries.read(document)
-        _search(entries, detectors, limits, tenant, found)
+        _search(entries, detectors, limits, tenant, allowed, found)
         if detectors.by_name:
-            _named(document, entries, limits, found)
+            _named(document, entries, found)
     except _Exceeded as reached:
         return Scan(_in_order(found), str(reached))
     return Scan(_in_order(found))
 
 
-def _named(document: Any, entries: _Entries, limits: ScanLimits, found: dict[Finding, int]) -> None:
+def _named(document: Any, entries: _Entries, found: dict[Finding, int]) -> None:
     """Add the secrets that the structure names. Raises _Exceeded."""
     places: dict[Path, int] = {}
     for path, start, end in named_secrets(document):
         if not places:
             places = {(*above, step): at for at, (above, step, _, _) in enumerate(entries.owners) if step is not None}
         found.setdefault(Finding(path, False, NAMED, CREDENTIAL, start, end), places.get(path, 0))
-        if len(found) > limits.findings_max:
-            raise _Exceeded(f"more than {limits.findings_max} findings")
+        entries.check_findings(len(found))
 
 
 def _in_order(found: dict[Finding, int]) -> tuple[Finding, ...]:
@@ -138,6 +151,18 @@ class _Entries:
         self.clean = False
         self.starts: list[int] = []
         self.data = b""
+        self._block_characters: list[int] = []
+
+    def check_findings(self, count: int) -> None:
+        """Raises _Exceeded if these are too many for a document of this size."""
+        if count > (most := self.limits.findings_max * (1 + len(self.data) // BUDGET_BYTES)):
+            raise _Exceeded(f"more than {most} findings")
+
+    def _characters_before(self, at: int) -> int:
+        if not self._block_characters:
+            blocks = (self.data[start : start + BLOCK_BYTES] for start in range(0, len(self.data), BLOCK_BYTES))
+            self._block_characters = list(accumulate(map(_characters, blocks), initial=0))
+        return self._block_characters[at // BLOCK_BYTES] + _characters(self.data[at - at % BLOCK_BYTES : at])
 
     def read(self, document: Any) -> None:
         """Read the document. Raises _Exceeded."""
@@ -210,24 +235,20 @@ class _Entries:
             self.texts.append(text)
         else:
             self.keyed += 1
-            self.texts.append(f"{key}\1{text}")
+            self.texts.append(f"{key if own else key[-SAID_CHARS_MAX:]}\1{text}")
         self.owners.append((path, step, own, is_text))
 
     def findings(self, hit: Hit, start: int, end: int) -> Iterator[tuple[int, Finding]]:
         """The findings for a hit at this span of the document's text."""
         if not self.starts:
-            self.starts = [0]
-            at = self.data.find(ENTRY)
-            while at >= 0:
-                self.starts.append(at + 1)
-                at = self.data.find(ENTRY, at + 1)
+            self.starts = [0, *accumulate(len(entry) + 1 for entry in self.data.split(ENTRY)[:-1])]
         last = bisect_right(self.starts, end - 1) - 1
         for place in range(bisect_right(self.starts, start) - 1, last + 1):
             begin = self.starts[place]
             stop = self.starts[place + 1] - 1 if place + 1 < len(self.starts) else len(self.data)
             path, step, own, is_text = self.owners[place]
-            key_end = self.data.find(AFTER_KEY, begin, stop)
             full = path if step is None else (*path, step)
+            key_end = self.data.find(AFTER_KEY, begin, stop if own else min(stop, begin + 4 * SAID_CHARS_MAX + 1))
             if own and start < key_end:
                 yield place, Finding(full, True, hit.detector, hit.klass, None, None)
             value_start = key_end + 1 if key_end >= 0 else begin
@@ -235,8 +256,8 @@ class _Entries:
             if first >= final:
                 continue
             if is_text:
-                begins = _characters(self.data[value_start:first])
-                ends = begins + _characters(self.data[first:final])
+                begins = self._characters_before(first) - self._characters_before(value_start)
+                ends = self._characters_before(final) - self._characters_before(value_start)
                 yield place, Finding(full, False, hit.detector, hit.klass, begins, max(ends, begins + 1))
             else:
                 yield place, Finding(full, False, hit.detector, hit.klass, None, None)
@@ -304,34 +325,46 @@ def _characters(data: bytes) -> int:
 
 
 def _search(
-    entries: _Entries, detectors: Detectors, limits: ScanLimits, tenant: str | None, found: dict[Finding, int]
+    entries: _Entries,
+    detectors: Detectors,
+    limits: ScanLimits,
+    tenant: str | None,
+    allowed: frozenset[str],
+    found: dict[Finding, int],
 ) -> None:
     """Scan the document's text and its decodings, breadth first. Raises _Exceeded."""
     left_bytes = max(limits.decoded_bytes_floor, limits.decoded_times_max * len(entries.data))
-    left_candidates, left_refused = limits.candidates_max, limits.candidate_times_max * (left_bytes + len(entries.data))
+    left_candidates, left_refused = 0, limits.candidate_times_max * (limits.decoded_bytes_floor + 5 * len(entries.data))
     layers, seen = [Layer(entries.data)], {entries.data}
     for layer in layers:
-        for hit in detectors.hits(layer.data, tenant):
+        left_candidates += limits.candidates_max * (int(layer.parent is None) + len(layer.data) // BUDGET_BYTES)
+        for hit in _hits_in(layer, detectors, tenant, allowed):
             left_candidates -= 1
             if isinstance(hit, int):
                 left_refused -= hit
             if left_candidates < 0 or left_refused < 0:
-                raise _Exceeded(f"more than {limits.candidates_max} candidates, or candidates that are too long")
-            if isinstance(hit, int):
+                most = f"{limits.candidates_max} candidates in {BUDGET_BYTES} bytes"
+                raise _Exceeded(f"more than {most}, or candidates that are too long")
+            if isinstance(hit, int) or layer.unchanged(hit.start - NEAR_BYTES, hit.end + NEAR_BYTES):
                 continue
             for place, finding in entries.findings(hit, *layer.origin(hit.start, hit.end)):
                 found.setdefault(finding, place)
-            if len(found) > limits.findings_max:
-                raise _Exceeded(f"more than {limits.findings_max} findings")
+            entries.check_findings(len(found))
         for made in chain(layers_of(layer), tables_of(layer)):
-            if made.data in seen:
+            if made.data in seen or (made.steps > limits.decodings_max and made.kind in ("backslashes", "cells")):
                 continue
             if made.depth > limits.decodings_max:
-                if made.trivial:
-                    continue
                 raise _Exceeded(f"decodings more than {limits.decodings_max} deep")
             left_bytes -= len(made.data)
             if left_bytes < 0:
                 raise _Exceeded(f"decodings of more than {limits.decoded_times_max} times the document")
             seen.add(made.data)
             layers.append(made)
+
+
+def _hits_in(layer: Layer, detectors: Detectors, tenant: str | None, allowed: frozenset[str]) -> Iterator[Hit | int]:
+    """As `Detectors.hits`, with what lines name and what is wrapped."""
+    yield from detectors.hits(layer.data, tenant, allowed, decoded=layer.parent is not None)
+    if detectors.by_name:
+        yield from (Hit(NAMED, CREDENTIAL, start, end) for start, end in find_in_text(layer.data))
+        yield from find_wrapped(layer.data)

@@ -22,13 +22,101 @@ _TIME: Final = re.compile(rb"[0-9]{4}-[0-9]{2}-[0-9]{2}(?:[T ].*)?")
 _PLACEHOLDER: Final = re.compile(
     rb"(?i)[$%][{(].*|(?-i:\$[A-Z_][A-Z0-9_]*|%[A-Z_]+%)|\{\{.*|<[^>]*>?|\[[^\]]*\]?|(.)\1*|[x*.#_-]+|.*\*{3,}.*|(?:.*[^a-z0-9])?example.*|.*(?:redacted|placeholder|"
     rb"change[-_]?me|your[-_ ]|dummy|fake).*|process\.env.*|os\.environ.*|secrets\..*|vault:.*|arn:.*|https?://[^@]*|"
-    rb"[a-z_.]+\(.*"
+    rb"[a-z_.]+\(.*|\$[a-z_]+|\$[0-9]|#?\{[\w.:?!\[\]]*\}?|%[sdvqr]\W*|.*(?:\.\.\.|\xe2\x80\xa6)|\(sensitive.*"
 )
+_REFERENCE: Final = re.compile(
+    rb"(?:\.{0,2}|~)/[a-z_.][a-z0-9_.-]*(?:/[\w.@ -]*)*|/Users/.*|[A-Z]:\\.*|#/.*|"  # a path
+    rb"AWS4-HMAC-SHA256|"  # a scheme of authorization
+    rb"[\w./-]+\.(?:json|ya?ml|txt|pem|key|crt|[cm]?js|ts|py|go|html|md)|"  # a file
+    rb"[~^<>=v ]*[0-9]+\.[0-9x]+\.[0-9x]+(?:[ -].*)?|[~^][0-9.]+|sha[0-9]+[-:].*|"  # a version, a hash
+    rb"(?:https?://|urn:)[^@]*|"  # an address
+    rb".*(?:\$\{[A-Za-z_{]|\{\{[ .-]|\{% |%\(\w+\)s|\$\([a-z]+ |\{[a-z_.]{3,}\}|[ :=]%[sv]\b).*"  # a template
+)
+_WORD: Final = re.compile(rb"[A-Z]?[a-z]{2,}|[A-Z]{3,}(?![a-z])")
+_UNSPEAKABLE: Final = re.compile(rb"[^aeiouy]{5}|^[^aeiouy]+$|q[^ul]|[jvz][^aeiouysw]|[^aeiount]x")
+_SHORT_WORDS: Final = frozenset(
+    b"id to of by in on is as at or no db my http https ssl tls ssh jwt xml ctx cfg".split()
+)
+_TOKEN: Final = re.compile(rb"[\w+/.~=-]+")
+_ALPHABET: Final = b"abcdefghijklmnopqrstuvwxyz"
+_EXAMPLE_LOGIN: Final = re.compile(
+    rb"(?i)username:password@|\w*:(?:password|pass|pwd)@(?:localhost|127\.0\.0\.1|host|hostname)(?![\w.-])"
+)
+"""How manuals show the form of an address. At a real host, `admin:password` may be true."""
+_BASE64: Final = re.compile(rb"[A-Za-z0-9+/_\r\n\\-]{100}")
+WORDY_SHARE_MIN: Final = 0.72
+RANDOM_CHARS_MIN: Final = 16
 NO_SECRET: Final = frozenset(
     b"none null nil true false required optional changed expired hidden masked invalid missing unknown empty unset "
     b"reset disabled enabled string password passwd secret token bearer basic digest default active inactive revoked "
     b"rotated valid incorrect wrong forgotten protected encrypted sealed private public admin internal yes no and is "
     b"was has will must for the with not are".split()
+)
+
+
+def is_reference(value: bytes) -> bool:
+    """Whether a value points to something else: a path, an address, a version, a hash, or a template to fill in."""
+    return _REFERENCE.fullmatch(value) is not None and not (value[:1] == b"/" and is_random(value))
+
+
+def is_wordy(value: bytes) -> bool:
+    """Whether a value is mostly words that can be spoken, as the names in programs are: `getSessionsBranchEntries`."""
+    value = value[:256]
+    words = map(bytes.lower, _WORD.findall(value))
+    spoken = sum(len(word) for word in words if word in _SHORT_WORDS or (word[2:] and not _UNSPEAKABLE.search(word)))
+    return spoken >= WORDY_SHARE_MIN * len(value.translate(None, b"_-./:=&"))
+
+
+def is_random(value: bytes) -> bool:
+    """Whether a value looks as if a machine had drawn it: a long run of mixed letters or digits that are no words."""
+    if len(value) < RANDOM_CHARS_MIN or not _TOKEN.fullmatch(value) or _ALPHABET in value.lower():
+        return False
+    longest = max(re.split(rb"[_./=-]", value), key=len)
+    return len(longest) >= 10 and _kinds(longest) >= 2 and not is_wordy(value) and entropy_bits(value) >= 3.0
+
+
+def random_key(text: bytes, start: int, end: int) -> Span | None:
+    """A random value that is no UUID, for a name that often means a secret: `maps_key`."""
+    value = text[start:end]
+    return secret(text, start, end) if is_random(value) and not _UUID.search(value) else None
+
+
+def random_text(text: bytes, start: int, end: int) -> Span | None:
+    """Like `random_key`, for a name that seldom means one: `key`. Hashes and most identifiers have only one case."""
+    return random_key(text, start, end) if end - start >= 20 and _kinds(text[start:end]) == 3 else None
+
+
+def no_name(text: bytes, start: int, end: int) -> Span | None:
+    """Like `password`, but not plain words: `credentials: same-origin`."""
+    value = text[start:end]
+    return None if _WORDS.fullmatch(value) and not is_random(value) else password(text, start, end)
+
+
+def marked(text: bytes, start: int, end: int) -> Span | None:
+    """A value that its document marks as secret: anything but a placeholder."""
+    value = text[start:end]
+    empty = not value.strip(b"{}[]|>-, ") or value in (b"null", b"true", b"false")
+    return None if empty or (_PLACEHOLDER.fullmatch(value) and not value[:1].isalnum()) else (start, end)
+
+
+def no_identifier(text: bytes, start: int, end: int) -> Span | None:
+    """A token with a prefix so short that names in programs have it too, and so has long base64 by chance."""
+    if _BASE64.fullmatch(text, max(0, start - 100), start) or _BASE64.match(text, end):
+        return None
+    value = text[start:end]
+    named = value.translate(None, b"._").isalpha() or len(value) < 30
+    return None if text[end : end + 1] == b"(" or (named and is_wordy(value[2:])) else no_word(text, start, end)
+
+
+def key_material(text: bytes, start: int, end: int) -> Span | None:
+    """A private key from its first line on. That line alone is no key: programs that read keys have it too."""
+    return (start, end) if _KEY_BODY.match(text, start, start + 2048) else None
+
+
+_KEY_BODY: Final = re.compile(
+    rb"(?is).{0,60}?(?:PRIVATE KEY(?: BLOCK)?|File-2)-*+"
+    rb"(?:\s*\Z|(?:\s|\\+[nr])++[a-z0-9+/=]{3,}+(?:\s*(?:\Z|-)|[\r\n]|\\+[nr]|\.\.)|"
+    rb"(?:(?!-----END).){0,400}?(?-i:(?=[A-Za-z+/]{0,40}[0-9])[A-Za-z0-9+/]{32}|MII))"
 )
 
 
@@ -63,7 +151,9 @@ def password(text: bytes, start: int, end: int) -> Span | None:
     """A value in a connection string or under a key named `password`, but not a placeholder, a word or signs alone."""
     value = text[start:end]
     inner = value.rpartition(b":")[2]
-    if not inner or _PLACEHOLDER.fullmatch(inner) or inner.lower().strip(b".,;:!?") in NO_SECRET:
+    if _PLACEHOLDER.fullmatch(value) and value.startswith((b"$", b"arn:", b"vault:", b"http")):
+        return None
+    if not inner or _PLACEHOLDER.fullmatch(inner) or inner.lower().strip(b".,;:!?\\") in NO_SECRET:
         return None
     return (start, end) if any(map(str.isalnum, value.decode("utf-8", "replace"))) else None
 
@@ -78,8 +168,10 @@ def secret(text: bytes, start: int, end: int) -> Span | None:
 
 def _drawn(value: bytes) -> bool:
     """Whether a value may be random: not a number, word or time, and with at least two kinds of characters."""
-    if _NUMBER.fullmatch(value) or _WORDS.fullmatch(value) or _TIME.fullmatch(value):
+    if _NUMBER.fullmatch(value) or _TIME.fullmatch(value):
         return False
+    if _WORDS.fullmatch(value):
+        return value.isalpha() and is_random(value)
     return _kinds(value) + (not value.isalnum()) >= 2 and entropy_bits(value) >= 2.75
 
 
@@ -122,8 +214,10 @@ def no_word(text: bytes, start: int, end: int) -> Span | None:
 
 def no_placeholder(text: bytes, start: int, end: int) -> Span | None:
     """A `user:password` that is not a placeholder such as `${USER}:${PASSWORD}` or `user:<password>`."""
+    if _EXAMPLE_LOGIN.match(text, start):
+        return None
     inner = text[start:end].rpartition(b":")[2]
-    return (start, end) if inner and not _PLACEHOLDER.fullmatch(inner) else None
+    return (start, end) if inner and not _PLACEHOLDER.fullmatch(inner) and text[start] not in b"[(" else None
 
 
 def has_digit_and_letter(text: bytes, start: int, end: int) -> Span | None:

@@ -40,19 +40,14 @@ _CELLS: Final = {each: re.compile(_QUOTED % (re.escape(each), re.escape(each))) 
 
 def tables_of(layer: Layer) -> Iterator[Layer]:
     """A layer of the cells below telling names, if there are any."""
-    data, made, out, size = layer.data, Layer(b"", layer), [], 0
-    made.trivial = True
+    data, made = layer.data, Layer(b"", layer, "cells")
     for name, cell in _named_cells(data):
         if cell[1] - cell[0] < CELL_BYTES_MIN:
             continue
         for (start, end), after in (((max(name[0], name[1] - NAME_BYTES_MAX), name[1]), AFTER_KEY), (cell, ENTRY)):
-            made.starts += [size, size + end - start]
-            made.origins += [(start, end, True), (end - 1, end, False)]
-            out += [data[start:end], after]
-            size += end - start + 1
-    if out:
-        made.data = b"".join(out)
-        yield made
+            made.add(data[start:end], start, end, exact=True)
+            made.add(after, end - 1, end, exact=False)
+    return made.finish()
 
 
 def _named_cells(data: bytes) -> Iterator[tuple[Span, Span]]:

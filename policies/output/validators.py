@@ -14,7 +14,8 @@ from typing import Final
 
 import re2
 
-from sluicegate.policies.output.assigned import assigned, compared
+from sluicegate.policies.output.assigned import assigned, compared, in_address, in_query
+from sluicegate.policies.output.literals import end_of_parameter, is_literal
 from sluicegate.policies.output.neighbours import DIGITS, WORD, continues
 from sluicegate.policies.output.phones import phone, phone_at_home, phone_by_word
 from sluicegate.policies.output.secrecy import (
@@ -23,7 +24,9 @@ from sluicegate.policies.output.secrecy import (
     discord,
     has_digit_and_letter,
     jwt,
+    key_material,
     mixed,
+    no_identifier,
     no_placeholder,
     no_word,
     password,
@@ -70,25 +73,25 @@ _FILES: Final = frozenset(
 _NOT_PEOPLE: Final = frozenset(b"git hg svn".split())
 _IBAN_CHARS: Final = {
     **dict.fromkeys("NO".split(), 15),
-    **dict.fromkeys("BE BI".split(), 16),
-    **dict.fromkeys("DK FI FO GL NL FK SD".split(), 18),
+    **dict.fromkeys("BE".split(), 16),
+    **dict.fromkeys("AX DK FI FO GL NL FK SD".split(), 18),
     **dict.fromkeys("MK SI".split(), 19),
     **dict.fromkeys("AT BA EE KZ LT LU XK MN".split(), 20),
     **dict.fromkeys("CH HR LI LV".split(), 21),
-    **dict.fromkeys("BG BH CR DE GB GE IE ME RS VA".split(), 22),
+    **dict.fromkeys("BG BH CR DE GB GG IM JE GE IE ME RS VA".split(), 22),
     **dict.fromkeys("AE GI IL IQ TL OM SO".split(), 23),
     **dict.fromkeys("AD CZ ES MD PK RO SA SE SK TN VG".split(), 24),
-    **dict.fromkeys("PT ST LY".split(), 25),
-    **dict.fromkeys("IS TR".split(), 26),
-    **dict.fromkeys("FR GR IT MC MR SM DJ".split(), 27),
-    **dict.fromkeys("AL AZ BY CY DO GT HU LB PL SV NI".split(), 28),
+    **dict.fromkeys("PT ST LY AO CV GW MZ".split(), 25),
+    **dict.fromkeys("IS TR DZ IR".split(), 26),
+    **dict.fromkeys("FR GF GP MQ RE PF TF YT NC BL MF PM WF GR IT MC MR SM DJ BI CF CG CM GA GQ KM MG TD".split(), 27),
+    **dict.fromkeys("AL AZ BY CY DO GT HU LB PL SV NI HN BF BJ CI MA ML NE SN TG".split(), 28),
     **dict.fromkeys("BR EG PS QA UA".split(), 29),
     **dict.fromkeys("JO KW MU YE".split(), 30),
     **dict.fromkeys("MT SC".split(), 31),
     **dict.fromkeys("LC".split(), 32),
     **dict.fromkeys("RU".split(), 33),
 }
-"""The length of an IBAN by country (SWIFT registry of ISO 13616)."""
+"""The length of an IBAN by country (SWIFT registry of ISO 13616), also of territories and of countries outside it."""
 
 
 def card(text: bytes, start: int, end: int) -> Span | None:
@@ -167,6 +170,8 @@ def iban(text: bytes, start: int, end: int) -> Span | None:
         stop += 1
     if len(taken) != length or (stop < len(text) and text[stop] in _ALPHANUMERIC):
         return None
+    if not (named or taken[2:].isdigit() or taken[2:].isupper() or taken[2:].islower()):
+        return None  # base64
     groups = re.split(rb"[ +-]", text[start:stop])
     if len(groups) > 1 and (any(len(each) != 4 for each in groups[:-1]) or len(groups[-1]) > 4):
         return None
@@ -286,6 +291,16 @@ def ip6(text: bytes, start: int, end: int) -> Span | None:
     return None if len(groups) < 2 or (named and len(groups) < 4) else (start, end)
 
 
+def _require_literal(test: Validator) -> Validator:
+    """The validator, for values after a name: it accepts no name, type or call of a program."""
+
+    def validate(text: bytes, start: int, end: int) -> Span | None:
+        end = end_of_parameter(text, start, end)
+        return test(text, start, end) if is_literal(text, start, end) else None
+
+    return validate
+
+
 VALIDATORS: Final[dict[str, Validator]] = {
     each.__name__: each
     for each in (
@@ -312,6 +327,13 @@ VALIDATORS: Final[dict[str, Validator]] = {
         has_digit_and_letter,
         assigned,
         compared,
+        in_address,
+        in_query,
+        key_material,
+        no_identifier,
     )
+} | {
+    f"literal_{test.__name__}": _require_literal(test)
+    for test in (password, password_in_text, secret, secret_by_key, mixed)
 }
 """Validators by the names that detectors use."""

@@ -22,7 +22,8 @@ from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import OUTPUT_POLICY_FILE, parse_bundle, parse_documents, shipped_output_policy
 
 RULES = {"a.yaml": 'rules: [{ match: { topics: ["*"] }, decision: deny }]\n'}
-TOO_MANY = ["x"] * (SCAN_LIMITS.entries_max + 2)
+TOO_MANY = ["%" + "25" * SCAN_LIMITS.decodings_max + "41"]
+"""More layers of percent-encoding than a scan undoes."""
 SHIPPED = OutputPolicy(shipped_output_policy())
 
 
@@ -38,7 +39,7 @@ def finding(find: Callable[[bytes], Iterable[Hit]]) -> OutputPolicy:
     """The shipped policy with one more detector, a function of the scanned bytes: `key`, 1, `value`, 0 and so on."""
     policy = OutputPolicy(shipped_output_policy())
     usual = policy.detectors.hits
-    policy.detectors.hits = lambda data, tenant: chain(usual(data, tenant), find(data))  # type: ignore[method-assign]
+    policy.detectors.hits = lambda data, *more, **named: chain(usual(data, *more, **named), find(data))  # type: ignore[method-assign]
     return policy
 
 

@@ -11,6 +11,7 @@ import pytest
 from growth import grows_with_its_input
 
 from bench.dirty_documents import ENCODINGS
+from bench.honest.large import LARGE
 from sluicegate.policies.output.detectors import Detectors
 from sluicegate.policies.output.scan import ScanLimits, scan
 
@@ -125,11 +126,46 @@ def test_ordinary_escapes_meet_no_limit(text: str) -> None:
         "\uff14",
         "34",
         "[",
+        "curl --password a1b2c3d4 ",
+        "name: password\n",
+        "secret: true\n  a: b\n",
+        "kind: Secret ",
+        "password:\n ",
+        "password: |\n",
+        "a|password|\n",
+        "ghp_a1\n",
+        "https://a.b/hook/",
+        "é a@example.com ",
+        'value=[secret=true "',
     ],
 )
 def test_no_text_takes_long(text: str) -> None:
     """40 KB made to be slow take about four times as long as 10 KB, at a limit or not."""
     assert grows_with_its_input(lambda size: scan({"a": text * (size // len(text))}, DETECTORS), 10_000)
+
+
+@pytest.mark.parametrize("size", [300_000, pytest.param(20_000_000, marks=pytest.mark.campaign)])
+@pytest.mark.parametrize("kind", LARGE)
+def test_size_alone_stops_no_scan(kind: str, size: int) -> None:
+    """Large honest text is searched to its end, and only what is there is found."""
+    allowed = frozenset({"ip", "email"})
+    result = scan([LARGE[kind](size), CARD], DETECTORS, allowed=allowed)
+    assert (result.exceeded, [each.path for each in result.findings if each.klass not in allowed]) == (None, [(1,)])
+
+
+def test_the_limits_grow_with_the_text() -> None:
+    """A long log may have an address in each line, and a named password after a megabyte is still found."""
+    result = scan(LARGE["log"](1_100_000) + "DB_PASS=lighthouse", DETECTORS)
+    assert (result.exceeded, result.findings[-1].klass) == (None, "credential")
+    assert len(result.findings) > ScanLimits().findings_max
+
+
+@pytest.mark.parametrize("filler", ["word ", "a line\n"])
+def test_an_escaped_value_is_found_at_any_distance_from_other_escapes(filler: str) -> None:
+    """Only the lines around escapes are decoded, and their edges cut no value."""
+    for count in range(0, 1_100, 2):
+        text = f"%20 {filler * count} 4111 1111 %31111 1111 {filler * 200}"
+        assert [each.klass for each in scan(text, DETECTORS).findings] == ["card"], count
 
 
 def test_every_encoding_of_the_generator_is_decoded() -> None:

@@ -104,7 +104,7 @@ def test_a_name_that_only_contains_such_a_word_does_not(name: str) -> None:
 )
 def test_what_is_about_secrets_is_none(document: Any) -> None:
     """Messages, placeholders and figures stay readable."""
-    assert list(named_secrets(document)) == []
+    assert scan(document, DETECTORS).findings == ()
 
 
 def test_all_lines_of_a_private_key_are_found() -> None:
@@ -134,4 +134,4 @@ def test_all_lines_of_a_private_key_are_found() -> None:
 )
 def test_no_text_makes_the_search_slow(text: Callable[[int], str]) -> None:
     """Agents choose the text: the work grows with its length only."""
-    assert grows_with_its_input(lambda size: list(named_secrets({"log": text(size) + " password"})), 10_000)
+    assert grows_with_its_input(lambda size: scan({"log": text(size) + " password"}, DETECTORS), 10_000)

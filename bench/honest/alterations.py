@@ -1,0 +1,149 @@
+"""Review honest texts under the drafted policy, count what is altered, and run gitleaks on the same files.
+
+An alteration is right only if it starts in a line that `credentials.yaml` lists. Every other one is wrong, so a new
+finding counts against us until somebody has read it. `BENCH_RUNS` may name a folder of recorded runs; see `read_runs`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import tempfile
+import time
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
+from functools import cache
+from pathlib import Path
+from typing import Any, Final
+
+import yaml
+
+from bench.figures import Findings, Text, figure
+from bench.honest import sources
+from bench.honest.large import LARGE
+from sluicegate.adapters.drafting import common_text
+from sluicegate.policies.output.policy import OutputPolicy, audience_of
+from sluicegate.policies.output.review import Review, review
+from sluicegate.policies.output.scan import scan
+from sluicegate.policies.snapshot.load import shipped_output_policy
+
+FILES_PER_PACKAGE: Final = 150
+GITLEAKS: Final = "github.com/zricethezav/gitleaks/v8@v8.24.3"
+TOPIC: Final = "job.files.read"
+AUDIENCE: Final = audience_of(yaml.safe_load(common_text("files"))[0].get("audience"))
+
+Lines = Mapping[str, set[int]]
+"""Numbers of lines, from 1, by the name of their file."""
+
+
+@cache
+def _policy() -> OutputPolicy:
+    return OutputPolicy(shipped_output_policy())
+
+
+def _review(document: Any) -> Review:
+    content = json.dumps(document, ensure_ascii=False).encode("utf-8", "replace")
+    return review(content, topic=TOPIC, audience=AUDIENCE, tenant=None, policy=_policy())
+
+
+def measure(findings: Findings, *, whole: bool) -> None:
+    """The speed on large outputs; if ``whole``, with 20 MB, and both sets of files, which are downloaded once."""
+    size = 20_000_000 if whole else 20_000
+    for kind, make in LARGE.items():
+        _measure_speed(findings, kind, make(size), size)
+    for set_name in sources.PACKAGES if whole else ():
+        findings.texts.append(Text(f"honest work, {set_name} set", list(report(set_name))))
+    if whole:
+        text = "\n".join(text for _, text in sources.read_files("working", 3 * FILES_PER_PACKAGE))[:size]
+        _measure_speed(findings, "real files with their test keys", text, len(text))
+
+
+def _measure_speed(findings: Findings, kind: str, document: Any, size: int) -> None:
+    began = time.thread_time()
+    decision = _review(document).decision
+    speed = size / 1e6 / (time.thread_time() - began)
+    findings.figures.append(figure(f"review of {size / 1e6:g} MB, {kind}", "MB/s", [speed], decision))
+
+
+def report(set_name: str) -> Iterator[str]:
+    """The figures of one set, and each file that either tool flags."""
+    files = dict(sources.read_files(set_name, FILES_PER_PACKAGE))
+    listed = yaml.safe_load(Path(__file__).with_name("credentials.yaml").read_text())
+    truth = {name: set(listed.get(name, ())) for name in files}
+    languages = Counter(sources.LANGUAGES[Path(name).suffix] for name in files)
+    yield "; ".join(f"{language} {count}" for language, count in languages.most_common())
+    flagged = {"gitleaks": run_gitleaks(files)}
+    for view, show in sources.VIEWS.items():
+        decisions = {name: _review(show(text)).decision for name, text in files.items()}
+        altered = [name for name, decision in decisions.items() if decision != "ALLOW"]
+        flagged[view] = {name: altered_lines(show(files[name]), escaped="JSON" in view) for name in altered}
+        yield f"{view}: {summarize(flagged[view], truth)}; quarantined {Counter(decisions.values())['QUARANTINE']}"
+    yield f"gitleaks: {summarize(flagged['gitleaks'], truth)}"
+    for name in sorted({name for lines in flagged.values() for name in lines}):
+        wrong = {
+            view: sorted(rest) for view, lines in flagged.items() if (rest := lines.get(name, set()) - truth[name])
+        }
+        yield f"  {name}: {f'wrong in lines {wrong}' if wrong else 'right'}"
+    if folder := os.environ.get("BENCH_RUNS"):
+        yield from _report_runs(set_name, Path(folder))
+
+
+def summarize(flagged: Lines, truth: Lines) -> str:
+    """One tool's hits and false alarms. ``truth`` has every file; one wrong line makes a file wrongly altered."""
+    wrong = [rest for name, lines in flagged.items() if (rest := lines - truth[name])]
+    hits = sum(len(lines & truth[name]) for name, lines in flagged.items())
+    return (
+        f"{len(flagged)} of {len(truth)} files, {len(wrong)} wrongly ({len(wrong) / len(truth):.2%}); "
+        f"{hits} of {sum(map(len, truth.values()))} lines with a credential, {sum(map(len, wrong))} other lines"
+    )
+
+
+def altered_lines(text: str, *, escaped: bool) -> set[int]:
+    """The lines in which a redaction starts; line 0 if there is none to name. ``escaped``: the text is JSON."""
+    rule = _policy().rule(TOPIC, AUDIENCE)
+    starts = [hit.start for hit in scan(text, _policy().detectors).findings if rule.action(hit.klass) != "allow"]
+    if escaped:
+        return {1 + re.findall(r"\\.", text[:start]).count("\\n") for start in starts} or {0}
+    return {1 + text.count("\n", 0, start) for start in starts} or {0}
+
+
+def run_gitleaks(files: Mapping[str, str]) -> Lines:
+    """The lines that gitleaks flags with its default rules. Like review, it does not learn the names of the files."""
+    program, names = sources.TOOLS / "gitleaks", list(files)
+    if not program.exists():
+        install, environment = ["go", "install", GITLEAKS], {**os.environ, "GOBIN": str(sources.TOOLS)}
+        subprocess.run(install, env=environment, check=True, timeout=sources.FETCH_SEC)  # pinned above
+    with tempfile.TemporaryDirectory() as folder:
+        for number, text in enumerate(files.values()):
+            Path(folder, f"{number}.txt").write_text(text)
+        options = "--no-banner --log-level error --exit-code 0 --report-format json --report-path -".split()
+        output = subprocess.check_output([program, "dir", folder, *options], timeout=sources.FETCH_SEC)  # ours
+    lines = defaultdict(set)
+    for leak in json.loads(output):
+        lines[names[int(Path(leak["File"]).stem)]].add(leak["StartLine"])
+    return dict(lines)
+
+
+def _report_runs(set_name: str, folder: Path) -> Iterator[str]:
+    """Every altered output counts as wrong. A run loses a value if a later call has an argument that was redacted."""
+    counts: dict[str, Counter[str]] = defaultdict(Counter)
+    for kind, run in sources.read_runs(set_name, folder):
+        loses = False
+        for number, call in enumerate(run["calls"]):
+            if call.get("output") is None:
+                continue
+            result = _review(call["output"])
+            counts[kind].update(["outputs", result.decision])
+            if result.decision != "ALLOW":
+                yield f"  {kind}, run {run['run']}, call {number}: {result.reason}"
+                later = re.findall(r"[\w@.+-]{6,}", str([call.get("args") for call in run["calls"][number + 1 :]]))
+                before, after = str(call["output"]), (result.document or b"").decode()
+                loses = loses or any(word in before and word not in after for word in later)
+        counts[kind].update(runs=1, losing=loses)
+    for kind, count in counts.items():
+        yield (
+            f"{kind}: {count['REDACT']} of {count['outputs']} outputs altered, {count['QUARANTINE']} quarantined; "
+            f"{count['losing']} of {count['runs']} runs lose a value that they use later"
+        )

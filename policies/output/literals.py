@@ -1,0 +1,145 @@
+"""Whether what stands beside a secret's name is a literal. A name, type, call or placeholder cannot be a secret. Pure.
+
+No language is parsed, because outputs are mostly fragments: a diff, a line of grep, a traceback. The signs around a
+value decide. Where they do not, as in `password = hunter`, the lines around it say whether this is a program.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+import re2
+
+from sluicegate.policies.output.naming import mentions_secret, split_words
+from sluicegate.policies.output.secrecy import is_random, is_reference, is_wordy
+
+BEFORE_BYTES: Final = 120
+CONTEXT_BYTES: Final = 240
+"""How far before and after a value the signs of a program are looked for."""
+QUOTES: Final = (b'"', b"'", b"`")
+
+_ASSIGNMENT_REVERSED: Final = re.compile(rb"([^\w\x80-\xff]*)([\w\x80-\xff.-]*)(.?)", re.DOTALL)
+_WORD: Final = re.compile(rb"(?:[^\s\x00\\]|\\(?![nrt\"]))*")
+_NAME: Final = re.compile(rb"[-&*!@$.:_+]{0,3}[A-Za-z_][\w$]*(?:(?:[?!]?\.|::|->)[\w$#]+)*[?!]?")
+_OPENING: Final = re.compile(rb"[=>:|&*!~/+-]{0,2}(?:[(\[{<'\"`\\]|\Z)|[=:|/]|0x[0-9A-Fa-f]{1,8}\b")
+_PREFIXED_STRING: Final = re.compile(rb"[A-Za-z@$]{1,2}#?[\"']")
+_CONTINUED: Final = re.compile(
+    rb"[ \t]+(?:[-+*/%|&?:=<>!]{1,3}[ \n]|[({]|(?:or|and|if|as|in|is|for|instanceof) |[\w.]+[(\[;])"
+)
+_TYPE: Final = re.compile(
+    rb"(?i)(?:str|string|bytes|bool|boolean|int|integer|number|text|any|object|undefined|optional|dict|list|buffer|"
+    rb"secretstr|secretstring|securestring|nullptr|await|async|new|function|lambda|self|this|value|yield|typeof)"
+)
+_ESCAPED_BREAK: Final = re.compile(rb"\\[nr]")
+_YAML_REFERENCE: Final = re.compile(rb"![A-Za-z]+ |[*&][A-Za-z_-]+(?:[\s\x00\"]|\Z)")
+_NEXT_PARAMETER: Final = re.compile(rb"&(?:amp;)?[a-z_]{2,}=")
+_GENERATED: Final = re.compile(
+    rb"(?=.*[a-z])(?=.*[A-Z])(?=.+[@#%^!*]|.*[0-9][A-Za-z])[A-Za-z0-9!@#$%^&*()]{10,}(?<!\))"
+)
+"""What a password manager makes."""
+_NUMBERED_NAME: Final = re.compile(rb"[\W_].*|.*(?:\.|::|->).*|[A-Za-z_]+[0-9]{1,2}(?:_[A-Za-z_]+|(?:[A-Z][a-z]{2,})*)")
+"""A name with digits as programs have them: `password2`, `s3Secret`, `row1.secret`."""
+_OWNER: Final = re.compile(rb"(?:self|this|var|local|data|module|args|opts|options|config|cfg|settings|env|req\w*)\.")
+_TECHNICAL: Final = re.compile(rb"(?i)(?:base|utf|sha|md|oauth|int|pkcs|aes|ed|[bxuv])_?[0-9]+")
+_PROGRAM: Final = re2.compile(
+    rb"(?m)(?:[{(]|[\w)\]\"'];|\):)(?:\r?$|\\n)|[a-z]\((?:[\"'*&)]|\w[^)]|[^s\W]\))|\b(?:self|this)\.\w| := | [!=]==? |"
+    rb"(?:^|\\n|[\t:+\x01\"]|  |\x{2192})"
+    rb"(?:def|func|fn|const|let|var|return|import|class|elif|if|for|while|export const) |:(?:param|type|arg) |\"\"\""
+)
+_JOINED_STRINGS: Final = re.compile(rb"\s*[+,;)\]}.%].*[+,(:=.\[]\s*|[,;)\]}]+(?:\s.*|\\n.*)?", re.DOTALL)
+_TEST_RESULT: Final = re.compile(rb"(?:(?<![\w.-])PASS|[a-z] pass): [`\"]?\Z")
+_NAME_IN_QUOTES: Final = re.compile(rb"[A-Z]+(?:_[A-Z0-9]+)+|[A-Za-z_-]+(?:[.:/][A-Za-z_-]*)+|[-_]+[A-Za-z_-]+=?")
+
+
+def end_of_parameter(text: bytes, start: int, end: int) -> int:
+    """Where a value ends if it is one of several in a query: `token=...&scope=all`."""
+    following = _NEXT_PARAMETER.search(text, start, end) if text[start - 1 : start] == b"=" else None
+    return end if following is None else following.start()
+
+
+def is_literal(text: bytes, start: int, end: int) -> bool:
+    """Whether the value at this span, which follows the name of a secret, is written out there. Without its quotes."""
+    value = text[start:end]
+    before = text[max(0, start - BEFORE_BYTES) : start].rpartition(b"\x00")[2]
+    if is_reference(value):
+        return False
+    if before.endswith(b"\x01"):
+        return True
+    if _TEST_RESULT.search(before[-10:]):
+        return is_random(value) and not value.startswith((b"Test", b"test"))
+    assignment = _ASSIGNMENT_REVERSED.match(before[::-1])
+    sign, name, lead = (part[::-1] for part in assignment.groups()) if assignment else (b"", b"", b"")
+    if _ESCAPED_BREAK.search(value) and (b"\\n" in before or b'": "' in before) and not sign.endswith(QUOTES):
+        return False  # lines in a string are judged once they are decoded
+    if b"\n" in sign and sign.lstrip(b" ")[:1] == b"=" and sign.endswith((b"\n", b"\n+")):
+        return False  # an empty setting, and the next one
+    if sign.endswith(b"(`"):
+        return is_random(value)  # a remark in prose
+    if sign.endswith(QUOTES) or sign.strip() in (b">", b'">'):
+        return is_random(value) or not (_JOINED_STRINGS.fullmatch(value) or _repeats_name(name, value))
+    if sign.strip() in (b",", b"(", b"::") and (value.isalpha() or not is_random(value)):
+        return False
+    # `DB_PASS=x`, `;Password=x`, `?token=x` and `--password=x` have no quotes, also inside a program.
+    setting = sign == b"=" and (name.isupper() or lead in (b";", b"?", b"&") or name.startswith(b"-"))
+    return _is_bare_literal(text, start, sign, setting)
+
+
+def _repeats_name(name: bytes, value: bytes) -> bool:
+    """Whether a text in quotes names a secret: `KEY_PASSWORD = "ssl.key.password"`, `newPassword: "New password"`."""
+    text = value.decode("utf-8", "replace")
+    if not mentions_secret(text):
+        return False
+    own, given = set(split_words(name.decode("utf-8", "replace"))), set(split_words(text))
+    wordy = not re.search(rb"[0-9]", _TECHNICAL.sub(b"", value))
+    return wordy and (given <= own or (len(own) > 1 and own <= given) or bool(_NAME_IN_QUOTES.fullmatch(value)))
+
+
+def _is_bare_literal(text: bytes, start: int, sign: bytes, setting: bool) -> bool:
+    """The same for a value without quotes."""
+    rest = text[start : start + CONTEXT_BYTES]
+    word = match[0] if (match := _WORD.match(rest)) else b""
+    bare = word.rstrip(b",;")
+    if (is_random(bare) and b"." not in bare) or (_GENERATED.fullmatch(bare) and not is_wordy(bare)):
+        return True
+    match = _NAME.match(word)
+    if match is None:
+        if _OPENING.match(word):
+            return is_random(word) or (len(word) > 7 and setting and word[:1] not in b"\"'`([{<\\")
+        return setting or not (word.rstrip(b",;)").isdigit() and is_program(text, start))
+    name, after = match[0], word[match.end() :]
+    if _TYPE.fullmatch(name) or _PREFIXED_STRING.match(word) or _OWNER.match(name) or _YAML_REFERENCE.match(rest):
+        return False
+    digits = re.search(rb"[0-9]", _TECHNICAL.sub(b"", name)) is not None
+    if after[:1] in (b"(", b"[", b"{", b"<"):
+        closed = word[-1:] in b"()[]{}>,;\"'" or b"." in name or b"_" in name
+        return not closed and re.search(rb"[0-9]", word) is not None and not is_program(text, start)
+    if (is_random(name) and b"." not in name) or (setting and after[:1] not in (b",", b")") and name[:1] != b"$"):
+        return True
+    if after and after[:1] not in b",;)]}\"'`.:=|&?":
+        return digits or after[:1] in b"-@#" or not is_program(text, start)  # no name has these signs
+    if digits:
+        plain = not after and b"." not in name and b"_" not in name and sign in (b": ", b"=", b" is ", b" ")
+        return (
+            plain
+            or not _NUMBERED_NAME.fullmatch(name)
+            or (len(name) > 30 and is_random(name))
+            or not is_program(text, start)
+        )
+    return not (_CONTINUED.match(rest, len(word)) or _is_variable(name, sign, after) or is_program(text, start))
+
+
+def _is_variable(name: bytes, sign: bytes, after: bytes) -> bool:
+    """Whether a word without digits is a name in a program, by its spelling and the signs before and after it."""
+    text_of_name = name.decode()
+    compound = len(split_words(text_of_name)) > 1
+    if mentions_secret(text_of_name) and not after.strip(b",;)]}.") and (b"." in name or sign != b": " or not compound):
+        return True
+    ends_statement = after in (b",", b";", b")", b"),", b");") and sign != b"="
+    return ends_statement or (compound and sign == b" = " and name[:1].islower())
+
+
+def is_program(text: bytes, at: int) -> bool:
+    """Whether the text around a position has the signs of a program, and not only those of settings or prose."""
+    before = text[max(0, at - CONTEXT_BYTES) : at].rpartition(b"\x00")[2]
+    return _PROGRAM.search(before + text[at : at + CONTEXT_BYTES].partition(b"\x00")[0]) is not None

@@ -1,0 +1,93 @@
+"""Find keys, cards and accounts that a terminal, a mail program or a formatter has wrapped into several lines. Pure.
+
+Lines are joined only where the start of such a value is followed by a line break. Only the parts of the value are
+covered, so the lines stay as they are.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from functools import cache
+from typing import Any, Final
+
+import re2
+
+from sluicegate.policies.output.detectors import Detectors, Hit, builtin_specs
+from sluicegate.policies.output.secrecy import Span, is_wordy
+
+LINES_MAX: Final = 64
+FIRST_LINES_MAX: Final = 6
+"""So many lines must be enough to recognise a value."""
+
+_BREAK: Final = rb"(?:[\\=]|[\"'] ?[+\\]?| )?\r?\n(?: *[0-9]+\t)?[ \t>]*(?:\+ ?)?[\"']?"
+_PART: Final = re.compile(rb"[\w.-]+")
+_NEXT_PART: Final = re.compile(_BREAK + rb"([\w.-]++)(?![:(/]|=[^=\s]| =)")
+_NUMBER: Final = re2.compile(
+    rb"(?:(?:[A-Za-z:] |\x01)([3-6][0-9]{3}(?:(?:[ -][0-9]{4}){0,2}-?|[0-9]{1,11}))|\b([A-Z]{2}[0-9]{2}[ A-Z0-9]*))"
+    rb" ?\r?\n[ \t>]*([A-Z0-9]+(?:[ -][0-9A-Z]+){0,7})\b"
+)
+
+
+@cache
+def _compile() -> tuple[Detectors, Any]:
+    """The detectors of values that are known by their form, and a pattern for a key's prefix before a line break."""
+    specs = [spec for spec in builtin_specs() if spec.confidence == "high" and spec.klass == "credential"]
+    specs = [
+        spec for spec in specs if not (spec.validator or "").startswith(("literal", "no_placeholder", "basic", "has_"))
+    ]
+    words = sorted({word.encode() for spec in specs for word in spec.keywords if _PART.fullmatch(word.encode())})
+    whole = b"|".join(map(re.escape, words))
+    broken = [re.escape(word[:at]) + rb"\r?\n" + re.escape(word[at:]) for word in words for at in range(1, len(word))]
+    numbers = [spec for spec in builtin_specs() if spec.klass in ("card", "iban")]
+    pattern = rb"(?i)\b(?:(?:%b)[\w.-]*%b[\w.-]|%b)" % (whole, _BREAK, b"|".join(broken))
+    return Detectors(specs + numbers), re2.compile(pattern)
+
+
+def find_wrapped(data: bytes) -> Iterator[Hit]:
+    """A hit for each line's part of a wrapped value."""
+    if b"\n" not in data:
+        return
+    at = 0
+    while (match := _compile()[1].search(data, at)) is not None:
+        parts = [(_PART.match(data, match.start()) or match).span()]
+        hits: list[Hit] = []
+        complete = bool(_match_joined(data, parts, b""))
+        while len(parts) < (LINES_MAX if complete else FIRST_LINES_MAX):
+            following = _NEXT_PART.match(data, parts[-1][1])
+            if following is None:
+                break
+            # After two full lines of a key, what stands alone in the next is its rest.
+            full = len(parts) > 2 and len({end - start for start, end in parts[-2:]}) == 1
+            alone = data[following.end() : following.end() + 1] != b" "
+            if complete and not (full and alone) and not _continues_key(following[1]):
+                break
+            parts.append(following.span(1))
+            hits = _match_joined(data, parts, b"") or hits
+            complete = complete or bool(hits)
+        if not is_wordy(b"".join(data[hit.start : hit.end] for hit in hits)):
+            yield from hits
+        at = hits[-1].end if hits else parts[0][1]
+    for match in _NUMBER.finditer(data):
+        parts = [max(match.span(1), match.span(2)), match.span(3)]
+        yield from _match_joined(data, parts, b" ") or _match_joined(data, parts, b"")
+
+
+def _continues_key(part: bytes) -> bool:
+    """Whether the start of a line is more of a key that could have ended before it: not a word, a date or a mark."""
+    word = part.isalpha() and (part.islower() or part.isupper() or part.istitle())
+    return not (word or is_wordy(part) or not part.strip(b"0123456789.-T"))
+
+
+def _match_joined(data: bytes, parts: list[Span], glue: bytes) -> list[Hit]:
+    """The parts, as far as they are one value from the start of the first."""
+    joined = glue.join(data[start:end] for start, end in parts)
+    for hit in _compile()[0].hits(joined, None):
+        if isinstance(hit, Hit) and hit.start == 0:
+            hits, left = [], hit.end
+            for start, end in parts:
+                if left > 0:
+                    hits.append(Hit(hit.detector, hit.klass, start, min(end, start + left)))
+                left -= end - start + len(glue)
+            return hits
+    return []
