@@ -43,10 +43,10 @@ $(DEV_STAMP): $(STAMP)
 	@touch $@
 
 demo: $(STAMP) ## agents, reviewers and an attack on a real Kafka, in a minute (DEMO_FLAGS=--all for every scene)
-	$(BIN)/python -m sluicegate.examples.demo $(DEMO_FLAGS)
+	PYTHONPATH=examples $(BIN)/python -m demo $(DEMO_FLAGS)
 
 play: $(STAMP) ## the reviewers' page with agents at work and twelve requests waiting, until Ctrl-C
-	$(BIN)/python -m sluicegate.examples.play $(PLAY_FLAGS)
+	$(BIN)/python examples/play.py $(PLAY_FLAGS)
 
 # Debian's own Chromium: the tests drive it, nothing else needs it.
 browser: ## find Chromium for the tests of the page, or install it (as root, from Debian)

@@ -44,11 +44,11 @@ def client_options(url: str | None, token: str | None, ca_file: str | None) -> d
         address = httpx2.URL()
     if address.scheme not in ("http", "https") or not address.host:
         raise BadInput(f"`{mask_url(url)}` is not the URL of a door; it looks like `https://HOST:PORT`")
-    if address.userinfo:  # it would be sent in place of the token
-        raise BadInput(f"remove the login from the URL of the door `{mask_url(url)}`; the token is the login")
     local = _is_loopback(address.host)
     if address.scheme == "http" and not local:
         raise BadInput(f"`{mask_url(url)}` would send the token over the network in clear; use `https://`")
+    if address.userinfo:  # it would be sent in place of the token
+        raise BadInput(f"remove the login from the URL of the door `{mask_url(url)}`; the token is the login")
     try:
         verify = ssl.create_default_context(cafile=ca_file) if ca_file else True
     except OSError as error:

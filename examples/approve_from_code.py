@@ -3,9 +3,10 @@
 `.venv/bin/python examples/approve_from_code.py` uses your `sluicegate up`, or starts a temporary one.
 """
 
+from local import running
+
 from sluicegate.clients import Agent, Reviewer
 from sluicegate.clients.jobs.outcomes import Handle
-from sluicegate.examples.local import running
 
 LOST_PARCELS = {"order-17"}
 """What your program knows and the gate does not."""

@@ -3,9 +3,10 @@
 `.venv/bin/python examples/audit_query.py` uses your `sluicegate up`, or starts a temporary one.
 """
 
+from local import running
+
 from sluicegate.clients import Agent
 from sluicegate.clients.auditor import Auditor
-from sluicegate.examples.local import running
 
 DECISIONS = "SELECT decision, count() AS jobs FROM decisions GROUP BY decision ORDER BY decision"
 UNGRANTED = "SELECT job_id, worker_id FROM executions_without_grant"

@@ -5,9 +5,10 @@
 
 from typing import Any
 
+from local import running
+
 from sluicegate.clients import Agent, Worker
 from sluicegate.clients.handler.call import Call
-from sluicegate.examples.local import running
 
 
 def refund(call: Call) -> dict[str, Any]:

@@ -18,6 +18,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from demo import office_scenes, output_scenes, trust_scenes
+from local import started
+
 from sluicegate.cli.operate.web import login_link
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.desk.view import DeskView
@@ -25,8 +28,6 @@ from sluicegate.clients.handler.call import Call
 from sluicegate.clients.pending import Pending
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.clients.worker import Worker
-from sluicegate.examples.demo import office_scenes, output_scenes, trust_scenes
-from sluicegate.examples.local import started
 from sluicegate.infra.supervisor import PROCESSORS, WEB
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.streams.settings import Settings

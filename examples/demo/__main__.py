@@ -17,9 +17,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
-from sluicegate.cli.printing.configuration import shipped_policies
-from sluicegate.clients.worker import Worker
-from sluicegate.examples.demo import (
+from local import READY_SEC, started
+
+from demo import (
     attacks,
     gate_scenes,
     office_scenes,
@@ -28,8 +28,9 @@ from sluicegate.examples.demo import (
     trust_scenes,
     workflow_scenes,
 )
-from sluicegate.examples.demo.stage import EXPECT_SEC, Stage
-from sluicegate.examples.local import READY_SEC, started
+from demo.stage import EXPECT_SEC, Stage
+from sluicegate.cli.printing.configuration import shipped_policies
+from sluicegate.clients.worker import Worker
 from sluicegate.infra.supervisor import PROCESSORS
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.settings import Settings

@@ -18,8 +18,8 @@ import msgspec
 from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 
+from demo.stage import Stage
 from sluicegate.clients.jobs.intents import build_intent
-from sluicegate.examples.demo.stage import Stage
 from sluicegate.schemas.events import Event, Grant, Output, Refused, Repeated, Started
 from sluicegate.schemas.payload import SALT_BYTES, seal
 from sluicegate.streams.contract.engine import Headers

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from demo.stage import Stage
 from sluicegate.clients.handler.call import Call
 from sluicegate.clients.operator import Operator, acknowledgements
 from sluicegate.clients.pending import Pending
 from sluicegate.clients.worker import Worker
-from sluicegate.examples.demo.stage import Stage
 from sluicegate.schemas.events import Ask, Closed, Decision, Granted, Held, Intent, Resolution, Result, Started
 from sluicegate.streams.keys.logins import OPERATOR
 

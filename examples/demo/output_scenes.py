@@ -6,9 +6,9 @@ import time
 import urllib.request
 from typing import Any, Final
 
+from demo.stage import Stage
 from sluicegate.clients.handler.call import Call
 from sluicegate.clients.worker import Worker
-from sluicegate.examples.demo.stage import Stage
 from sluicegate.schemas.events import AttemptEnded, Breached, Closed, Quarantined, Result, ViewAccepted
 
 UNLISTED: Final = "https://paste.example/upload"

@@ -6,14 +6,14 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from demo import attacks, trust_scenes
+from demo.stage import Stage
 from sluicegate.cli.audit.report import say_report as say_audit
 from sluicegate.cli.audit.verify_log import verify_whole
 from sluicegate.cli.log.since import newest_of, period_of
 from sluicegate.cli.policy.impact_words import say_report
 from sluicegate.cli.printing.output import Output
 from sluicegate.clients.auditor import Auditor, Table
-from sluicegate.examples.demo import attacks, trust_scenes
-from sluicegate.examples.demo.stage import Stage
 from sluicegate.policies.changes.difference import difference
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder

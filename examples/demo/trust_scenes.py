@@ -6,10 +6,10 @@ import json
 import time
 from typing import Any, Final
 
+from demo.stage import Stage
 from sluicegate.clients.handler.call import Call
 from sluicegate.clients.monitor import Monitor
 from sluicegate.clients.worker import Worker
-from sluicegate.examples.demo.stage import Stage
 from sluicegate.schemas.events import (
     ApprovalRequest,
     AuditDrawn,

@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
+from demo.stage import Stage
 from sluicegate.clients.handler.call import Call
 from sluicegate.clients.runs import Runs
 from sluicegate.clients.worker import Worker
-from sluicegate.examples.demo.stage import Stage
 from sluicegate.schemas.events import ApprovalRequest, RunEnded, RunStarted, StepChanged
 
 TRIGGER: Final = "support.refund.wanted"

@@ -37,6 +37,8 @@ from sluicegate.clients.reviewer import Reviewer
 
 GUIDE = (ROOT / "docs" / "agents.md").read_text(encoding="utf-8")
 PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+HANG_SEC = 180
+"""Only ends a test that hangs; no test depends on the speed of the machine."""
 NODE = ROOT / "tests" / "node"
 
 
@@ -97,7 +99,7 @@ def test_the_python_client_reaches_a_server_by_url(
 
     async def use() -> None:
         proxy = StdioServerParameters(command="sluicegate", args=words, env=variables)
-        async with asyncio.timeout(18), Client(proxy, mode=mode, elicitation_callback=user) as client:
+        async with asyncio.timeout(HANG_SEC), Client(proxy, mode=mode, elicitation_callback=user) as client:
             assert [tool.name for tool in (await client.list_tools()).tools] == ["pay", "list", "sluicegate_result"]
             paid = await client.call_tool("pay", {"to": to}, progress_callback=approve)
             assert paid.structured_content == {"result": f"{to} [REDACTED] blue {revision}"}
@@ -127,7 +129,7 @@ class Newcomer:
 
     def run(self, line: str, *more: str) -> str:
         words, variables = [*shlex.split(line, comments=True), *more], os.environ | self.common | self.variables
-        return subprocess.check_output(words, cwd=self.folder, env=variables, text=True, timeout=30)
+        return subprocess.check_output(words, cwd=self.folder, env=variables, text=True, timeout=HANG_SEC)
 
     def begin(self, policies: Path) -> None:
         shutil.rmtree(policies)
@@ -173,7 +175,7 @@ def test_all_tools_of_the_git_server_work_under_the_draft(nora: Newcomer) -> Non
     }
 
     async def use() -> list[Any]:
-        async with asyncio.timeout(18), Client(StdioServerParameters(**nora.git)) as client:
+        async with asyncio.timeout(HANG_SEC), Client(StdioServerParameters(**nora.git)) as client:
             names = {tool.name.removeprefix("git_") for tool in (await client.list_tools()).tools}
             assert names == {*calls, "sluicegate_result"}
             return [

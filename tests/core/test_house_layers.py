@@ -13,7 +13,7 @@ import pytest
 from house import ROOT, eager_imports, imports, module_of, parsed, python_files, reached, room_of, rooms
 
 EVERYTHING: Final = frozenset(
-    "schemas policies streams processors clients adapters cli web infra examples".split(),
+    "schemas policies streams processors clients adapters cli web infra".split(),
 )
 MAY_IMPORT: Final[dict[str, frozenset[str]]] = {
     "schemas": frozenset(),
@@ -92,7 +92,6 @@ them; of those modules, packages may import those of `SHARED` only."""
 SHARED: Final = (
     *(f"sluicegate.schemas.{name}" for name in ("codec", "errors", "payload", "records", "sealing")),
     "sluicegate.streams.settings",
-    "sluicegate.examples.local",
     "sluicegate.infra.acls",
     "sluicegate.infra.admin",
     "sluicegate.adapters.client",

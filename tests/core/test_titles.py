@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+import play
 import pytest
 from audit_world import audit_world, broken
 from erasure_world import Erasing, changed, erasing, finish, pay, quarantined
@@ -24,7 +25,6 @@ from sluicegate.cli.printing.configuration import shipped_policies
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.titles import DeskTitles
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
-from sluicegate.examples import play
 from sluicegate.policies.authoring.explain import explain
 from sluicegate.policies.changes.actions import action_changes
 from sluicegate.policies.documents.models import ActionsDocument

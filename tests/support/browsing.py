@@ -17,13 +17,13 @@ from typing import Any, Final, Literal
 import pytest
 import web_world
 from house import ROOT
+from play import WAITING
 from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
 from waiting import until
 
 from sluicegate.cli.operate.web import login_link
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
-from sluicegate.examples.play import WAITING
 from sluicegate.streams.settings import Settings
 from sluicegate.web.listening import listen, serving
 from sluicegate.web.server import ENDPOINT
@@ -43,7 +43,7 @@ SCHEMES: Final[tuple[tuple[Literal["light", "dark"], dict[str, Any]], ...]] = ((
 def play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settings]:
     """`make play` as people start it; at the end it is told to stop, and does so in order."""
     folder = tmp_path_factory.mktemp("play")
-    command = [sys.executable, "-u", "-m", "sluicegate.examples.play", "--run-dir", str(folder)]
+    command = [sys.executable, "-u", str(ROOT / "examples" / "play.py"), "--run-dir", str(folder)]
     with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         said = "".join(itertools.takewhile(lambda line: "Ctrl-C" not in line, process.stdout))

@@ -1,1 +1,0 @@
-"""The demo's story and the five-line programs."""
