@@ -25,7 +25,7 @@ __all__ = ["AsyncDoor", "Door", "Failed", "Refused", "Status", "Unreported", "co
 
 WAIT_SEC: Final = 30.0
 _TOOLS: Final = Request("GET", "/v1/tools", {})
-_FIELDS: Final = {each.name for each in fields(Status)} - {"error"}
+_FIELDS: Final = {each.name for each in fields(Status)} - {"error", "permitted_here", "submission"}
 _CONSTRAINTS: Final[ContextVar[dict[str, Any]]] = ContextVar("constraints")
 
 Answer = TypeVar("Answer")
@@ -98,6 +98,9 @@ class _Operations(ABC, Generic[Answer, Output]):
         ``done`` then, call again with its ``job_id``, or `resume`. Never give a ``claim`` twice: it could run twice.
         ``enforces`` names the constraints that ``run`` keeps; with any other it is not called. ``more`` is as in
         `submit`. A call that is cancelled withdraws its job. Raises Unreported if the door is lost after the run.
+
+        Payload and output may hold bytes, Decimal, dates, UUID, paths, data classes and models, which arrive unchanged.
+        Raises BadPayload, with the place, for an object in the payload that JSON cannot describe.
         """
         submission, waits = {"topic": topic, "payload": payload, **more}, Patience(wait_sec, work_sec)
         return self._live(live(permit(job_id or new_id(), claim or new_id(), submission, waits), waits, enforces), run)

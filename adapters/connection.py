@@ -21,6 +21,7 @@ from sluicegate.schemas.text.urls import mask_url
 CONNECT_SEC_MAX: Final = 5.0
 ANSWER_SEC_MAX: Final = 15.0
 """How much longer than its `wait_sec` a request may take."""
+REVIEWED_BYTES_PER_SEC_MIN: Final = 100_000
 PAUSE_SEC_MAX: Final = 2.0
 _WHERE: Final = "`sluicegate agents token NAME` prints both"
 
@@ -63,9 +64,9 @@ def client_options(url: str | None, token: str | None, ca_file: str | None) -> d
 
 
 def encoded(value: Any) -> bytes:
-    """Compact JSON. Raises BadPayload."""
+    """Compact JSON, with NaN and half a surrogate pair as Python writes them. Raises BadPayload."""
     try:
-        return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+        return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode(errors="backslashreplace")
     except (TypeError, ValueError, RecursionError) as error:
         raise BadPayload(f"not JSON ({error}); use dictionaries, lists, strings, numbers, booleans and None") from None
 
@@ -74,9 +75,11 @@ class Exchange:
     """One request, which is safe to repeat, and its retries within ``retry_sec`` seconds of the first failure."""
 
     def __init__(self, method: str, path: str, given: dict[str, Any], door: str, retry_sec: float) -> None:
-        timeout = httpx2.Timeout(given.get("wait_sec", 0) + ANSWER_SEC_MAX, connect=CONNECT_SEC_MAX)
+        content = encoded(given) if method == "POST" else b""
+        work_sec = ANSWER_SEC_MAX + len(content) / REVIEWED_BYTES_PER_SEC_MIN
+        timeout = httpx2.Timeout(given.get("wait_sec", 0) + work_sec, connect=CONNECT_SEC_MAX)
         self.request: dict[str, Any] = {"method": method, "url": path, "timeout": timeout}
-        self.request |= {"content": encoded(given)} if method == "POST" else {"params": given}
+        self.request |= {"content": content} if method == "POST" else {"params": given}
         self._door, self._retry_sec, self._pause_sec = door, retry_sec, 0.05
         self._deadline: float | None = None
 

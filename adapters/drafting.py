@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
 from sluicegate.schemas.files.names import RESULT_TOOL, tool_topic
+from sluicegate.schemas.files.tool_definitions import definition_text
 
 QUOTED_CHARS_MAX: Final = 300
 RUNS_COMMAND: Final = "It runs a command, which could do anything"
@@ -111,6 +112,8 @@ def action_text(guess: Guess, schema: Mapping[str, Any]) -> str:
         lines.append("  failures_count: false  # a red test is no error of the agent")
     if guess.effect == "delete":
         lines.append("  reversible: false")
+    if guess.tool and guess.tool["name"] != RESULT_TOOL:
+        lines.append(f"  tool_definition: {json.dumps(definition_text(guess.tool))}")
     if schema:
         lines.append(f"  payload_schema: {json.dumps(schema)}")
     return "\n".join(lines) + "\n"
@@ -126,8 +129,11 @@ def common_text(server: str) -> str:
 """
 
 
-def rules_text(server: str, guessed: Sequence[Guess]) -> str:
-    """A layer in observe mode, with one rule for each tool. Rules name topics, because an agent can add tags."""
+def rules_text(server: str, guessed: Sequence[Guess], *, lets_run: bool) -> str:
+    """A layer in observe mode, with one rule for each tool. Rules name topics, because an agent can add tags.
+
+    Unless it ``lets_run``, the tools get the folder's default while it observes.
+    """
     rules = "".join(
         f"""\
   - id: "{_rule_id(each.topic, number)}"
@@ -145,6 +151,8 @@ def rules_text(server: str, guessed: Sequence[Guess]) -> str:
 # `observe` only records what these rules would do. `sluicegate policy impact` counts that, and
 # `sluicegate policy enforce {server}` turns them on.
 mode: observe
+# Until then these tools run as they do without the gate. What the rest of this folder enforces still holds.
+{"" if lets_run else "# "}observed_topics: ["job.{server}.*"]
 
 rules:
 {rules}\
@@ -159,20 +167,6 @@ rules:
 def _rule_id(topic: str, number: int) -> str:
     word = topic.rpartition(".")[2]
     return word if len(word) <= 90 else f"{word[:90]}.{number}"
-
-
-def meanwhile(server: str) -> tuple[str, str]:
-    """File name and text of the layer that lets the tools run while their rules are observed."""
-    text = f"""\
-# While {server}.yaml only observes, this lets its tools run instead of the folder's default. Stricter rules in other
-# files still hold. `sluicegate policy enforce` removes this file.
-rules:
-  - id: observed
-    match: {{ topics: ["job.{server}.*"] }}
-    decision: allow
-    reason: "The rules for these tools are only observed"
-"""
-    return f"{server}.meanwhile.yaml", text
 
 
 def first_texts(agent: str, person: str) -> dict[str, str]:

@@ -43,7 +43,7 @@ def gated(
     door: Door | AsyncDoor | None = None,
     **more: Any,
 ) -> _Decorator:
-    """Make each call of a function, plain or `async`, a job. Its arguments by name are the payload and must be JSON.
+    """Make each call of a function, plain or `async`, a job. Its arguments by name are the payload.
 
     The options are those of `Door.call`. Without a ``door``, the first call reads the environment. Raises BadInput for
     a generator, a method without its object, or the wrong kind of door.
@@ -67,7 +67,7 @@ def gated(
                 bound, job_id = signature.bind(*args, **kwargs), f"{topic}:{new_id() if key is None else key}"
                 bound.apply_defaults()  # rules and reviewers see all that the function gets
                 options = {"job_id": job_id, "wait_sec": wait_sec, "enforces": enforces, **more}
-                return client().call(topic, bound.arguments, run, **options)
+                return client().call(topic, dict(bound.arguments), run, **options)
 
             async def call_async(*args: Any, **kwargs: Any) -> Any:
                 return await call(*args, **kwargs)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import logging
+import threading
 import time
 from collections.abc import Collection, Generator
 from contextlib import suppress
@@ -15,14 +16,13 @@ from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
-from sluicegate.adapters.connection import encoded
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported
+from sluicegate.adapters.values import OPAQUE, decode, encode_arguments, restore, to_json
 from sluicegate.schemas.errors import BadPayload, SluicegateError
 from sluicegate.schemas.files.constraints import unkept
 
 POLL_SEC_MAX: Final = 50.0
-OUTPUT_BYTES_MAX: Final = 900_000
-"""A record of the log holds no more."""
+TYPES_CHARS_MAX: Final = 60_000
 RELAYED_TRACEPARENT: Final = ContextVar("traceparent", default="")
 """The span of a caller in another process, for whom this task works."""
 LOGGER: Final = logging.getLogger("sluicegate.adapters")
@@ -46,26 +46,37 @@ def about(job_id: str, method: str, step: str = "", patience: float = 1, **given
     return Request(method, f"/v1/jobs/{quote(job_id, safe='')}{step}", given, patience)
 
 
-def _plain(value: Any) -> Any:
-    if hasattr(value, "model_dump"):
-        return value.model_dump(mode="json")
-    if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return dataclasses.asdict(value)
-    return str(value)
+class _OpenCalls:
+    """The objects of this process's calls that have not ended, by job id. Beyond ``count_max`` the oldest are dropped.
+
+    A job without them goes on with what the log has, as it does in another process.
+    """
+
+    def __init__(self, count_max: int) -> None:
+        self._count_max, self._lock = count_max, threading.Lock()
+        self._values: dict[str, Any] = {}
+
+    def put(self, job_id: str, value: Any) -> None:
+        with self._lock:
+            self._values[job_id] = value
+            if len(self._values) > self._count_max:
+                del self._values[next(iter(self._values))]
+
+    def pop(self, job_id: str) -> Any:
+        with self._lock:
+            return self._values.pop(job_id, None)
 
 
-def reportable(output: Any) -> Any:
-    """Any value as JSON that the door reads: models and data classes as objects, other things as their text."""
-    try:
-        try:
-            output = json.loads(json.dumps(output, allow_nan=False, default=_plain))
-            size = len(encoded(output))
-        except (TypeError, ValueError, BadPayload):
-            output = str(output).encode(errors="replace").decode()
-            size = len(encoded(output))
-    except Exception:  # noqa: BLE001  # the value's own methods ran; the job must be reported all the same
-        return _instead("is not JSON")
-    return output if size <= OUTPUT_BYTES_MAX else _instead(f"is too large to show ({size} bytes)")
+class _Output(NamedTuple):
+    """What a tool gave: its own value, the request that reports it as JSON, and what it raised."""
+
+    value: Any
+    report: Request
+    error: Exception | None
+
+
+_WAITING_CALLS: Final = _OpenCalls(1_000)
+_HELD_OUTPUTS: Final = _OpenCalls(32)
 
 
 def _instead(fault: str) -> str:
@@ -102,36 +113,56 @@ def watch(job_id: str, waits: Patience) -> Life:
 
 
 def permit(job_id: str, claim: str, submission: dict[str, Any] | None, waits: Patience) -> Life:
-    """The life of a job up to its permission. Without a ``submission`` the job must exist."""
+    """The life of a job up to its permission. Without a ``submission`` the job must exist. Raises BadPayload."""
     status: Status
+    known = submission or _WAITING_CALLS.pop(job_id)
+    payload, types = encode_arguments(known["payload"]) if known else (None, None)
+    # The log may hold only the hash of a large argument, so each request has the payload.
+    start: dict[str, Any] = {"claim": claim} | ({"payload": payload} if known else {})
     try:
         if submission is None:
-            status = yield about(job_id, "POST", "/start", claim=claim, wait_sec=waits.left())
+            status = yield about(job_id, "POST", "/start", wait_sec=waits.left(), **start)
         else:
-            given = submission | {"job_id": job_id, "claim": claim, "wait_sec": waits.left()}
+            given = submission | start | {"job_id": job_id, "wait_sec": waits.left()}
+            if types is not None:
+                given["payload_types"] = types if len(json.dumps(types)) <= TYPES_CHARS_MAX else OPAQUE
             status = yield Request("POST", "/v1/jobs", given)
         while left := waits.left(status):
-            status = yield about(status.job_id, "POST", "/start", claim=claim, wait_sec=left)
+            status = yield about(status.job_id, "POST", "/start", wait_sec=left, **start)
     except (Exception, GeneratorExit):
         raise
     except BaseException:  # cancelled, or Ctrl-C
         with suppress(SluicegateError):
             yield from _give_up(job_id, claim)
         raise
-    return status
+    _WAITING_CALLS.pop(status.job_id)
+    if known and not status.done:
+        _WAITING_CALLS.put(status.job_id, known)
+    return dataclasses.replace(status, submission=known)
 
 
 def live(permitting: Life, waits: Patience, enforces: Collection[str]) -> Life:
     """The whole life of a job, which begins with `permit`."""
     status = yield from permitting
-    if status.state != "permitted":
+    is_permitted = status.state == "permitted"
+    output: _Output | None = _HELD_OUTPUTS.pop(status.job_id)
+    answer = None
+    if is_permitted:
+        _WAITING_CALLS.pop(status.job_id)
+        output = yield from _run(status, enforces)
+        status = answer = yield from _hand_in(status.job_id, output.report)
+    if output is None:
         return status
-    status = yield from _run(status, enforces)
-    error = status.error
     with suppress(SluicegateError):  # the last status says that it has run, which an error would hide
         while left := waits.left(status):
             status = yield about(status.job_id, "GET", wait_sec=left)
-    return dataclasses.replace(status, error=error)
+        if status is not answer and status.review in ("passed", "redacted"):
+            status = yield output.report  # only the answer to a report has the parts that are not in the log
+    if not status.done:
+        _HELD_OUTPUTS.put(status.job_id, output)
+    sent = output.report.given["output"] if is_permitted else to_json(output.value)  # it may have changed since
+    value = restore(status.output, sent, output.value, is_output=True)
+    return dataclasses.replace(status, output=value, error=output.error, permitted_here=is_permitted)
 
 
 def _give_up(job_id: str, claim: str) -> Generator[Request, Any, None]:
@@ -141,47 +172,74 @@ def _give_up(job_id: str, claim: str) -> Generator[Request, Any, None]:
         # The permission may have been on its way. Without a report it would count against the agent.
         again = about(job_id, "POST", "/start", 0, claim=claim, wait_sec=0)
         if error.code == "too_late" and (yield again).state == "permitted":
-            yield _report(job_id, _failure("Cancelled", "the call was cancelled and has not run"), False, 0)
+            yield _interruption(job_id, "Cancelled", "the call was cancelled and has not run").report._replace(
+                patience=0
+            )
 
 
-def _report(job_id: str, output: Any, succeeded: bool, patience: float = 6) -> Request:
-    """By default with patience for a door that restarts: an output that is given up is lost."""
-    return about(job_id, "POST", "/output", patience, output=reportable(output), succeeded=succeeded, wait_sec=0)
+def _output(job_id: str, value: Any, error: Exception | None = None, *, interrupted: bool = False) -> _Output:
+    try:
+        plain = to_json(value)
+    except Exception as fault:  # noqa: BLE001  # the value's own methods ran; the job must be reported all the same
+        value = plain = _instead(f"cannot be reviewed: {fault}" if isinstance(fault, BadPayload) else "is not JSON")
+    outcome = {"succeeded": error is None and not interrupted, "interrupted": interrupted}
+    # With patience for a door that restarts: an output that is given up is lost.
+    return _Output(value, about(job_id, "POST", "/output", 6, output=plain, wait_sec=0, **outcome), error)
 
 
-def _run(permission: Status, enforces: Collection[str]) -> Life:
-    job_id, error = permission.job_id, None
-    status: Status
+def _interruption(job_id: str, kind: str, message: str) -> _Output:
+    return _output(job_id, _failure(kind, message), interrupted=True)
+
+
+def _arguments(permission: Status) -> Any:
+    """What the tool gets. Raises BadPayload."""
+    if permission.submission is None:
+        return decode(permission.payload, permission.payload_types)
+    own = permission.submission["payload"]
+    # Described anew: an object that was changed while the call waited is not what was permitted.
+    return restore(permission.payload, encode_arguments(own)[0], own, is_output=False)
+
+
+def _run(permission: Status, enforces: Collection[str]) -> Generator[Request | Status, Any, _Output]:
+    job_id = permission.job_id
     if names := ", ".join(unkept(permission.constraints, enforces)):
         LOGGER.warning("job `%s` has not run; if its tool keeps %s, say so with `enforces`", job_id, names)
         why = f"the call has not run: the tool does not enforce {names}"
-        status = yield _report(job_id, _failure("ConstraintUnenforceable", why), False)
-        return status
+        return _interruption(job_id, "ConstraintUnenforceable", why)
     try:
-        output = yield permission
+        permission = dataclasses.replace(permission, payload=_arguments(permission))
+    except BadPayload as fault:
+        return _interruption(job_id, "BadPayload", f"the call has not run: {fault}")
+    try:
+        value = yield permission
+    except Failed as failed:
+        return _output(job_id, failed.output, failed, interrupted=failed.interrupted)
     except Exception as raised:  # noqa: BLE001  # its text is reviewed like any output
-        error = raised
-        output = raised.output if isinstance(raised, Failed) else _failure(type(raised).__name__, str(raised))
+        return _output(job_id, _failure(type(raised).__name__, str(raised)), raised)
     except GeneratorExit:
         raise
     except BaseException:
         with suppress(SluicegateError):
-            yield _report(job_id, _failure("Cancelled", "the call was cancelled while it ran"), False, 0)
+            yield _interruption(job_id, "Cancelled", "the call was cancelled while it ran").report._replace(patience=0)
         raise
-    report = _report(job_id, output, error is None)
+    return _output(job_id, value)
+
+
+def _hand_in(job_id: str, report: Request) -> Life:
+    status: Status
     try:
         try:
             status = yield report
         except Refused as refused:
             if refused.status not in (400, 413):
                 raise
-            status = yield _report(job_id, _instead("is too large or not strict JSON"), error is None)
+            status = yield report._replace(given=report.given | {"output": _instead(f"cannot be reviewed: {refused}")})
     except SluicegateError as failure:
         raise Unreported(f"job `{job_id}` has run, but its output is not reported: {failure}") from None
     except GeneratorExit:
         raise
     except BaseException:
         with suppress(SluicegateError):
-            yield Request(report.method, report.path, report.given, patience=0)
+            yield report._replace(patience=0)
         raise
-    return dataclasses.replace(status, error=error)
+    return status

@@ -6,6 +6,7 @@ import json
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from sluicegate.adapters.values import to_json
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError, Unavailable
 
 NO_ANSWER: Final = "The approval service does not answer, so this call has no result. Do not repeat it. Tell the user."
@@ -18,7 +19,9 @@ _UNFIT: Final = ("unfit_payload", "not_json", "too_large", "payload_bytes_max", 
 class Status:
     """Where a job stands: `JobStatus` of the door's OpenAPI document. ``job_id`` is its handle in any process.
 
-    ``reason`` and ``error`` (what the function raised in this process) are for your logs, never for the model.
+    ``output`` has the function's own objects wherever review has changed nothing. ``reason`` and ``error`` (what the
+    function raised in this process) are for your logs, never for the model. ``permitted_here`` says that this call of
+    the client took the permission, and ``submission`` is what this process submitted.
     """
 
     job_id: str
@@ -32,7 +35,11 @@ class Status:
     output: Any = None
     review: str | None = None
     reviewer_question: str | None = None
+    interrupted: bool = False
+    payload_types: Any = field(default=None, repr=False)
     error: BaseException | None = field(default=None, repr=False, compare=False)
+    permitted_here: bool = field(default=False, repr=False, compare=False)
+    submission: dict[str, Any] | None = field(default=None, repr=False, compare=False)
 
     @property
     def ok(self) -> bool:
@@ -48,7 +55,8 @@ class Status:
     @property
     def text(self) -> str:
         """For the model: the reviewed output, or else the message with the reviewed error."""
-        output = self.output if isinstance(self.output, str) else json.dumps(self.output, ensure_ascii=False)
+        plain = to_json(self.output)
+        output = plain if isinstance(plain, str) else json.dumps(plain, ensure_ascii=False)
         if self.output is None:
             return self.message
         return output if self.ok else f"{self.message}\n{output}"
@@ -67,17 +75,23 @@ class Unreported(Unavailable):
 
 
 class Failed(Exception):
-    """Raise it in a gated function to report a failure with your own ``output``, any JSON."""
+    """Raise it in a gated function to report a failure with your own ``output``.
 
-    def __init__(self, output: Any) -> None:
+    An ``interrupted`` call was cancelled, deferred or paused. It counts neither for nor against the agent.
+    """
+
+    def __init__(self, output: Any, *, interrupted: bool = False) -> None:
         super().__init__(output)
-        self.output = output
+        self.output, self.interrupted = output, interrupted
 
 
 def message_of(error: SluicegateError) -> str:
-    """What the model reads instead of an error of the client, whose text names hosts and limits."""
+    """What the model reads instead of an error of the client, whose text may name hosts and limits.
+
+    Only a fault of the arguments is quoted, so that the model can correct it.
+    """
     if isinstance(error, BadPayload) or (isinstance(error, Refused) and error.code in _UNFIT):
-        return "This call has not run: its arguments do not fit the tool, or are too large."
+        return f"This call has not run, because of its arguments: {error}"
     if isinstance(error, Unreported):
         return UNREPORTED
     return NO_ANSWER if isinstance(error, Unavailable) else NOT_ACCEPTED

@@ -18,6 +18,8 @@ from sluicegate.schemas.files.names import tool_topic
 JOB: Final = "sluicegate_job_id"
 """The key by which a parked call names its job."""
 
+TRIES_MAX: Final = 100
+
 Parked = TypeVar("Parked")
 Resumed = TypeVar("Resumed")
 
@@ -25,6 +27,17 @@ Resumed = TypeVar("Resumed")
 def job_id_of(*parts: Any) -> str:
     """The same id for the same parts, in every process."""
     return "call-" + hashlib.sha256(json.dumps(parts, sort_keys=True, default=str).encode()).hexdigest()[:32]
+
+
+def try_ids(job_id: str) -> Iterator[str]:
+    """The job ids of one call. A framework runs a tool from its start after each interruption, so each is a new job."""
+    yield job_id
+    yield from (f"{job_id}.{number}" for number in range(2, TRIES_MAX + 1))
+
+
+def was_interrupted_before(status: Status) -> bool:
+    """Whether a job belongs to an earlier try of its call."""
+    return status.done and status.interrupted and not status.permitted_here
 
 
 @contextmanager
@@ -103,24 +116,32 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         """The topic of a tool."""
         return self._topics.get(tool) or tool_topic(self._group, tool)
 
-    def _options(self, tool: str, job_id: str) -> dict[str, Any]:
-        return {"job_id": job_id, "wait_sec": self.wait_sec, "enforces": self._enforces.get(tool, ())}
+    def _options(self, tool: str) -> dict[str, Any]:
+        return {"wait_sec": self.wait_sec, "enforces": self._enforces.get(tool, ())}
 
     def call(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any]) -> Status:
-        """`Door.call` for a tool. An error is a status too."""
+        """`Door.call` for a tool. An error is a status too. A call that was interrupted before is a new job."""
         try:
-            return self.door.call(self.topic(tool), payload, run, **self._options(tool, job_id))
+            for try_id in try_ids(job_id):
+                status = self.door.call(self.topic(tool), payload, run, job_id=try_id, **self._options(tool))
+                if not was_interrupted_before(status):
+                    break
         except SluicegateError as error:
             return _without_result(job_id, tool, error)
+        return status
 
     async def acall(
         self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Awaitable[Any]], **more: Any
     ) -> Status:
         """`call` for asyncio. If ``payload`` is None, the job exists."""
-        options = self._options(tool, job_id) | more
+        options = self._options(tool) | more
         try:
             if payload is None:
-                return await self.async_door.resume(run=run, **options)
-            return await self.async_door.call(self.topic(tool), payload, run, **options)
+                return await self.async_door.resume(job_id, run, **options)
+            for try_id in try_ids(job_id):
+                status = await self.async_door.call(self.topic(tool), payload, run, job_id=try_id, **options)
+                if not was_interrupted_before(status):
+                    break
         except SluicegateError as error:
             return _without_result(job_id, tool, error)
+        return status

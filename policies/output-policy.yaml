@@ -55,6 +55,8 @@ rules:
       email: allow
       phone: allow
       ip: allow
+    # Review does not look at a picture or into a PDF. To hold an output with one for a person:
+    # quarantine_types: ["application/pdf", "image/*"]
 
   # For colleagues: addresses are fine, but no keys and no payment data.
   - id: internal
@@ -76,7 +78,7 @@ default:
 
 # An output beyond these limits is quarantined. A rule may have its own limits.
 limits:
-  bytes_max: 1048576 # 1 MiB
+  bytes_max: 67108864 # 64 MiB, without pictures and other binary parts
   depth_max: 32 # including the innermost value; at most 64
   types: [object, array, string, number, boolean, "null"] # the type of the whole output
 

@@ -14,6 +14,7 @@ from sluicegate.schemas.records import (
     ControlOffset,
     CorrelationId,
     DecisionWord,
+    DoorReview,
     EndWord,
     Event,
     Fact,
@@ -60,6 +61,7 @@ Classes = Annotated[list[str], "kinds of sensitive data found in the output, sor
 Code = Annotated[str, "why, one word for machines"]
 Detail = Annotated[str, "more, for people; never payload or output"]
 Interrupted = Annotated[bool, "whether the call was cancelled, refused or deferred: no success, and no failure either"]
+MarkContexts = Annotated[list[int], "short hashes of the words before the redaction marks of the redacted output"]
 ReviewRule = Annotated[str, "the output review rule that determined it"]
 
 
@@ -85,6 +87,7 @@ class Intent(Event, kw_only=True):
     constraints: Annotated[str, "constraints that the submitter adds to those of the policy, as canonical JSON"] = "{}"
     began_by: BeganBy | None = None
     door_fault_at_ms: Annotated[int, "when the door started or last failed this agent, ms since the epoch; else 0"] = 0
+    tool_hash: Annotated[str | None, "SHA-256 in hex of the tool's definition as its server lists it now"] = None
 
 
 class Withdrawal(Event, kw_only=True):
@@ -252,6 +255,7 @@ class Grant(Event, kw_only=True):
     on_behalf_of: OnBehalfOf | None = None
     correlation_id: CorrelationId | None = None
     submitted_hash: SubmittedHash | None = None
+    context: Annotated[Sealed | None, "the intent's context, encrypted; only if the agent runs the job itself"] = None
 
 
 class Started(Event, kw_only=True):
@@ -331,6 +335,7 @@ class Output(WorkerEvent, kw_only=True):
     output_size_bytes: Annotated[int, "size of the returned JSON, in bytes"]
     breached: Annotated[list[str], "constraints that the attempt broke or tried to break"] = []
     interrupted: Interrupted = False
+    door_review: Annotated[DoorReview | None, "only if `output` is the summary of a larger one"] = None
 
 
 class AttemptOpened(Journal, kw_only=True):
@@ -377,6 +382,7 @@ class Quarantined(Journal, kw_only=True):
     expires_at_ms: Annotated[int, "when the request expires; the agent then never gets the output; ms since the epoch"]
     run_id: RunId | None = None
     correlation_id: CorrelationId | None = None
+    mark_contexts: MarkContexts = []
 
 
 class Result(Journal, kw_only=True):
@@ -405,6 +411,9 @@ class Result(Journal, kw_only=True):
     choice: Choice | None = None
     by: Annotated[str | None, "the reviewer who chose"] = None
     interrupted: Interrupted = False
+    mark_contexts: MarkContexts = []
+    observed_decision: Annotated[SafetyWord | None, "in observe mode: what review would have decided"] = None
+    observed_details: Annotated[list[RedactionDetail], "in observe mode: what it would have removed or held"] = []
 
 
 class Incident(Event, kw_only=True):

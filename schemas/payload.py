@@ -96,6 +96,7 @@ def _whole(text: str) -> int:
 _DECODER: Final = json.JSONDecoder(
     object_pairs_hook=_no_duplicates, parse_constant=_no_constant, parse_float=_finite, parse_int=_whole
 )
+_LENIENT_DECODER: Final = json.JSONDecoder(object_pairs_hook=_no_duplicates, parse_int=_whole)
 # Possessive, so that a string without an end is read once, too.
 _BRACKET: Final = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[\[{]|[\]}]', re.DOTALL)
 _ESCAPE: Final = re.compile(
@@ -119,12 +120,13 @@ def _is_deep(content: bytes) -> bool:
     return False
 
 
-def parse_strict(content: bytes) -> Any:
+def parse_strict(content: bytes, *, takes_any_value: bool = False) -> Any:
     """Parse strict JSON. The same bytes give the same value, or the same error, on every machine and Python version.
 
     Raises BadPayload for duplicate keys, NaN, infinity, very long whole numbers, invalid UTF-8, half a surrogate pair
     (RFC 8259, section 8.2: readers treat it differently, and it cannot be signed or shown) and deep nesting. The
-    message shows nothing of the payload but the beginning of a key.
+    message shows nothing of the payload but the beginning of a key. ``takes_any_value`` lets NaN, infinity and half a
+    surrogate pair through, as Python and JavaScript write them.
     """
     try:
         text = content.decode("utf-8")
@@ -132,9 +134,9 @@ def parse_strict(content: bytes) -> Any:
         raise BadPayload("not UTF-8; send one JSON value in UTF-8") from None
     if _is_deep(content):
         raise BadPayload(f"nested deeper than {DEPTH_MAX} levels; flatten it")
-    if b"\\u" in content and any(found.group(1) for found in _ESCAPE.finditer(content)):
+    if not takes_any_value and b"\\u" in content and any(found.group(1) for found in _ESCAPE.finditer(content)):
         raise BadPayload("the text has half a surrogate pair, which is not valid Unicode; send whole characters")
     try:
-        return _DECODER.decode(text)
+        return (_LENIENT_DECODER if takes_any_value else _DECODER).decode(text)
     except ValueError:
         raise BadPayload("not JSON; send one JSON value in UTF-8") from None

@@ -251,3 +251,15 @@ class RedactionDetail(msgspec.Struct, kw_only=True):
     field: Annotated[str, "JSON path of the value"]
     reason: Annotated[str, "why it was removed"]
     action: Annotated[str, "`replaced with [REDACTED]`, `field removed`, or `held` if a person decides"]
+
+
+class DoorReview(msgspec.Struct, kw_only=True):
+    """The door's review of an output whose text is too large for the log."""
+
+    decision: SafetyWord
+    rule: Annotated[str, "the output review rule that determined it"]
+    details: Annotated[list[RedactionDetail], "what was removed or held, and why"] = []
+    redacted_details: Annotated[list[RedactionDetail] | None, "of the redacted output; null if there is none"] = None
+    classes: Annotated[list[str], "kinds of sensitive data found in the output, sorted"] = []
+    reason: Annotated[str, "why, without content of the output"] = ""
+    mark_contexts: Annotated[list[int], "short hashes of the words before the redaction marks"] = []

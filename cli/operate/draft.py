@@ -114,11 +114,14 @@ def _say(out: Output, folder: Path, name: str, drafted: Drafted) -> None:
     else:
         out.entries(drafted.added, {"new topic": "topic", "seems to": "effect", "why": "why"}, "there is no new tool")
         out.say(f"the rules stay as they are; to allow a new tool, add a rule to {name}.yaml")
-    for topic in drafted.differing:
-        out.note(f"warning: the server has another schema for `{topic}`; to take it, remove the entry and draft again")
+    for topic, places in drafted.differing.items():
+        advice = f"to accept that, check its rule in {name}.yaml, remove its entry from the actions, and draft again"
+        out.note(f"warning: the server has changed {visible(', '.join(places))} of `{topic}`; {advice}")
+    for what in drafted.enforced:
+        out.note(f"warning: the folder still enforces {what}")
     if drafted.files:
         out.say(f"wrote to {visible(str(folder))}: {', '.join(drafted.files)}")
     if drafted.new_rules:
-        out.say(f"until `sluicegate policy enforce`, these rules hold nothing: any agent may call job.{name}.*")
+        out.say(f"until `sluicegate policy enforce`, these rules only record and protect nothing: job.{name}.* runs")
     if drafted.reviewer:
         out.say(f"you are the reviewer: `sluicegate reviewers login {drafted.reviewer}` prints a link to your page")

@@ -13,14 +13,16 @@ from sluicegate.adapters import drafting
 from sluicegate.cli.operate.agents_file import appended
 from sluicegate.cli.policy.loading import write_texts
 from sluicegate.policies.authoring.foreign_schema import payload_schema_of
-from sluicegate.policies.snapshot.compile import compile_bundle
+from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, read_folder
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.files.names import PERSON, topic_word
+from sluicegate.schemas.files.tool_definitions import definition_text, describe_changes
 from sluicegate.schemas.ids import AGENT_POOL
 
 ACTIONS: Final = """\
-# What each topic is. A call that does not fit its `payload_schema` is refused, also while rules are only observed.
+# What each topic is. A call that does not fit its `payload_schema` is refused, and one whose tool no longer has
+# its `tool_definition` waits for a person; in observe mode both are only recorded.
 # Add `retry: safe` and `reversible: true` yourself: a server's claim is not enough for them.
 actions: []
 """
@@ -33,12 +35,14 @@ class Drafted:
 
     files: list[str]
     added: list[drafting.Guess]
-    differing: list[str]
-    """Topics whose schema in the folder is not the server's. It stays as it is."""
+    differing: dict[str, list[str]]
+    """By topic: the places where the server's definition is not the one in the folder, which stays as it is."""
     new_rules: bool
     """False if the server had its rules already."""
     reviewer: str | None
     """The person of a new folder; None if the folder was in use."""
+    enforced: list[str]
+    """What the folder enforces for the new tools although their rules only observe, in words."""
 
 
 def draft_into(folder: Path, server: str, tools: Sequence[Mapping[str, Any] | drafting.Guess], agent: str) -> Drafted:
@@ -60,7 +64,7 @@ def draft_into(folder: Path, server: str, tools: Sequence[Mapping[str, Any] | dr
     if first := common is None or common.run_by != "agent":
         _check_free(bundle, server)
         blocks.append(drafting.common_text(server))
-        texts.update([(f"{server}.yaml", drafting.rules_text(server, guessed)), drafting.meanwhile(server)])
+        texts[f"{server}.yaml"] = drafting.rules_text(server, guessed, lets_run=bundle.settings.default != "deny")
     if blocks:
         file = next((name for name in texts if Path(name).stem == "actions"), "actions.yaml")
         texts[file] = appended(texts.get(file, ACTIONS), "actions", "\n".join(blocks), folder / file)
@@ -71,16 +75,27 @@ def draft_into(folder: Path, server: str, tools: Sequence[Mapping[str, Any] | dr
             raise BadInput(f"the policies give `{topic}` to workers, and {why}")
     changed = {name: text for name, text in texts.items() if text != before.get(name)}
     write_texts(folder, changed)
-    differing = [
-        topic for topic in schemas if topic in known and known[topic].payload_schema not in (None, schemas[topic])
-    ]
-    return Drafted(sorted(changed), added, differing, first, None if in_use else person)
+    differing = {}
+    for guess in guessed:
+        recorded, current = policy.action(guess.topic).tool_definition, definition_text(guess.tool)
+        if recorded not in (None, current):
+            differing[guess.topic] = list(describe_changes(recorded or "", current))
+        elif guess.topic in known and known[guess.topic].payload_schema not in (None, schemas[guess.topic]):
+            differing[guess.topic] = ["inputSchema"]
+    enforced = _enforced_elsewhere(policy, f"job.{server}.*", agent) if first else []
+    return Drafted(sorted(changed), added, differing, first, None if in_use else person, enforced)
+
+
+def _enforced_elsewhere(policy: CompiledPolicy, topics: str, agent: str) -> list[str]:
+    if not policy.action(topics).is_observed:
+        return ["`default: deny`, so the tools do not run until you enforce their rules, or turn on `observed_topics`"]
+    return [] if policy.observes_review(topics, agent) else ["its own review of outputs, which may redact or hold them"]
 
 
 def _check_free(bundle: Bundle, server: str) -> None:
     """Raises BadInput if the name means something else here: the draft would allow those topics."""
     reserved = {"actions", "agents", "autonomy", "baseline", "bundle", "output-policy", "reviewers"}
-    if {server, f"{server}.meanwhile"} & (reserved | {Path(name).stem for name in bundle.documents}):
+    if server in reserved | {Path(name).stem for name in bundle.documents}:
         raise BadInput(f"the file `{server}.yaml` has another use; {_OTHER_NAME}")
     for name, document in bundle.documents.items():
         if re.search(rf"\bjob\.{re.escape(server)}[.*]", str(document)):

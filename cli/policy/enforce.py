@@ -46,16 +46,14 @@ def enforce(
     out, found = Output(as_json), settings()
     folder = editable_folder(found, policies)
     before = read_folder(folder)
-    changed, removed = enforced(before, names or ())
+    changed = enforced(before, names or ())
     reason = reason or f"enforce {', '.join(changed)}"
     sync = FolderSync(found, control_state(found), folder, read_bundle(found, folder))
     write_texts(folder, changed)
-    for name in removed:
-        (folder / name).unlink()
     published = False
     try:
         if sync.has_own_policy:
-            bundle, obeyed, shown = publish_edit(out, sync, _plan_edit(sync, list(changed), removed), reason, operator)
+            bundle, obeyed, shown = publish_edit(out, sync, _plan_edit(sync, list(changed)), reason, operator)
             published = not obeyed.refused
             shown |= check_kafka(out, found, sync.state, bundle)
             finish(out, obeyed, shown, f"published {bundle.snapshot_name}", shown["difference"])
@@ -68,11 +66,11 @@ def enforce(
         raise
     finally:
         if not published:  # the files must not say that they are enforced
-            write_texts(folder, {name: before[name] for name in (*changed, *removed)})
-    out.note(visible("; ".join([*(f"changed {each}" for each in changed), *(f"removed {each}" for each in removed)])))
+            write_texts(folder, {name: before[name] for name in changed})
+    out.note(visible("; ".join(f"changed {each}" for each in changed)))
 
 
-def _plan_edit(sync: FolderSync, files: Sequence[str], removed: Sequence[str]) -> Edit:
+def _plan_edit(sync: FolderSync, files: Sequence[str]) -> Edit:
     """The change that enforces these files, with the user's edits of them and of their actions, `job.NAME.*`.
 
     Raises BadInput if one of these has changed in the active policy too.
@@ -99,8 +97,7 @@ def _plan_edit(sync: FolderSync, files: Sequence[str], removed: Sequence[str]) -
         )
 
     def edit(before: Documents) -> Documents:
-        after = {file: body for file, body in before.items() if file not in removed or body != written[file]}
-        after |= {file: written[file] for file in edited}
+        after = {**before, **{file: written[file] for file in edited}}
         if added_actions and not select_actions(after):
             entries = [*select_actions(after, related=False), *added_actions]
             after[actions] = {**(after.get(actions) or written[actions]), "actions": entries}
@@ -109,9 +106,8 @@ def _plan_edit(sync: FolderSync, files: Sequence[str], removed: Sequence[str]) -
     return edit
 
 
-def enforced(texts: Mapping[str, str], names: Sequence[str]) -> tuple[dict[str, str], list[str]]:
-    """The files that change, with their texts, and those to remove. Raises PolicyFaults, or BadInput for no effect."""
-    from sluicegate.adapters.drafting import meanwhile
+def enforced(texts: Mapping[str, str], names: Sequence[str]) -> dict[str, str]:
+    """The files that change, with their texts. Raises PolicyFaults, or BadInput for no effect."""
     from sluicegate.policies.snapshot.load import parse_bundle
 
     observed = observed_files(parse_bundle(texts).documents)
@@ -121,9 +117,7 @@ def enforced(texts: Mapping[str, str], names: Sequence[str]) -> tuple[dict[str, 
         raise BadInput(f"`{unknown[0]}` is not in observe mode; these are: {', '.join(observed)}")
     if names and "bundle" in observed and "bundle" not in names:
         raise BadInput(f"`{observed['bundle']}` observes everything, so nothing would be held; name `bundle` too")
-    changed = {observed[name]: _with_mode(observed[name], texts[observed[name]]) for name in names or observed}
-    # One that somebody has edited stays. It can hold more, and its `allow` loses against the enforced rules.
-    return changed, [file for file, text in map(meanwhile, dict.fromkeys(names or observed)) if texts.get(file) == text]
+    return {observed[name]: _with_mode(observed[name], texts[observed[name]]) for name in names or observed}
 
 
 def _with_mode(file: str, text: str) -> str:

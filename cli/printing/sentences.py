@@ -141,6 +141,7 @@ def _result(event: ev.Result) -> str:
     end = "succeeded" if event.succeeded else "failed"
     leaves = "is delivered to the agent" if event.output is not None else "is withheld"
     review = "{output_safety_decision} by rule {rule}{choice:, @}{by: by @}"
+    review += "{observed_decision:, only observed, otherwise @}"
     return f"{JOB} {end}; output review: {review}; the result {leaves}"
 
 

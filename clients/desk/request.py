@@ -251,7 +251,7 @@ def _opened(sealed: Sealed, keys: Keyring) -> Any:
 
 
 def _text(value: Any, indent: int | None = 2) -> str:
-    return visible(json.dumps(value, ensure_ascii=False, indent=indent, sort_keys=True))
+    return visible(json.dumps(value, ensure_ascii=False, indent=indent))
 
 
 class SealedTexts(msgspec.Struct, frozen=True, kw_only=True):

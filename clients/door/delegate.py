@@ -29,8 +29,9 @@ from sluicegate.clients.jobs.intents import INTENTS, build_answer, build_intent
 from sluicegate.clients.jobs.keys import POOL_ANSWER_SEC_MAX, keyring_of
 from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.schemas.errors import SluicegateError, Unavailable
-from sluicegate.schemas.events import Event, Grant, Refused, Withdrawal
+from sluicegate.schemas.events import DoorReview, Event, Grant, Refused, Withdrawal
 from sluicegate.schemas.ids import AGENT_POOL, derived_id
+from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.streams.contract.engine import Headers, Out, Record
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.kafka.client import signed_headers
@@ -76,7 +77,7 @@ class Delegate:
     """
 
     def __init__(self, backend: Backend, agent_id: str) -> None:
-        self._backend, self.agent_id, self._tenant = backend, agent_id, backend.settings.tenant
+        self._backend, self.agent_id, self.tenant = backend, agent_id, backend.settings.tenant
         self._signer = agent_signer(backend.settings, agent_id)
         self._keys = keyring_of(backend.settings, self._signer, creates=True, answer_sec_max=POOL_ANSWER_SEC_MAX)
         self._threads = asyncio.Semaphore(THREADS_MAX)
@@ -143,13 +144,17 @@ class Delegate:
             raise Declined("unknown_job", "you have no job of this id; a job is kept for three days after its end")
         return job
 
+    async def payload_bytes_max(self) -> int:
+        """How large the JSON of a payload may be."""
+        return (await self._backend.control()).settings.payload_bytes_max - SALT_BYTES
+
     async def submit(self, job_id: str, topic: str, payload: Any, version: str, traceparent: str, **more: Any) -> Job:
         """The job, once the gate has accepted it. One that it has already is not written again.
 
         ``more`` is as in `Agent.submit`. Raises BadInput, BadPayload, RecordTooLarge, or Declined with the gate's code.
         """
         more |= {"payload_bytes_max": (await self._backend.control()).settings.payload_bytes_max, "keys": self._keys}
-        whose = self._signer, self._tenant, self.agent_id, version
+        whose = self._signer, self.tenant, self.agent_id, version
         intent = await self.in_thread(build_intent, *whose, topic, payload, job_id=job_id, now_ms=_now_ms(), **more)
         if (job := self.job(job_id)).job_hash == intent.job_hash:
             return job
@@ -163,7 +168,7 @@ class Delegate:
     ) -> Job:
         """Write an event of the agent and wait for its effect. Raises Declined if the gate refuses it."""
         backend, key, value = self._backend, self.agent_id.encode(), self._backend.codec.encode(event)
-        where = physical(self._tenant, INTENTS)
+        where = physical(self.tenant, INTENTS)
         headers = signed_headers(self._signer, where, event, record_id, _now_ms(), key, value, extra, "door")
         place = (await self.in_thread(backend.publisher.publish, INTENTS, key, value, headers))[:2]
         job = await self._answered(job_id, lambda job: reached(job) or place in backend.replies, "the gate")
@@ -209,9 +214,9 @@ class Delegate:
         """What a worker would do with the job's grant."""
         grant, record = _granted(job)
         members = (await self._backend.control()).members
-        if (fault := signature_fault(record, self._tenant, self._backend.gates, members)) is not None:
+        if (fault := signature_fault(record, self.tenant, self._backend.gates, members)) is not None:
             return Refuse(*fault)
-        own: dict[str, Any] = {"tenant": self._tenant, "pool": AGENT_POOL, "keys": self._keys}
+        own: dict[str, Any] = {"tenant": self.tenant, "pool": AGENT_POOL, "keys": self._keys}
         at_ms = _now_ms() - (HAND_OUT_MS_MAX if job.phase == "running" else 0)
         judgement = await self.in_thread(judge_grant, grant, at_ms, (), None, **own)
         control = await self._backend.control()  # last, because asking for the key may take time
@@ -223,24 +228,47 @@ class Delegate:
         """The payload that was permitted. The job must have a ``grant``."""
         return json.loads((await self.in_thread(self._keys.open, _granted(job)[0].payload))[0])
 
-    async def report(self, job_id: str, content: bytes, *, succeeded: bool, interrupted: bool = False) -> Job:
-        """Hand in the JSON that a job returned; only the first counts. Raises Declined without a permission."""
+    async def context(self, job: Job) -> Any:
+        """The context that was submitted, or None. The job must have a ``grant``."""
+        sealed = _granted(job)[0].context
+        return None if sealed is None else json.loads((await self.in_thread(self._keys.open, sealed))[0])
 
-        def permitted(job: Job) -> bool:
+    async def permitted(self, job_id: str) -> Job:
+        """A job whose permission was handed out. Raises Declined for another one."""
+
+        def is_permitted(job: Job) -> bool:
             return job.grant is not None and job.runner is not None
 
         await self.find(job_id)
-        job = await self.until(job_id, permitted, time.monotonic() + BEHIND_SEC_MAX)
-        if not permitted(job):
+        job = await self.until(job_id, is_permitted, time.monotonic() + BEHIND_SEC_MAX)
+        if not is_permitted(job):
             raise Declined("not_permitted", "you have no permission to run this job; report only what was `permitted`")
+        return job
+
+    async def report(
+        self,
+        job_id: str,
+        content: bytes,
+        *,
+        succeeded: bool,
+        interrupted: bool = False,
+        size_bytes: int = 0,
+        review: DoorReview | None = None,
+    ) -> Job:
+        """Hand in the JSON that a job returned; only the first counts. Raises Declined without a permission.
+
+        If the content is a summary, ``size_bytes`` is the size of the whole output, and ``review`` that of its text.
+        """
+        job = await self.permitted(job_id)
         if not job.accepts_report(_now_ms()):
             return job
         (grant, record), events = _granted(job), self._events(job.runner or "")
-        is_error = not succeeded and len(content) <= ERROR_CHARS_MAX  # a worker does not count such a text either
+        # A worker does not count the text of an error either.
+        is_error = not succeeded and max(len(content), size_bytes) <= ERROR_CHARS_MAX
         terms = Terms(output_bytes_max=None if is_error else json.loads(grant.constraints).get(OUTPUT))
-        done = await self.in_thread(returned, grant, content, terms)
-        # An output that is only too large for the log is no failure: a model would repeat the call.
-        done = msgspec.structs.replace(done, succeeded=succeeded and not done.breaches, interrupted=interrupted)
+        done = await self.in_thread(returned, grant, content, terms, size_bytes)
+        if done.succeeded:
+            done = msgspec.structs.replace(done, succeeded=succeeded, interrupted=interrupted, door_review=review)
         breaches = [events.breached(grant, 1, breach, record.headers) for breach in done.breaches]
         outs = await self.in_thread(events.output, done, record.headers, [each.constraint for each in done.breaches])
         return await self._tell_outputs(job, *breaches, *outs)
@@ -268,7 +296,7 @@ class Delegate:
         question = (await self.find(job_id)).fold.question
         if question is None:
             raise Declined("no_question", "no reviewer waits for an answer about this job; see `reviewer_question`")
-        whose = self._signer, self._tenant, self.agent_id
+        whose = self._signer, self.tenant, self.agent_id
         event = await self.in_thread(build_answer, *whose, question, answer, keys=self._keys, now_ms=_now_ms())
         record_id = derived_id("answer", self.agent_id, question.question_id)
         return await self._tell_gate(job_id, event, record_id, lambda job: job.fold.question != question)
@@ -278,7 +306,7 @@ class Delegate:
         return await self.in_thread(lambda: job.fold.outcome) if job.phase == "ended" else None
 
     def _events(self, runner: str) -> WorkerEvents:
-        events = WorkerEvents(self._backend.codec, runner, self._keys, self._tenant)
+        events = WorkerEvents(self._backend.codec, runner, self._keys, self.tenant)
         events.signed_by(self._backend.pool_signer, _now_ms)
         return events
 

@@ -65,6 +65,7 @@ class Job:
         self.grant_record: Record | None = None
         self.runner: str | None = None
         self.succeeded: bool | None = None
+        self.result: Result | None = None
         self.phase: Phase = "queued"
         self._granted: Granted | None = None
         current = _without_revised_end(_current(list(entries)))
@@ -116,7 +117,7 @@ class Job:
             elif isinstance(event, Quarantined):
                 phase, self.succeeded = "output_held", event.succeeded
             elif isinstance(event, Result):
-                self.succeeded = event.succeeded
+                self.succeeded, self.result = event.succeeded, event
                 phase = "ended" if event.output is not None or self.closed else "output_held"
         if self.phase != "ended":
             self.phase = phase or ("queued" if self.grant is None else "ready")

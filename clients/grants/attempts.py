@@ -26,6 +26,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError, Unavailable
 from sluicegate.schemas.events import (
     Breached,
+    DoorReview,
     Ended,
     EndWord,
     Event,
@@ -72,6 +73,7 @@ class Finished(msgspec.Struct, frozen=True, kw_only=True):
     interrupted: bool = False
     overran: bool = False
     breaches: tuple[Breach, ...] = ()
+    door_review: DoorReview | None = None
 
     @property
     def word(self) -> EndWord:
@@ -117,19 +119,22 @@ def _overran(grant: Grant, ending: Ending, terms: Terms) -> Finished:
     return _failure(grant, "Overran", message, detail, overran=True, breaches=(breach,))
 
 
-def returned(grant: Grant, content: bytes, terms: Terms) -> Finished:
-    """The outcome of a job that returned this JSON: a failure if it is invalid or too large."""
+def returned(grant: Grant, content: bytes, terms: Terms, size_bytes: int = 0) -> Finished:
+    """The outcome of a job that returned this JSON: a failure if it is invalid or too large.
+
+    ``size_bytes`` is the size of the whole output, if the content has only a summary of a part of it.
+    """
     try:
         content = json_bytes(content)
     except BadPayload as error:
         return _failure(grant, "BadOutput", f"the handler returned {error}")
-    most = OUTPUT_BYTES_MAX if terms.output_bytes_max is None else min(terms.output_bytes_max, OUTPUT_BYTES_MAX)
-    if len(content) > most:
-        message = (
-            f"the handler returned {len(content)} bytes, more than {most}; store the data elsewhere and return a link"
-        )
-        breach = () if most == OUTPUT_BYTES_MAX else (Breach(OUTPUT, message, prevented=True),)
-        return _failure(grant, "OutputTooLarge", message, breaches=breach)
+    size, granted = max(len(content), size_bytes), terms.output_bytes_max
+    is_breach = granted is not None and size > granted
+    if is_breach or len(content) > OUTPUT_BYTES_MAX:
+        most = granted if is_breach else OUTPUT_BYTES_MAX
+        message = f"the handler returned {size} bytes, more than {most}; store the data elsewhere and return a link"
+        breaches = (Breach(OUTPUT, message, prevented=True),) if is_breach else ()
+        return _failure(grant, "OutputTooLarge", message, breaches=breaches)
     return Finished(grant=grant, succeeded=True, content=content)
 
 
@@ -367,6 +372,7 @@ class WorkerEvents:
             output_hash=hashlib.sha256(done.content).hexdigest(),
             output_size_bytes=len(done.content),
             breached=list(broken),
+            door_review=done.door_review,
         )
         return [out] if done.succeeded else [out, self.ended(grant, done.word, done.detail, headers)]
 

@@ -58,6 +58,7 @@ def build_intent(
     parents: Sequence[str] = (),
     run_id: str | None = None,
     plan_hash: str | None = None,
+    tool_hash: str | None = None,
 ) -> Intent:
     """The intent for a job. The same arguments give the same bytes and hash. Raises BadInput, BadPayload."""
     if isinstance(risk_tags, str) or isinstance(parents, str):
@@ -101,6 +102,7 @@ def build_intent(
         ask=ask,
         correlation_id=correlation_id,
         tenant=tenant,
+        tool_hash=tool_hash,
     )
     _check_spelling(intent)  # before a key is asked for
     sealed = ring.seal(content, salt, key_id, job_id)

@@ -229,12 +229,18 @@ def _whole_layer(
     if not old:
         count = sum(len(rules.rules) for rules in news)
         words = f"{count} rule{'s' * (count != 1)}, {'enforced' if acts else 'only observed'}"
-        yield Change(LAYERS, f"{place} is new: {words}", acts and comes)
+        observed_topics = None if acts else new.get("observed_topics")
+        words += f"; {quoted(observed_topics)} run unless an enforced rule applies" if observed_topics else ""
+        yield Change(LAYERS, f"{place} is new: {words}", (acts and comes) or bool(observed_topics))
     elif not new:
         count = sum(len(rules.rules) for rules in olds)
         yield Change(LAYERS, f"{place} was removed, with {count} rule{'s' * (count != 1)}", acts and goes)
     elif modes[0] != modes[1]:
-        yield mode_change(place, modes[1], LAYERS, wider=comes if modes[1] == "enforce" else goes)
+        if modes[1] == "enforce":  # its topics had the default, or ran freely
+            wider = comes and not old.get("observed_topics")
+        else:
+            wider = goes or bool(new.get("observed_topics"))
+        yield mode_change(place, modes[1], LAYERS, wider=wider)
     return acts
 
 

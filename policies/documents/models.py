@@ -6,6 +6,7 @@ checks what involves several fields.
 
 from __future__ import annotations
 
+import json
 from pathlib import PurePosixPath
 from typing import Annotated, Any, Final, Literal, Self
 
@@ -100,6 +101,8 @@ class RulesDocument(Strict):
 
     version: Version | None = None
     mode: Mode = "enforce"
+    observed_topics: Patterns | None = None
+    """While this layer observes, these topics run as without a gate, unless something else that is enforced applies."""
     rules: Annotated[list[Rule], Field(min_length=1)]
 
 
@@ -272,6 +275,8 @@ class ActionEntry(Strict):
     audience: Literal["customer", "internal", "agent"] | None = None
     phrases: bool | None = None
     payload_schema: dict[str, Any] | None = None
+    tool_definition: str | None = None
+    """The MCP tool as it was allowed, as a text of JSON. A call under another definition waits for a person."""
     retry_identity: Paths | None = None
     target: Path | None = None
 
@@ -279,6 +284,16 @@ class ActionEntry(Strict):
     def _has_one_runner(self) -> Self:
         if self.pool == AGENT_POOL or (self.pool and self.run_by == "agent"):
             raise Refused("what an agent runs itself has no pool of workers", "write `run_by: agent` without `pool`")
+        return self
+
+    @model_validator(mode="after")
+    def _has_readable_definition(self) -> Self:
+        try:
+            is_readable = self.tool_definition is None or isinstance(json.loads(self.tool_definition), dict)
+        except (ValueError, RecursionError):
+            is_readable = False
+        if not is_readable:
+            raise Refused("`tool_definition` is not a JSON object", "let `sluicegate policy draft` write this entry")
         return self
 
     @model_validator(mode="after")

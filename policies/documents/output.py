@@ -13,7 +13,7 @@ from pydantic import Field
 from sluicegate.policies.parsing.fields import Name, Patterns, RuleId, Text, Version
 from sluicegate.policies.parsing.places import is_name, place_steps, plain_key
 from sluicegate.schemas.files.models import Strict
-from sluicegate.schemas.files.names import CLASS, DETECTOR, FACT, KEYWORD
+from sluicegate.schemas.files.names import CLASS, DETECTOR, FACT, KEYWORD, MEDIA_TYPE
 from sluicegate.schemas.payload import DEPTH_MAX
 
 AudienceWord = Literal["customer", "internal", "agent"]
@@ -51,14 +51,14 @@ KEYWORDS_MAX: Final = 64
 PHRASES_MAX: Final = 500
 """How many phrases one class may have."""
 PHRASE_CHARS_MAX: Final = 200
-BYTES_MAX: Final = 16 * 1024 * 1024
-"""The largest output that a document may allow, because no scan takes more."""
-BYTES_MAX_DEFAULT: Final = 1024 * 1024
+BYTES_MAX: Final = 64 * 1024 * 1024
+"""The largest output that a document may allow, because no scan takes more. It is also the default."""
 TENANT_PREFIX: Final = "tenant-identifier-"
 PHRASE_PREFIX: Final = "phrases-"
 """The ids of the detectors for `tenants.identifiers` and for `phrases` begin with these."""
 
 ClassName = Annotated[str, Field(pattern=FACT)]
+MediaType = Annotated[str, Field(pattern=MEDIA_TYPE)]
 FieldName = Annotated[str, Field(min_length=1, max_length=200)]
 FieldNames = Annotated[list[FieldName], Field(min_length=1, max_length=NAMES_MAX)]
 Phrases = Annotated[
@@ -89,6 +89,7 @@ class OutputBody(Strict):
     detect: dict[ClassName, ActionWord] = {}
     limits: OutputLimits = OutputLimits()
     quarantine: Text | None = None
+    quarantine_types: Annotated[list[MediaType], Field(min_length=1, max_length=NAMES_MAX)] | None = None
 
 
 class OutputRule(OutputBody):

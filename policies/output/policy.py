@@ -14,7 +14,7 @@ import re2
 
 from sluicegate.policies.documents.output import (
     AUDIENCES,
-    BYTES_MAX_DEFAULT,
+    BYTES_MAX,
     FOREIGN_TENANT,
     NOT_FOR_CUSTOMERS,
     NOT_FOR_READER,
@@ -43,7 +43,7 @@ PHRASES_CHARS_MAX: Final = 900
 class Limits(msgspec.Struct, frozen=True):
     """Limits for an output: its size in bytes, its depth, and the type of its root."""
 
-    bytes_max: int = BYTES_MAX_DEFAULT
+    bytes_max: int = BYTES_MAX
     depth_max: int = DEPTH_MAX
     types: tuple[str, ...] = get_args(TypeWord)
 
@@ -69,6 +69,7 @@ class CompiledRule(msgspec.Struct, frozen=True):
     paths: tuple[tuple[tuple[str, ...], str], ...]
     actions: Mapping[str, ActionWord]
     quarantine: str | None
+    quarantine_types: tuple[Glob, ...] = ()
 
     def action(self, klass: str) -> ActionWord:
         """What to do with findings of a class. Unknown classes are redacted."""
@@ -141,6 +142,7 @@ class OutputPolicy:
             paths=tuple(paths),
             actions=actions | body.detect,
             quarantine=body.quarantine,
+            quarantine_types=tuple(map(Glob, body.quarantine_types or ())),
         )
         self._compiled[name, audience] = compiled
         return compiled

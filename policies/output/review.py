@@ -12,10 +12,12 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.policies.documents.output import FOREIGN_TENANT, AudienceWord
+from sluicegate.policies.output.binary import media_type_of
+from sluicegate.policies.output.marks import new_contexts
 from sluicegate.policies.output.policy import CompiledRule, OutputPolicy
 from sluicegate.policies.output.redaction import HELD, REDACTED, REMOVED, REPLACED, Span, Working
 from sluicegate.policies.output.scan import Finding, scan
-from sluicegate.policies.parsing.places import ROOT, Place, place_text, plain_key
+from sluicegate.policies.parsing.places import ROOT, Place, place_text, plain_key, strings_in
 from sluicegate.schemas.errors import BadPayload
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.records import RedactionDetail, SafetyWord
@@ -47,6 +49,8 @@ class Review(msgspec.Struct, frozen=True):
     ``document`` is the JSON that may be returned: the original bytes for ALLOW, None for QUARANTINE. ``redacted`` is
     the document that a person may release after a quarantine, with ``redacted_details``; None when no clean document
     could be made. ``classes`` lists all findings, including allowed ones. ``reason`` has no content of the output.
+    ``mark_contexts`` are those of the marks in the redacted document; see `marks`. In observe mode the decision is
+    ALLOW, and ``observed`` is the review that would have applied.
     """
 
     decision: SafetyWord
@@ -57,6 +61,8 @@ class Review(msgspec.Struct, frozen=True):
     redacted_details: tuple[RedactionDetail, ...] = ()
     classes: tuple[str, ...] = ()
     reason: str = ""
+    mark_contexts: tuple[int, ...] = ()
+    observed: Review | None = None
 
 
 class _Held(Exception):
@@ -129,6 +135,14 @@ class _Reviewing:
             field = self._field(place)
             field.removed = True
             field.reasons[reason] = None
+        for place, text in strings_in(original) if self.rule.quarantine_types else ():
+            media_type = media_type_of(text)
+            if held := next(
+                (each for each in self.rule.quarantine_types if media_type and each.matches(media_type)), None
+            ):
+                working = working or Working(self.content)
+                self._field(place).held[f"A part of type {held.pattern}"] = None
+                working.replace(place, None)
         foreign = [
             finding
             for finding in walked.foreign
@@ -152,7 +166,8 @@ class _Reviewing:
         walked = self._walked(again)
         if walked.removals or self._acting(again, walked.foreign):
             raise _Held(NOT_CLEAN)
-        return self._outcome(self._in_order(original), written)
+        outcome = self._outcome(self._in_order(original), written)
+        return msgspec.structs.replace(outcome, mark_contexts=new_contexts(original, again))
 
     def _parsed(self, content: bytes) -> Any:
         limits = self.rule.limits

@@ -9,8 +9,8 @@ from __future__ import annotations
 import json
 import re
 import unicodedata
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
 
 ROOT: Final = "$"
 PLACE_CHARS_MAX: Final = 400
@@ -24,6 +24,15 @@ _PLAIN: Final = re.compile(r"[\w-]+")
 _STEP: Final = re.compile(
     r'(?:^|\.)(?P<key>[\w-]+)|\[(?P<index>0|[1-9][0-9]{0,8})\]|\[(?P<quoted>"(?:[^"\\]|\\.)*")\]', re.DOTALL
 )
+
+
+def strings_in(value: Any, place: Place = ()) -> Iterator[tuple[Place, str]]:
+    """Each string of a parsed document with its place; keys are left out."""
+    if isinstance(value, str):
+        yield place, value
+    elif isinstance(value, dict | list):
+        for step, part in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from strings_in(part, (*place, step))
 
 
 def place_text(place: Sequence[str | int]) -> str:

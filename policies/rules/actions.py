@@ -23,6 +23,8 @@ DEFAULT_POOL: Final = "default"
 ACTIONS_MAX: Final = 4_096
 """How many topics are cached."""
 
+OBSERVABLE: Final = ("payload_schema", "audience", "tool_definition")
+
 _NO_VALUE: Final = "\x00"
 
 Steps = tuple[str | int, ...]
@@ -55,6 +57,12 @@ class Action(msgspec.Struct, frozen=True):
     target: Steps | None = None
     title: TitleTemplate | None = None
     failures_count: bool = True
+    only_reads: bool = False
+    tool_definition: str | None = None
+    is_observed: bool = False
+    """Whether a layer in observe mode lists the topic in `observed_topics`."""
+    observed_fields: frozenset[str] = frozenset()
+    """Which of `OBSERVABLE` are only recorded then. What an entry says of other topics too stays enforced."""
 
     def fault(self, payload: Any) -> str | None:
         """Where the payload breaks the topic's schema, or None."""
@@ -73,9 +81,10 @@ class Action(msgspec.Struct, frozen=True):
 
 
 class Actions:
-    """The actions of one bundle, by topic."""
+    """The actions of one bundle, by topic. ``observed_topics`` are the patterns of all layers in observe mode."""
 
-    def __init__(self, document: ActionsDocument) -> None:
+    def __init__(self, document: ActionsDocument, observed_topics: Sequence[str] = ()) -> None:
+        self._observed = tuple(map(Glob, observed_topics))
         self._entries = [(tuple(map(Glob, entry.topics)), entry) for entry in document.actions]
         self._known: dict[str, Action] = {}
         self.pools: tuple[str, ...] = tuple(
@@ -86,6 +95,15 @@ class Actions:
         """The action of a topic, or the defaults when no entry matches."""
         found = self._known.get(topic)
         return found if found is not None else remember(self._known, topic, self._find(topic), ACTIONS_MAX)
+
+    def _are_observed(self, *topics: str) -> bool:
+        return all(any(glob.matches(topic) for glob in self._observed) for topic in topics)
+
+    def _observed_fields(self, topic: str, entries: Sequence[ActionEntry]) -> frozenset[str]:
+        givers = {name: [entry for entry in entries if getattr(entry, name) is not None] for name in OBSERVABLE}
+        return frozenset(
+            name for name, found in givers.items() if self._are_observed(topic, *(found[0].topics if found else ()))
+        )
 
     def _find(self, topic: str) -> Action:
         fitting = [entry for globs, entry in self._entries if any(glob.matches(topic) for glob in globs)]
@@ -106,6 +124,10 @@ class Actions:
         return Action(
             risk_tags=tuple(sorted(tags)),
             failures_count=not only_reads if failures_count is None else failures_count,
+            only_reads=only_reads,
+            tool_definition=_first(fitting, "tool_definition"),
+            is_observed=self._are_observed(topic),
+            observed_fields=self._observed_fields(topic, fitting),
             pool=pool,
             retry_safe=_first(fitting, "retry") == "safe",
             category=_first(fitting, "category"),

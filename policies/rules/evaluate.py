@@ -46,7 +46,9 @@ ERROR_CHARS_MAX: Final = 200
 class Subject(msgspec.Struct, frozen=True):
     """What is judged. A fact with the value None is declared but missing; a fact that is not listed is not declared.
 
-    ``fault`` says how the payload breaks the schema of its action. Such a payload is always denied.
+    ``fault`` says how the payload breaks the schema of its action. Such a payload is always denied, and so is one
+    that ``writes_mark`` back which review has made. ``changed_tool`` is the hash of the tool's definition if that is
+    not the recorded one.
     """
 
     topic: str
@@ -56,6 +58,8 @@ class Subject(msgspec.Struct, frozen=True):
     facts: Mapping[str, FactValue] = {}
     level: int = 0
     fault: str | None = None
+    writes_mark: bool = False
+    changed_tool: str | None = None
 
 
 class Judgement(msgspec.Struct, frozen=True):

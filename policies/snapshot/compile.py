@@ -13,7 +13,8 @@ import rfc8785
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ReviewerEntry
 from sluicegate.policies.documents.login import PageEntry
-from sluicegate.policies.output.policy import OutputPolicy
+from sluicegate.policies.output.policy import OutputPolicy, audience_of
+from sluicegate.policies.output.review import Review, review
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.people.requests import RequestPolicy
@@ -43,9 +44,12 @@ AUTONOMY: Final = "autonomy"
 MODE_LAYER: Final = "mode"
 ACTIONS_LAYER: Final = "actions"
 PAYLOAD_SCHEMA: Final = "payload-schema"
+"""The name of the rule that denies a payload which breaks its schema."""
 SCHEMA_SAID: Final = "the payload does not match its schema in actions.yaml: "
 """How the reason of such a denial begins."""
-"""The name of the rule that denies a payload which breaks its schema."""
+REDACTION_MARK: Final = "redaction-mark"
+"""The name of the rule that denies a payload with a mark of output review."""
+TOOL_CHANGED: Final = "tool-changed"
 DEFAULT_CLASS: Final = "default"
 WORKFLOWS_OWNER: Final = "workflows"
 """The owner of workflows that are not in `agents.yaml`. It is not a person, so everybody may approve for them."""
@@ -107,7 +111,8 @@ class CompiledPolicy:
         """The settings of requests."""
         self.sign_off: docs.SignOff | None = settings.sign_off
         self.break_glass: docs.BreakGlass | None = settings.break_glass
-        self._actions = Actions(bundle.actions)
+        observing = [layer.document for layer in bundle.layers.values() if layer.document.mode == OBSERVE]
+        self._actions = Actions(bundle.actions, [topic for each in observing for topic in each.observed_topics or ()])
         self.pools: tuple[str, ...] = self._actions.pools
         self._classes = settings.classes
         self._observes = settings.mode == OBSERVE
@@ -136,8 +141,18 @@ class CompiledPolicy:
 
     def judge(self, subject: Subject) -> Judgement:
         """The judgement of a subject. Do not change it: equal subjects may share it."""
-        if subject.fault is not None:
-            return self._acting(subject, _denied(subject.fault))
+        judgement = self._judge_by_rules(subject)
+        if subject.fault is None and subject.changed_tool is None and not subject.writes_mark:
+            return judgement
+        for rule, is_observed in _checks_that_apply(subject, self.action(subject.topic)):
+            whole = _with_rule(judgement.observed or judgement, rule)
+            if is_observed or self.only_observed(subject.agent_class):
+                judgement = msgspec.structs.replace(judgement, observed=whole)
+            else:
+                judgement = msgspec.structs.replace(_with_rule(judgement, rule), observed=judgement.observed and whole)
+        return judgement
+
+    def _judge_by_rules(self, subject: Subject) -> Judgement:
         level = subject.level if self._levels is not None else 0
         signature = (subject.topic, subject.risk_tags, level, subject.agent_class if self._classes else "")
         known = self._settled.get(signature)
@@ -154,6 +169,16 @@ class CompiledPolicy:
     def action(self, topic: str) -> Action:
         """The action of a topic, or the defaults when `actions.yaml` has none."""
         return self._actions.of(topic)
+
+    def review_output(self, content: bytes, topic: str, tenant: str) -> Review:
+        """What review decides about the JSON that a job has returned, if it is enforced. Raises nothing."""
+        audience = audience_of(self.action(topic).audience)
+        return review(content, topic=topic, audience=audience, tenant=tenant, policy=self.output_policy)
+
+    def observes_review(self, topic: str, agent_id: str) -> bool:
+        """Whether review only records. `observed_topics` does not turn off a folder's own `output-policy.yaml`."""
+        by_layer = self._output_document is None and "audience" in self.action(topic).observed_fields
+        return by_layer or self.only_observed(self.class_of(agent_id))
 
     @cached_property
     def output_policy(self) -> OutputPolicy:
@@ -274,10 +299,11 @@ class CompiledPolicy:
                     acting.append(residue)
         if self._levels is not None and level not in self._levels:
             errors = (RuleError(layer=AUTONOMY, id=f"level_{level}", error=_NO_LEVEL),)
-        types = self.constraint_types
+        types, is_observed = self.constraint_types, self.action(subject.topic).is_observed
+        default = ResidualRule(_OBSERVED, RANKS["ALLOW"], (), {}) if is_observed else self._default
         return _Settled(
             Residue(tuple(whole), self._default, types, errors),
-            None if len(acting) == len(whole) else Residue(tuple(acting), self._default, types, errors),
+            Residue(tuple(acting), default, types, errors) if is_observed or len(acting) < len(whole) else None,
         )
 
     def _layers_at(self, level: int) -> Iterator[_Layer]:
@@ -397,11 +423,36 @@ def _own_rule(layer: str, name: str, word: DecisionWord, reason: str) -> RuleRef
 _OBSERVED: Final = _own_rule(MODE_LAYER, OBSERVE, "ALLOW", "policy is only observed here")
 
 
-def _denied(fault: str) -> Judgement:
-    """The denial of a payload that breaks its schema."""
-    reason = f"{SCHEMA_SAID}{fault}"
-    ref = _own_rule(ACTIONS_LAYER, PAYLOAD_SCHEMA, "DENY", reason)
-    return Judgement(decision="DENY", rules=(ref,), constraints={}, missing=(), errors=(), reason=reason)
+def _checks_that_apply(subject: Subject, action: Action) -> Iterator[tuple[RuleRef, bool]]:
+    """The built-in rules that match, each with whether it is only observed for this topic."""
+    if subject.changed_tool is not None:
+        reason = "The tool's definition has changed since it was allowed; `tool_changed` in the context shows how"
+        rule = _own_rule(ACTIONS_LAYER, TOOL_CHANGED, "REQUIRE_APPROVAL", reason)
+        # With the hash, an approval that also covers later calls ends at the next change.
+        rule.content_hash = subject.changed_tool
+        yield rule, "tool_definition" in action.observed_fields
+    if subject.writes_mark:
+        reason = (
+            "the payload has a mark that output review put in place of a value; writing it would destroy that value"
+        )
+        yield _own_rule(ACTIONS_LAYER, REDACTION_MARK, "DENY", reason), action.is_observed
+    if subject.fault is not None:
+        rule = _own_rule(ACTIONS_LAYER, PAYLOAD_SCHEMA, "DENY", f"{SCHEMA_SAID}{subject.fault}")
+        yield rule, "payload_schema" in action.observed_fields
+
+
+def _with_rule(judgement: Judgement, rule: RuleRef) -> Judgement:
+    """A judgement with one more built-in rule. A payload that breaks its schema is denied for that alone."""
+    reason = rule.reason or ""
+    if judgement.decision == "DENY" and rule.id != PAYLOAD_SCHEMA:
+        return judgement
+    if rule.decision == "DENY":
+        return Judgement(decision="DENY", rules=(rule,), constraints={}, missing=(), errors=(), reason=reason)
+    if judgement.decision == rule.decision:
+        return msgspec.structs.replace(
+            judgement, rules=(rule, *judgement.rules), reason=f"{reason}; {judgement.reason}"
+        )
+    return msgspec.structs.replace(judgement, decision=rule.decision, rules=(rule,), reason=reason)
 
 
 def _no_level(level: int, *, observed: bool) -> _Layer:

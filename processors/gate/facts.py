@@ -16,6 +16,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
+from sluicegate.policies.output.marks import CONTEXTS_MAX, has_mark
 from sluicegate.policies.rules.actions import Action
 from sluicegate.policies.rules.anomaly import Sketch, bins_of, score
 from sluicegate.policies.rules.evaluate import FactValue, Subject
@@ -27,6 +28,8 @@ from sluicegate.processors.gate.others import facts_of_others
 from sluicegate.processors.gate.state import Counted, GateCard, Profile, Tries
 from sluicegate.processors.turn.turn import Turn
 from sluicegate.schemas.events import Fact, Intent
+from sluicegate.schemas.files.tool_definitions import definition_hash
+from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.paths import MISSING, read_path
 
 WINDOWS_MAX: Final = 64
@@ -37,6 +40,9 @@ RATE_MS: Final = 600_000
 """The time span over which an agent's rate is measured."""
 PROFILE_REMEMBERED_MS: Final = 90 * 86_400_000
 """After this time without a result, a topic counts as new for the agent."""
+MARKS_REMEMBERED_MS: Final = 7 * 86_400_000
+"""How long an agent may still have a redacted output in its conversation."""
+MARKS: Final = "marks"
 TRIES: Final = "tries"
 TOPICS: Final = "topics"
 S = TypeVar("S", bound=msgspec.Struct)
@@ -53,6 +59,13 @@ class Memory(Protocol):
         """Write an entry that is deleted after its ``forget_at_ms``."""
 
 
+class Marks(msgspec.Struct):
+    """The contexts of the redaction marks that an agent was given last, each with the time when it is forgotten."""
+
+    until_ms: dict[int, int]
+    forget_at_ms: int
+
+
 class Past(msgspec.Struct, frozen=True):
     """An agent's history at the time of an input, and the policy whose rules use it."""
 
@@ -67,6 +80,11 @@ class Past(msgspec.Struct, frozen=True):
         """What is normal for the agent on a topic; None before its first result and after 90 days without one."""
         found = self.memory.get(_profile_name(topic), Profile)
         return None if found is None or found.forget_at_ms <= self.at_ms else found
+
+    def mark_contexts(self) -> dict[int, int]:
+        """The contexts that are still remembered, as in `Marks`."""
+        marks = self.memory.get(MARKS, Marks)
+        return {} if marks is None else {context: end for context, end in marks.until_ms.items() if end > self.at_ms}
 
     # Only these methods read the payload. `verify` overrides them for an erased one.
 
@@ -97,7 +115,7 @@ class Past(msgspec.Struct, frozen=True):
 
     def subject(self, intent: Intent, payload: Any, declared: FactValues, computed: dict[str, FactValue]) -> Subject:
         """What policy judges: topic, tags, facts and level."""
-        return subject_of(
+        subject = subject_of(
             self.policy,
             topic=intent.topic,
             agent_id=intent.agent_id,
@@ -108,6 +126,13 @@ class Past(msgspec.Struct, frozen=True):
             declared=declared,
             computed=computed,
         )
+        action = self.policy.action(intent.topic)
+        # A workflow passes on what its author chose, and has no model that could edit around a mark.
+        may_write = not action.only_reads and not intent.agent_id.startswith(WORKFLOW)
+        writes_mark = may_write and has_mark(payload, self.mark_contexts)
+        recorded, current = action.tool_definition, intent.tool_hash
+        has_changed = recorded is not None and current not in (None, definition_hash(recorded))
+        return msgspec.structs.replace(subject, writes_mark=writes_mark, changed_tool=current if has_changed else None)
 
 
 class Computed(msgspec.Struct, frozen=True):
@@ -165,6 +190,15 @@ def learn(past: Past, topic: str, job: Counted, *, clean: bool, succeeded: bool)
         profile.sketch = sketch.to_bytes()
     profile.forget_at_ms = past.at_ms + PROFILE_REMEMBERED_MS
     past.memory.keep(_profile_name(topic), profile, queue=TOPICS, new=known is None)
+
+
+def remember_marks(past: Past, contexts: Iterable[int]) -> None:
+    """Remember the redaction marks of a result, so that the agent does not write them back."""
+    until_ms = past.at_ms + MARKS_REMEMBERED_MS
+    if given := dict.fromkeys(contexts, until_ms):
+        latest = sorted((past.mark_contexts() | given).items(), key=lambda pair: (pair[1], pair[0]))[-CONTEXTS_MAX:]
+        is_new = past.memory.get(MARKS, Marks) is None
+        past.memory.keep(MARKS, Marks(dict(latest), until_ms), queue=MARKS, new=is_new)
 
 
 def payload_of(turn: Turn, intent: Intent) -> Any:

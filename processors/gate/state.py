@@ -280,6 +280,7 @@ def grant(turn: Turn, intent: Intent, job: Job) -> None:
         granted_seq=granted.seq,
         control_offset=turn.control.offset,
         on_behalf_of=intent.on_behalf_of,
+        context=intent.context if job.by_agent else None,
     )
     turn.send(f"job.grants.{action.pool}", intent.job_id, record, job.grant_id)
 

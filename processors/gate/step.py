@@ -11,7 +11,7 @@ from typing import Any, Final
 from sluicegate.policies.rules.intents import CHARS_MAX
 from sluicegate.processors.gate import audits, others, trust, unreported
 from sluicegate.processors.gate.edits import edited
-from sluicegate.processors.gate.facts import learn, past_of
+from sluicegate.processors.gate.facts import learn, past_of, remember_marks
 from sluicegate.processors.gate.judge import close_erased, intent_of, judge, paused, permit, revoked
 from sluicegate.processors.gate.limits import INCIDENT_CODES, content_fault, limit_fault, rate_fault, sender_refused
 from sluicegate.processors.gate.permits import keep
@@ -246,6 +246,7 @@ def on_result(turn: Turn, event: Result) -> None:
         turn.note("result", "not the current attempt", event.job_id, event.agent_id)
         return
     learn(past_of(turn), event.topic, job, clean=event.output_safety_decision in CLEAN, succeeded=event.succeeded)
+    remember_marks(past_of(turn), event.mark_contexts)
     turn.card.reports += job.by_agent
     counts_as = _score(turn, event, job)
     intent = intent_of(turn, job)

@@ -53,6 +53,7 @@ class Kept(msgspec.Struct, kw_only=True):
     redacted_details: list[RedactionDetail]
     reason: str
     interrupted: bool = False
+    mark_contexts: list[int] = []
 
 
 class KeptOutput(msgspec.Struct):
@@ -95,6 +96,8 @@ def on_output(turn: Turn, event: Output, attempt: Attempt) -> None:
     else:
         over(turn, event.job_id, attempt)
         fields = _reviewed_fields(turn, event, attempt, found.review) | {"interrupted": event.interrupted}
+        if (observed := found.review.observed) is not None:
+            fields |= {"observed_decision": observed.decision, "observed_details": list(observed.details)}
         reason = found.review.reason if found.leaves is None else None
         turn.journal(Result, **fields, output=found.leaves, result_hash=found.result_hash, reason=reason)
 
@@ -115,6 +118,7 @@ def _reviewed_fields(turn: Turn, event: Output, attempt: Attempt, found: Review)
         "run_id": attempt.run_id,
         "correlation_id": attempt.correlation_id,
         "classes": list(found.classes),
+        "mark_contexts": list(found.mark_contexts),
     }
 
 
@@ -136,6 +140,7 @@ def _hold(turn: Turn, event: Output, attempt: Attempt, found: Reviewed) -> None:
         redacted_details=list(told.redacted_details),
         reason=told.reason,
         interrupted=event.interrupted,
+        mark_contexts=list(told.mark_contexts),
     )
     attempt.phase = "held"
     runs_no_more(turn, job_id)
@@ -241,6 +246,7 @@ def on_resolution(turn: Turn, event: Resolution) -> None:
         run_id=attempt.run_id,
         correlation_id=attempt.correlation_id,
         classes=kept.classes,
+        mark_contexts=kept.mark_contexts if decision == "REDACT" else [],
         reason=reason,
         request_id=event.request_id,
         choice=choice,

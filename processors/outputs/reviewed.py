@@ -7,15 +7,14 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.policies.output.policy import audience_of
 from sluicegate.policies.output.redaction import HELD
-from sluicegate.policies.output.review import Review, review
+from sluicegate.policies.output.review import Review
 from sluicegate.policies.parsing.places import ROOT
 from sluicegate.processors.outputs.state import BREACH, Attempt
 from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED, Turn
 from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import Output, RedactionDetail, Sealed
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import AGENT_POOL, derived_id
 from sluicegate.schemas.key_ids import parse_key_id, quarantine_key
 from sluicegate.schemas.payload import NONE, SALT_BYTES
 
@@ -63,7 +62,7 @@ def review_content(turn: Turn, event: Output, attempt: Attempt, broken: list[str
         return "malformed", str(error)
     if hashlib.sha256(content).hexdigest() != event.output_hash or len(content) != event.output_size_bytes:
         return "hash_mismatch", "the output does not match its hash or size"
-    found = held_if_broken(_review(turn, content, attempt), broken)
+    found = held_if_broken(_review(turn, event, content, attempt), broken)
     if found.decision != "QUARANTINE":
         document = found.document or b""
         leaves = event.output if document == content else sealed_here(turn, event, document)
@@ -75,11 +74,25 @@ def review_content(turn: Turn, event: Output, attempt: Attempt, broken: list[str
     return Reviewed(found, raw=raw, redacted=redacted, shown=shown)
 
 
-def _review(turn: Turn, content: bytes, attempt: Attempt) -> Review:
-    policy = turn.control.policy
-    audience = audience_of(policy.action(attempt.topic).audience)
-    tenant = turn.control.tenant
-    return review(content, topic=attempt.topic, audience=audience, tenant=tenant, policy=policy.output_policy)
+def _review(turn: Turn, event: Output, content: bytes, attempt: Attempt) -> Review:
+    policy, by_door = turn.control.policy, event.door_review
+    if by_door is None or attempt.pool != AGENT_POOL:  # a worker's word about its own output counts for nothing
+        found = policy.review_output(content, attempt.topic, turn.control.tenant)
+    else:
+        found = Review(
+            decision=by_door.decision,
+            rule=by_door.rule,
+            details=tuple(by_door.details),
+            document=None if by_door.decision == "QUARANTINE" else content,
+            redacted=None if by_door.redacted_details is None else content,
+            redacted_details=tuple(by_door.redacted_details or ()),
+            classes=tuple(by_door.classes),
+            reason=by_door.reason,
+            mark_contexts=tuple(by_door.mark_contexts),
+        )
+    if policy.observes_review(attempt.topic, event.agent_id):
+        return Review(decision="ALLOW", rule=found.rule, document=content, classes=found.classes, observed=found)
+    return found
 
 
 def held_if_broken(found: Review, breached: list[str]) -> Review:

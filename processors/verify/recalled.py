@@ -18,7 +18,7 @@ from sluicegate.policies.documents.definition import Branch, Step, Unclear
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.rules.actions import Action
 from sluicegate.policies.rules.evaluate import FactValue, Judgement, Subject
-from sluicegate.policies.snapshot.compile import ACTIONS_LAYER, SCHEMA_SAID
+from sluicegate.policies.snapshot.compile import ACTIONS_LAYER, PAYLOAD_SCHEMA, REDACTION_MARK, SCHEMA_SAID
 from sluicegate.policies.workflows.course import Course
 from sluicegate.policies.workflows.run import Run
 from sluicegate.policies.workflows.steps import Names
@@ -223,7 +223,11 @@ class Recalled:
             redacted_details=() if asked is None else tuple(asked.redaction_details),
             classes=tuple(said.classes),
             reason=said.reason or "",
+            mark_contexts=tuple(said.mark_contexts),
         )
+        if isinstance(said, ev.Result) and said.observed_decision is not None:
+            observed = Review(decision=said.observed_decision, rule=said.rule, details=tuple(said.observed_details))
+            found = msgspec.structs.replace(found, observed=observed)
         if broken:
             held = reviewed.held_if_broken(found, broken)
             found = msgspec.structs.replace(held, details=found.details, redacted_details=found.redacted_details)
@@ -325,9 +329,11 @@ class _Past(facts.Past, frozen=True, kw_only=True):
             return found
         classes = self.policy.output_policy.phrase_classes if self.policy.action(intent.topic).phrases else ()
         tags = set() if decision is None else {tag for tag in decision.risk_tags if tag in classes}
-        fault = None if decision is None else _schema_fault(decision)
-        self.recalled.taken = self.recalled.taken or bool(tags) or fault is not None
-        return msgspec.structs.replace(found, fault=fault, risk_tags=tuple(sorted({*found.risk_tags, *tags})))
+        reasons = {} if decision is None else _reasons_of_checks(decision)
+        fault = reasons[PAYLOAD_SCHEMA].removeprefix(SCHEMA_SAID) if PAYLOAD_SCHEMA in reasons else None
+        writes_mark, risk_tags = REDACTION_MARK in reasons, tuple(sorted({*found.risk_tags, *tags}))
+        self.recalled.taken = self.recalled.taken or bool(tags) or fault is not None or writes_mark
+        return msgspec.structs.replace(found, fault=fault, writes_mark=writes_mark, risk_tags=risk_tags)
 
 
 class _Course(Course):
@@ -339,11 +345,10 @@ class _Course(Course):
         return self.recalled.branch(step)
 
 
-def _schema_fault(decision: ev.Decision) -> str | None:
-    """What was wrong with a payload by its action's schema."""
+def _reasons_of_checks(decision: ev.Decision) -> dict[str, str]:
+    """What the built-in checks of a payload have found, by the name of the check."""
     rules = [*decision.rules, *([] if decision.observed is None else decision.observed.rules)]
-    reasons = (rule.reason or "" for rule in rules if rule.layer == ACTIONS_LAYER)
-    return next((reason.removeprefix(SCHEMA_SAID) for reason in reasons if reason.startswith(SCHEMA_SAID)), None)
+    return {rule.id: rule.reason or "" for rule in rules if rule.layer == ACTIONS_LAYER}
 
 
 def _is_review(event: ev.Event, grant_id: str) -> bool:

@@ -28,7 +28,9 @@ LEVEL: Final = r"^level_(0|[1-9][0-9]?)$"
 DETECTOR: Final = r"^[a-z0-9_.-]{1,64}$"
 CLASS: Final = r"^[a-z0-9_]{1,64}$"
 KEYWORD: Final = r"^[\x00-\x7F]{1,64}$"
+MEDIA_TYPE: Final = r"^(?:\*|[a-z]+/[a-z0-9.+*-]{1,100})$"
 PATTERN_WORDS: Final = {
+    MEDIA_TYPE: "a media type in lower case, such as `application/pdf`, `image/*` or `*`",
     NAME: "letters, digits, `_`, `.` and `-` between letters or digits, at most 100",
     STEP: "letters, digits, `_` and `-` between letters or digits, at most 50; a dot leads into a subworkflow",
     PERSON: "letters, digits and any of `_.@+-` between letters or digits, at most 100",

@@ -213,7 +213,7 @@ def _array_columns(name: str, items: Any, doc: str, read: Read, named: dict[str,
     items, _ = _resolved(items, named)
     if not isinstance(items, dict) or items["type"] != "record":
         plain = "String" if isinstance(items, dict) else _PRIMITIVES[items]
-        return [Column(name, f"Array({plain})", doc, read)]
+        return [Column(name, f"Array({plain})", doc, lambda body: read(body) or [])]  # as in `_each`
     found: list[Column] = []
     for field in items["fields"]:
         kind, nullable = _resolved(field["type"], named)

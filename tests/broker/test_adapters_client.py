@@ -99,10 +99,13 @@ def test_no_proxy_gets_the_token_of_a_local_door(site: Site, monkeypatch: pytest
     ("output", "read"),
     [
         (lambda _: {"sum": Decimal("1.50")}, '{"sum": "1.50"}'),
-        (lambda _: [float("nan")], "[nan]"),
-        (lambda _: "a\ud800", "a?"),
-        (lambda _: "x" * 950_000, "has run, but its output is too large"),
-        (lambda _: reduce(lambda inner, _: [inner], range(300), list[Any]()), "not strict JSON"),
+        (lambda _: [float("nan")], "[NaN]"),
+        (lambda _: "a\ud800", "a\ud800"),
+        (lambda _: "x" * 950_000 + " end", "xxx end"),
+        (
+            lambda _: reduce(lambda inner, _: [inner], range(300), list[Any]()),
+            "has run, but its output cannot be reviewed: `$[0][0]",
+        ),
     ],
 )
 def test_any_output_is_reported_as_a_job_that_ran(door: Door, output: Callable[[Any], Any], read: str) -> None:
@@ -154,7 +157,7 @@ def test_an_async_function_waits_for_the_person(site: Site) -> None:
     async def both(order: str) -> Any:
         return await asyncio.gather(pay(order, "a", b=1), asyncio.to_thread(site.approve, order, edits={"amount": 5}))
 
-    assert asyncio.run(both(new_id()))[0].output == [["a"], 5, {"b": 1}]
+    assert asyncio.run(both(new_id()))[0].output == [("a",), 5, {"b": 1}]
 
 
 def test_a_key_names_one_job_of_one_topic(door: Door) -> None:

@@ -215,11 +215,11 @@ def test_a_constraint_must_be_declared(project: Project) -> None:
 
 
 def test_an_output_that_cannot_be_reviewed_is_replaced(project: Project) -> None:
-    """After an error of the door, and if it is too large. If the tool's shape is unknown, the turn ends as well."""
+    """After an error of the door, but not for its size. If the tool's shape is unknown, the turn ends as well."""
     use, large = bash("ls"), {"stdout": "x " * 460_000}
     assert project.hook("PostToolUse", use, tool_response={})["updatedToolOutput"]["stdout"] == hooks.UNREVIEWED
     project.hook("PreToolUse", use)
-    assert project.hook("PostToolUse", use, tool_response=large)["updatedToolOutput"]["stdout"] == hooks.TOO_LARGE
+    assert project.hook("PostToolUse", use, tool_response=large) == {"continue": True}
     assert project.job(use)["state"] == "succeeded"
     project.hook("PreToolUse", ("Future", {}), "2")
     answer = project.hook("PostToolUse", ("Future", {}), "2", tool_response={"key": HELD})

@@ -69,20 +69,18 @@ def test_a_draft_lets_its_own_topics_run_until_it_is_enforced(place: Place) -> N
     assert decisions(texts, *topics) == ["ALLOW", "ALLOW", "ALLOW", "DENY", HOLD]
     assert texts["actions.yaml"].startswith(before.pop("actions.yaml"))
     assert before.items() <= texts.items()
-    changed, removed = enforced(texts, [])
+    changed = enforced(texts, [])
     assert decisions(texts | changed, *topics) == ["ALLOW", HOLD, HOLD, "DENY", HOLD]
-    assert (removed, parse_bundle(texts).warnings) == (["files.meanwhile.yaml"], parse_bundle(texts | changed).warnings)
+    assert parse_bundle(texts).warnings == parse_bundle(texts | changed).warnings
 
 
 def test_a_second_draft_keeps_edits_and_allows_nothing_new(place: Place) -> None:
     """It does not go back to observe mode, and reports a changed schema instead of taking it."""
     texts = drafted(reader("read", inputSchema={"required": ["a"]}))
-    place.write(
-        "p/files.yaml", enforced(texts, ["files"])[0]["files.yaml"].replace("decision: allow", "decision: deny")
-    )
+    place.write("p/files.yaml", enforced(texts, ["files"])["files.yaml"].replace("decision: allow", "decision: deny"))
     place.write("p/actions.yaml", edited := texts["actions.yaml"].replace("[read]", "[secrets]  # ours"))
     again = draft_into(FOLDER, "files", [reader("read"), reader("new")], "bot")
-    assert (again.files, again.differing) == (["actions.yaml"], ["job.files.read"])
+    assert (again.files, again.differing) == (["actions.yaml"], {"job.files.read": ["inputSchema"]})
     assert read_folder(FOLDER)["actions.yaml"].startswith(edited)
     assert decisions(read_folder(FOLDER), "files.read", "files.new") == ["DENY", HOLD]
     assert draft_into(FOLDER, "files", [reader("new")], "bot").files == []
@@ -108,7 +106,8 @@ def test_words_of_a_server_are_only_quoted() -> None:
     texts = drafted(*[reader(name, description=words, inputSchema={"title": words}) for name in names])
     lines = "".join(texts.values()).split("\n")
     assert all(line.isprintable() for line in lines)
-    assert [line.strip()[:31] for line in lines if "MARK" in line] == ['description: "The server says: '] * len(names)
+    quoting = ['description: "The server says: ', 'tool_definition: "{\\"annotation'] * len(names)
+    assert [line.strip()[:31] for line in lines if "MARK" in line] == quoting
     assert all(re.fullmatch(TOPIC, tool_topic("My Files", name)) for name in names)
 
 
@@ -146,12 +145,10 @@ def test_only_a_new_agent_gets_a_token(place: Place) -> None:
 
 
 def test_enforce_changes_only_the_mode_of_the_named_files() -> None:
-    """Classes stay observed, an edited file is not removed, and what would have no effect is refused."""
+    """Classes stay observed, and what would have no effect is refused."""
     bundle = "# mode: observe\nclasses: { test: { mode: observe } }\nmode: 'observe' # observe\n"
     texts = drafted(reader("read")) | {"bundle.yaml": bundle}
-    assert enforced(texts, ["bundle"]) == ({"bundle.yaml": bundle.replace("'observe'", "'enforce'")}, [])
-    texts["files.meanwhile.yaml"] += "# ours\n"
-    assert enforced(texts, [])[1] == []
+    assert enforced(texts, ["bundle"]) == {"bundle.yaml": bundle.replace("'observe'", "'enforce'")}
     for name in ("files", "money"):
         with pytest.raises(BadInput):
             enforced(texts, [name])

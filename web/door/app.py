@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import time
 from collections.abc import Coroutine, Mapping
+from contextlib import AsyncExitStack
 from functools import cache, partial
 from typing import Any, Final
 from urllib.parse import quote
@@ -19,7 +21,7 @@ from sluicegate.clients.door.backend import Backend
 from sluicegate.clients.door.delegate import Declined
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.tracing.traceparent import TRACEPARENT, log_fields
-from sluicegate.web.door.callers import BODY_BYTES_MAX, Caller, Callers
+from sluicegate.web.door.callers import BODY_BYTES_MAX, COUNTED_BYTES_MAX, Caller, Callers
 from sluicegate.web.door.hooks import HOOK_OPERATIONS
 from sluicegate.web.door.models import JobStatus
 from sluicegate.web.door.openapi import document
@@ -30,6 +32,7 @@ OPERATIONS: Final = (*JOB_OPERATIONS, *HOOK_OPERATIONS)
 SMALL_BYTES_MAX: Final = 16_384
 """A larger body is parsed in a thread, because that can take long."""
 BODY_SEC_MAX: Final = 10.0
+"""For each `COUNTED_BYTES_MAX` of a body."""
 CALL_SEC_MAX: Final = 59.0
 
 
@@ -72,10 +75,12 @@ async def _handle(callers: Callers, methods: Mapping[str, Operation], request: R
         await callers.identify(authorization)
 
     try:
-        async with asyncio.timeout(CALL_SEC_MAX):
+        async with asyncio.timeout(CALL_SEC_MAX), AsyncExitStack() as held:
             caller, catalogue = await callers.identify(authorization)
             with caller.calling(reports=operation.reports):
-                given = await _given(request, operation, caller)
+                body = await _body(request, caller, held)
+                check = partial(_checked, request, operation, body)
+                given = check() if len(body) <= SMALL_BYTES_MAX else await caller.jobs.in_thread(check)
                 traced = traceparent if TRACEPARENT.fullmatch(traceparent) else ""
                 job_id = request.path_params.get("job_id", "")
                 call = Call(caller.jobs, catalogue, confirm, job_id, traced, began, request.headers)
@@ -85,6 +90,8 @@ async def _handle(callers: Callers, methods: Mapping[str, Operation], request: R
                 lasts = operation.reports or operation.method == "DELETE"
                 answer = await (work if lasts else _while_connected(request, work))
                 await confirm()
+                if call.logged_bytes is not None:
+                    caller.refund(min(len(body), COUNTED_BYTES_MAX) - call.logged_bytes)
                 return _response(answer)
     except ClientDisconnect:
         return Response(status_code=400)  # nobody reads it
@@ -93,31 +100,33 @@ async def _handle(callers: Callers, methods: Mapping[str, Operation], request: R
         return problem(*explained(error, about), None if call is None else call.job_id[:200] or None)
 
 
-async def _given(request: Request, operation: Operation, caller: Caller) -> BaseModel:
-    """The checked body of a POST, or the query of another method. Raises Declined, BadPayload."""
-    body = await _body(request, caller)
-    check = partial(_checked, request, operation, body)
-    return check() if len(body) <= SMALL_BYTES_MAX else await caller.jobs.in_thread(check)
-
-
 def _checked(request: Request, operation: Operation, body: bytes) -> BaseModel:
+    """The checked body of a POST, or the query of another method. Raises Declined, BadPayload."""
     try:
         if operation.method != "POST":
             return operation.takes.model_validate(dict(request.query_params), strict=False)
         if request.query_params:
             raise Declined("invalid_request", "a POST has no query; put these fields into its JSON body")
-        return operation.takes.model_validate(parse_strict(body or b"{}"))
+        return operation.takes.model_validate(parse_strict(body or b"{}", takes_any_value=True))
     except ValidationError as error:
         raise invalid(error, operation.takes) from None
 
 
-async def _body(request: Request, caller: Caller) -> bytes:
+async def _body(request: Request, caller: Caller, held: AsyncExitStack) -> bytes:
+    """A large body takes one of the agent's places for those, until ``held`` ends."""
     body = bytearray()
     try:
-        async with asyncio.timeout(BODY_SEC_MAX):
+        async with asyncio.timeout(BODY_SEC_MAX) as limit:
             async for part in request.stream():
+                before = len(body)
                 body += part
-                caller.sent(len(part))
+                if before < COUNTED_BYTES_MAX:
+                    caller.sent(len(part))
+                if before // COUNTED_BYTES_MAX < len(body) // COUNTED_BYTES_MAX:
+                    limit.reschedule(None)
+                    if before < COUNTED_BYTES_MAX:
+                        await held.enter_async_context(caller.large_bodies)
+                    limit.reschedule(asyncio.get_running_loop().time() + BODY_SEC_MAX)
                 if len(body) > BODY_BYTES_MAX:
                     advice = "store large data elsewhere and send a link to it"
                     raise Declined("too_large", f"the request has more than {BODY_BYTES_MAX} bytes; {advice}")
@@ -143,4 +152,6 @@ def _response(answer: BaseModel) -> Response:
     status, headers = 200, {"Cache-Control": "no-store"}
     if isinstance(answer, JobStatus) and not answer.done and answer.state not in ("ready", "permitted"):
         status, headers = 202, headers | {"Retry-After": "1", "Location": f"/v1/jobs/{quote(answer.job_id)}"}
-    return Response(answer.model_dump_json(), status, headers, "application/json")
+    # Not pydantic's JSON: half a surrogate pair and NaN go back as they came.
+    text = json.dumps(answer.model_dump(), ensure_ascii=False, separators=(",", ":"))
+    return Response(text.encode(errors="backslashreplace"), status, headers, "application/json")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,7 +15,12 @@ from sluicegate.schemas.ids import token_sha256
 from sluicegate.web.door.catalogue import Catalogue, catalogue_of
 
 OPEN_CALLS_MAX: Final = 2_000
-BODY_BYTES_MAX: Final = 2_000_000
+BODY_BYTES_MAX: Final = 64 << 20
+"""An MCP result of 20 MB has that twice, in base64."""
+COUNTED_BYTES_MAX: Final = 2_000_000
+"""So much of a body counts against the agent's rate. The rest never goes to the log."""
+LARGE_BODIES_MAX: Final = 4
+"""How many larger requests of one agent are in memory at a time. Further ones wait."""
 BURST_SEC: Final = 15
 """An agent that was quiet may use so many seconds of its rates at once."""
 
@@ -40,6 +46,7 @@ class Caller:
     def __init__(self, backend: Backend, agent_id: str) -> None:
         self.jobs, self._settings = Delegate(backend, agent_id), backend.settings
         self._calls, self._bytes, self._open = Allowance(), Allowance(), 0
+        self.large_bodies = asyncio.Semaphore(LARGE_BODIES_MAX)
 
     @contextmanager
     def calling(self, *, reports: bool) -> Iterator[None]:
@@ -61,9 +68,13 @@ class Caller:
     def sent(self, size_bytes: int) -> None:
         """Count what the agent has sent. Raises Declined if calls that were let in together send too much."""
         now, per_sec = time.monotonic(), self._settings.agent_bytes_per_sec_max
-        if size_bytes and not self._bytes.left(now + BURST_SEC + BODY_BYTES_MAX / per_sec):  # one report always fits
+        if size_bytes and not self._bytes.left(now + BURST_SEC + COUNTED_BYTES_MAX / per_sec):  # one report always fits
             raise self._too_fast()
         self._bytes.use(size_bytes, per_sec, now)
+
+    def refund(self, size_bytes: int) -> None:
+        """Stop counting what has not gone to the log, such as a picture."""
+        self._bytes.use(-max(0, size_bytes), self._settings.agent_bytes_per_sec_max, time.monotonic())
 
     def _too_fast(self) -> Declined:
         calls, size = self._settings.intents_per_min_max, self._settings.agent_bytes_per_sec_max

@@ -24,7 +24,7 @@ class Catalogue:
 
     def __init__(self, documents: str) -> None:
         bundle = parse_documents(json.loads(documents))
-        self.policy = compile_bundle(bundle)
+        self.documents, self.policy = documents, compile_bundle(bundle)
         self._actions = [entry for entry in bundle.actions.actions if not entry.is_only_title]
         self._described = list(dict.fromkeys(topic for entry in self._actions for topic in entry.topics))
         rules = [rule for layer in bundle.layers.values() for rule in layer.document.rules]
@@ -35,14 +35,19 @@ class Catalogue:
         """Who runs the jobs of a topic."""
         return "agent" if self.policy.action(topic).pool == AGENT_POOL else "worker"
 
+    def is_observed(self, agent_id: str, topic: str) -> bool:
+        """Whether an agent's jobs of a topic are in observe mode."""
+        return self.policy.action(topic).is_observed or self.policy.only_observed(self.policy.class_of(agent_id))
+
     def check(self, agent_id: str, topic: str, payload: Any) -> None:
-        """Raises Declined for a topic that no action or rule names, or a payload that breaks its schema."""
+        """Raises Declined for a topic that no action or rule names, or a payload that breaks its enforced schema."""
         if (misspelt := misspelt_names(topic, ())) is not None:
             raise Declined("unknown_topic", misspelt)
         if self._known and not any(glob.matches(topic) for glob in self._known.values()):
             advice = suggest(topic, self._known, listed_max=5)
             raise Declined("unknown_topic", f"the policy has no topic `{topic}`; add it to `actions.yaml`, or {advice}")
-        fault = self.policy.action(topic).fault(payload)
+        action = self.policy.action(topic)
+        fault = None if "payload_schema" in action.observed_fields else action.fault(payload)
         if fault is not None and not self.policy.only_observed(self.policy.class_of(agent_id)):
             text = f"the payload does not fit the schema of `{topic}`: {fault}"
             raise Declined("unfit_payload", f"{text}; `GET /v1/tools` shows the schema")

@@ -74,6 +74,8 @@ class ToolEvent(HookEvent, ToolUse):
 
     error: str = ""
     """After a call that failed: its text."""
+    is_interrupt: bool = False
+    """After a call that failed: whether the user interrupted it."""
 
 
 class BatchEvent(HookEvent):

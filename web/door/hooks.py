@@ -11,15 +11,15 @@ import hashlib
 import json
 import time
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final
 
 from pydantic import ValidationError
 
 from sluicegate.clients.door.delegate import BEHIND_SEC_MAX, Declined
 from sluicegate.clients.door.job import Job, runner_of
-from sluicegate.clients.handler.frames import OUTPUT_BYTES_MAX
-from sluicegate.clients.jobs.strict_json import json_bytes
 from sluicegate.schemas.files.constraints import unkept
+from sluicegate.web.door.contents import Loggable
 from sluicegate.web.door.hook_models import (
     MCP,
     BatchEvent,
@@ -32,20 +32,21 @@ from sluicegate.web.door.hook_models import (
     shape,
     stand_in,
 )
-from sluicegate.web.door.models import JobStatus
-from sluicegate.web.door.operations import Call, Operation
+from sluicegate.web.door.models import JobStatus, Report
+from sluicegate.web.door.operations import Call, Operation, permitted_payload, report_output
 from sluicegate.web.door.problems import explained, invalid
 from sluicegate.web.door.status import MESSAGES, WITHHELD, status_of
 
 AGAIN: Final = " To check, make exactly the same call again."
 NOT_ACCEPTED: Final = "This call has not run: the approval service did not accept it. Tell the user."
-TOO_LARGE: Final = "This call has run, but its output is too large to show."
+UNFIT: Final = "This call has not run, because of its arguments: "
 UNREVIEWED: Final = "This call has run, but its output could not be reviewed. Do not run it again. Tell the user."
 EXPOSED: Final = (
     "Sluicegate ended this turn: an output has not passed review, and Claude Code does not let a hook replace it. "
     "The model reads it if you go on from here, so use /rewind or begin a new session."
 )
 NO_RESULT: Final = "Claude Code gave no result: it refused the call, the call was interrupted, or its output was lost"
+_UNFIT_CODES: Final = ("unfit_payload", "not_json", "too_large")
 _UNDECIDED: Final = ("waiting", "paused", "queued")
 
 
@@ -91,9 +92,11 @@ async def pre_tool_use(call: Call, given: ToolEvent) -> HookAnswer:
         advice = "`sluicegate policy draft` adds the tools of Claude Code or of an MCP server"
         return _denied(NOT_ACCEPTED, f"`actions.yaml` does not say `run_by: agent` for `{given.topic}`; {advice}")
     try:
-        status = await _permission(call, given, call.began + (0 if defers else options.wait_sec), defers)
+        payload = await call.loggable(given.topic, given.tool_input)
+        status = await _permission(call, given, payload, call.began + (0 if defers else options.wait_sec), defers)
     except Exception as error:  # noqa: BLE001  # of an HTTP error the user would see only the number
-        return _denied(NOT_ACCEPTED, explained(error)[1])
+        code, detail = explained(error)
+        return _denied(f"{UNFIT}{detail}" if code in _UNFIT_CODES else NOT_ACCEPTED, detail)
     if status.state in _UNDECIDED:
         if defers:
             return _before(permission_decision="defer")
@@ -104,10 +107,11 @@ async def pre_tool_use(call: Call, given: ToolEvent) -> HookAnswer:
         why = f"the call has not run: Claude Code does not enforce {names}"
         await _report_failure(call, status.job_id, why, "ConstraintUnenforceable", interrupted=True)
         return _denied(NOT_ACCEPTED, f"{why}; see `sluicegate hooks install --help`")
-    if _digest(status.payload) == _digest(given.tool_input):
+    permitted = permitted_payload(status.payload, given.tool_input, payload)
+    if _digest(permitted) == _digest(given.tool_input):
         return HookAnswer()
     said = "This call runs with the arguments that were approved, which differ from the ones you gave."
-    return _before(updated_input=status.payload, additional_context=said)
+    return _before(updated_input=permitted, additional_context=said)
 
 
 def _before(**answer: Any) -> HookAnswer:
@@ -120,13 +124,16 @@ def _denied(for_model: str, for_user: str | None = None) -> HookAnswer:
     return answer
 
 
-async def _permission(call: Call, event: ToolEvent, deadline: float, defers: bool) -> JobStatus:
+async def _permission(call: Call, event: ToolEvent, payload: Loggable, deadline: float, defers: bool) -> JobStatus:
     jobs, prefix = call.jobs, _equal_calls(event)
     while True:  # once more for each equal call that was faster; the door limits the time of the whole request
         job = jobs.last_with(prefix)
         if job is None or await _used_up(call, job, defers):
             number = 1 if job is None else int(job.job_id.removeprefix(prefix)) + 1
-            job = await _submit(call, event, f"{prefix}{number:06}")
+            run = "/".join(filter(None, (event.session_id, event.agent_id)))
+            job = await call.submit(
+                f"{prefix}{number:06}", event.topic, payload, {"cwd": event.cwd}, correlation_id=run
+            )
         await jobs.until(job.job_id, lambda job: job.phase not in _UNDECIDED, deadline)
         job, permission = await jobs.take(job.job_id, event.tool_use_id, 0, call.confirm)
         if not job.by_agent or job.runner in (None, runner_of(event.tool_use_id)):
@@ -142,14 +149,6 @@ async def _used_up(call: Call, job: Job, defers: bool) -> bool:
     return outcome.outcome != "denied" or outcome.by == "policy"
 
 
-async def _submit(call: Call, event: ToolEvent, job_id: str) -> Job:
-    agent_id, run = call.jobs.agent_id, "/".join(filter(None, (event.session_id, event.agent_id)))
-    call.catalogue.check(agent_id, event.topic, event.tool_input)
-    version = call.catalogue.policy.agents[agent_id].version
-    more = {"context": {"cwd": event.cwd}, "correlation_id": run}
-    return await call.jobs.submit(job_id, event.topic, event.tool_input, version, call.traceparent, **more)
-
-
 async def _started(call: Call, event: ToolEvent) -> Job:
     """The job of a call that has run. Raises Declined."""
     while (job := call.jobs.claimed(event.tool_use_id, _session(event))) is None:
@@ -163,12 +162,15 @@ async def _report_failure(
     call: Call, job_id: str, message: str, kind: str = "ToolError", *, interrupted: bool = False, **more: Any
 ) -> Job:
     error = {"type": kind, "message": message, **more}
-    return await call.jobs.report(job_id, json_bytes({"error": error}), succeeded=False, interrupted=interrupted)
+    await _report(call, job_id, Report(output={"error": error}, succeeded=False, interrupted=interrupted, wait_sec=0))
+    return call.jobs.job(job_id)
 
 
-async def _reviewed(call: Call, job: Job) -> JobStatus:
-    deadline = call.began + _options(call).wait_sec
-    return await call.status(await call.jobs.until(job.job_id, lambda job: job.phase == "ended", deadline))
+async def _report(call: Call, job_id: str, report: Report) -> JobStatus:
+    about_job = replace(call, job_id=job_id)  # one hook may report several jobs
+    status = await report_output(about_job, report)
+    call.logged_bytes = (call.logged_bytes or 0) + (about_job.logged_bytes or 0)
+    return status
 
 
 async def post_tool_use(call: Call, given: ToolEvent) -> HookAnswer:
@@ -181,20 +183,18 @@ async def post_tool_use(call: Call, given: ToolEvent) -> HookAnswer:
     if given.tool_name in ("Edit", "Write") and isinstance(output, dict):
         output = output | {"originalFile": None}  # the whole file, which the model does not get
     try:
-        job, content = await _started(call, given), await call.jobs.in_thread(json_bytes, output)
+        job = await _started(call, given)
         if given.tool_name.startswith(MCP) and job.succeeded:
+            call.logged_bytes = 0
             return HookAnswer()
-        if len(content) > OUTPUT_BYTES_MAX:
-            await call.jobs.report(job.job_id, json_bytes(TOO_LARGE), succeeded=True)
-            return _instead(given, TOO_LARGE)
-        status = await _reviewed(call, await call.jobs.report(job.job_id, content, succeeded=True))
+        status = await _report(call, job.job_id, Report(output=output, wait_sec=_options(call).wait_sec))
     except Exception as error:  # noqa: BLE001  # see above
         answer = _instead(given, UNREVIEWED)
         answer.system_message = f"Sluicegate: {explained(error)[1]}"
         return answer
     if status.state != "succeeded" or status.review == "withheld" or shape(status.output) != shape(output):
         return _instead(given, WITHHELD)
-    return HookAnswer() if status.output == output else _after(status.output, status.message)
+    return HookAnswer() if status.output is output else _after(status.output, status.message)
 
 
 def _after(output: Any, message: str) -> HookAnswer:
@@ -217,7 +217,8 @@ async def post_tool_use_failure(call: Call, given: ToolEvent) -> HookAnswer:
 
     This hook can neither replace the error's text nor end the turn. `PostToolBatch` ends it if review objects.
     """
-    await _reviewed(call, await _report_failure(call, (await _started(call, given)).job_id, given.error))
+    job = await _report_failure(call, (await _started(call, given)).job_id, given.error, interrupted=given.is_interrupt)
+    await call.jobs.until(job.job_id, lambda job: job.phase == "ended", call.began + _options(call).wait_sec)
     return HookAnswer()
 
 
@@ -240,7 +241,7 @@ async def post_tool_batch(call: Call, given: BatchEvent) -> HookAnswer:
     It reports the permitted calls that have no report, such as those that Claude Code refused itself. It ends the turn
     if their text, or that of a failed call, has not passed review. If the door is away, `onFailure` ends the turn.
     """
-    answer = HookAnswer()
+    answer, call.logged_bytes = HookAnswer(), 0
     for use in given.tool_calls:
         if (job := call.jobs.claimed(use.tool_use_id, _session(given))) is None:
             continue

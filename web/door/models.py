@@ -40,6 +40,8 @@ class Start(Wait):
     claim: Id | None = None
     """A random id of this one try to run the job. Only the first claim gets the permission. It gets it again if you
     repeat the request because its answer was lost. Without a claim the permission is sent only once."""
+    payload: Any = None
+    """The payload once more. It is needed if it was so large that the log has only the hash of a part."""
 
 
 class Submission(Start):
@@ -49,6 +51,10 @@ class Submission(Start):
     """The kind of action. `GET /v1/tools` lists them."""
     payload: Any = {}
     """Its arguments, any JSON. They are encrypted in the log."""
+    payload_types: Any = None
+    """Any JSON that says which types the payload's values have in your language. It comes back with the permission."""
+    tool_definition: dict[str, Any] | None = None
+    """The tool as its MCP server lists it now. If the policy has recorded another definition, a person decides."""
     job_id: Annotated[str, Field(pattern=JOB_ID)] | None = None
     """Your own id for the job; random if you give none. With the same id, topic, payload and tags you get the same job,
     so it is safe to repeat the request. Always give one if you retry."""
@@ -105,12 +111,16 @@ class JobStatus(Model):
     """Who runs the job; null until it is judged. For `agent`, Sluicegate cannot enforce what runs."""
     payload: Any = None
     """If `permitted`: the arguments to run it with. A person may have edited them."""
+    payload_types: Any = None
+    """If `permitted`: as submitted."""
     constraints: dict[str, Any] | None = None
     """If `permitted`: the limits to keep. If you cannot keep one, do not run the job, and report a failure."""
     output: Any = None
     """If it has ended: the output after review. This is what the model may read."""
     review: Literal["passed", "redacted", "withheld"] | None = None
     """What review did to the output; null if there is none."""
+    interrupted: bool = False
+    """Whether its report said `interrupted`. To try the call again, submit a new job."""
     reviewer_question: str | None = None
     """What a reviewer wants to know before deciding."""
 

@@ -10,6 +10,7 @@ from typing import Final, Literal, cast
 from sluicegate.clients.door.job import Job
 from sluicegate.clients.handler.judging import Start
 from sluicegate.clients.jobs.outcomes import Outcome
+from sluicegate.policies.snapshot.compile import ACTIONS_LAYER, REDACTION_MARK
 from sluicegate.web.door.models import JobStatus, State
 
 _LATER: Final = "Do other work, or tell the user, and check again later."
@@ -31,6 +32,11 @@ MESSAGES: Final[dict[State, str]] = {
 }
 WITHHELD: Final = "This call has run, but its output is withheld. Do not try to get it another way. Tell the user."
 REDACTED: Final = " Sensitive parts of its output were removed."
+MARK_WRITTEN: Final = (
+    "This call has not run: its arguments contain [REDACTED], which stands for a value that was hidden from you. "
+    "Writing it would destroy that value. Change only the parts that you need, for example with a tool that replaces a "
+    "piece of text, and leave out the lines with [REDACTED]. If such a value must change, ask the user."
+)
 QUOTED_CHARS_MAX: Final = 500
 _REVIEWS: Final[dict[str, Literal["passed", "redacted", "withheld"]]] = {
     "ALLOW": "passed",
@@ -51,6 +57,9 @@ def status_of(job: Job, outcome: Outcome | None, permission: Start | None = None
         status.reviewer_question = job.fold.question.text
     if outcome is not None:
         _add_outcome(status, outcome)
+        status.interrupted = job.result is not None and job.result.interrupted
+    if job.decision and (ACTIONS_LAYER, REDACTION_MARK) in [(rule.layer, rule.id) for rule in job.decision.rules]:
+        status.message = MARK_WRITTEN
     return status
 
 

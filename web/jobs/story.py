@@ -22,6 +22,10 @@ _OPENED: Final = {
     "lost_attempt": N_("Its worker was lost, so a person was asked"),
 }
 _REVIEWED: Final = {"ALLOW": N_("Output reviewed and passed on"), "REDACT": N_("Output reviewed and redacted")}
+_OBSERVED: Final = {
+    "REDACT": N_("Output passed on; once enforced, review would redact it"),
+    "QUARANTINE": N_("Output passed on; once enforced, review would hold it"),
+}
 _TO_COME: Final = {
     "held": N_("Waits for the gate"),
     "waiting": N_("Waits for a person"),
@@ -107,4 +111,5 @@ def _ran(records: Records) -> Iterator[Step]:
         elif kind == "RequestEscalated":
             yield Step(body["at_ms"], _("Escalated to {queue}", queue=body["queue"]), "wait", quote=body["note"])
         elif kind == "Result" and body["output_safety_decision"] in _REVIEWED:
-            yield Step(at_ms, _(_REVIEWED[body["output_safety_decision"]]), "good", ", ".join(body["classes"]))
+            heading = _OBSERVED.get(body["observed_decision"]) or _REVIEWED[body["output_safety_decision"]]
+            yield Step(at_ms, _(heading), "good", ", ".join(body["classes"]))

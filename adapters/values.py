@@ -1,0 +1,227 @@
+"""Python values as JSON for rules, people and review, and the way back.
+
+The JSON is only a description. A tool gets the caller's own objects, and the caller the tool's, in every place that no
+person has edited and review has not changed. NaN and half a surrogate pair stay as they are; the door takes them.
+"""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import json
+import sys
+from collections import deque
+from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import reduce
+from pathlib import Path, PurePath
+from types import SimpleNamespace
+from typing import Any, Final
+from uuid import UUID
+
+from sluicegate.schemas.errors import BadPayload
+
+DEPTH_MAX: Final = 60
+"""The door's limit, less the levels of a request."""
+INT_BITS_MAX: Final = 2_000
+OPAQUE: Final = {"type": "opaque"}
+"""The types of a value that cannot be made again from its JSON."""
+_BINARY: Final = "data:application/octet-stream;base64,"
+_HAS_FAITHFUL_TEXT: Final = ("fractions", "ipaddress", "pydantic", "pydantic_core")
+"""The packages whose objects are described by their text."""
+
+
+def _bytes_to_text(content: bytes | bytearray | memoryview) -> str:
+    """Bytes that are text are reviewed and shown as text."""
+    try:
+        text = bytes(content).decode()
+    except UnicodeDecodeError:
+        text = _BINARY
+    return _BINARY + base64.b64encode(content).decode() if text.startswith(_BINARY) or "\0" in text else text
+
+
+def _text_to_bytes(text: str) -> bytes:
+    return base64.b64decode(text.removeprefix(_BINARY)) if text.startswith(_BINARY) else text.encode()
+
+
+_SCALARS: Final[dict[str, tuple[type, Callable[[Any], Any], Callable[[Any], Any]]]] = {
+    "datetime": (datetime, datetime.isoformat, datetime.fromisoformat),  # before `date`, of which it is a subclass
+    "date": (date, date.isoformat, date.fromisoformat),
+    "time": (time, time.isoformat, time.fromisoformat),
+    "timedelta": (timedelta, timedelta.total_seconds, lambda seconds: timedelta(seconds=seconds)),
+    "UUID": (UUID, str, UUID),
+    "Path": (PurePath, str, Path),
+    "complex": (complex, str, complex),
+    "bytes": (bytes, _bytes_to_text, _text_to_bytes),
+    "bytearray": (bytearray, _bytes_to_text, lambda text: bytearray(_text_to_bytes(text))),
+    "memoryview": (memoryview, _bytes_to_text, lambda text: memoryview(_text_to_bytes(text))),
+}
+_COLLECTIONS: Final[dict[str, Any]] = {kind.__name__: kind for kind in (list, tuple, set, frozenset, deque)}
+
+
+def encode_arguments(value: Any) -> tuple[Any, Any]:
+    """The JSON of a call's arguments, and their types for `decode`; None if they are JSON already.
+
+    Raises BadPayload, with the place, for an object that JSON cannot describe, a cycle or very deep nesting.
+    """
+    return _encode(value, "$", 0, is_output=False)
+
+
+def to_json(output: Any) -> Any:
+    """The JSON of an output. An object of an unknown class is its text; the rest of the document keeps its structure.
+
+    Raises BadPayload, with the place, for an iterator, a cycle or very deep nesting.
+    """
+    return _encode(output, "$", 0, is_output=True)[0]
+
+
+def _fields_of(value: Any) -> dict[str, Any] | None:
+    """The fields of a model, a data class, a named tuple or the like; None for another value."""
+    if isinstance(value, type):
+        return None
+    if hasattr(type(value), "model_fields"):
+        return dict(value)
+    if isinstance(value, SimpleNamespace):
+        return vars(value)
+    names = _field_names(type(value))
+    return None if names is None else {name: getattr(value, name) for name in names}
+
+
+def _field_names(kind: type) -> Any:
+    if dataclasses.is_dataclass(kind):
+        return [field.name for field in dataclasses.fields(kind)]
+    if hasattr(kind, "__attrs_attrs__"):
+        return [field.name for field in kind.__attrs_attrs__]
+    return getattr(kind, "_fields" if issubclass(kind, tuple) else "__struct_fields__", None)
+
+
+def _encode(value: Any, place: str, depth: int, *, is_output: bool) -> tuple[Any, Any]:
+    kind = type(value)
+    if kind is int and value.bit_length() > INT_BITS_MAX:
+        return hex(value), {"type": "int"}
+    if value is None or kind in (str, int, float, bool):
+        return value, None
+    if depth >= DEPTH_MAX:
+        raise BadPayload(f"`{place[:200]}` contains itself or is nested deeper than {DEPTH_MAX} levels; flatten it")
+
+    def encode_part(part: Any, step: str) -> tuple[Any, Any]:
+        return _encode(part, place + step, depth + 1, is_output=is_output)
+
+    named = {"type": "class", "name": f"{kind.__module__}:{kind.__qualname__}"}
+    if isinstance(value, Enum):
+        plain, types = encode_part(value.value, "")
+        return plain, named | {"of": types}
+    if (fields := _fields_of(value)) is not None:
+        plain, types = _encode_mapping(fields, place, encode_part)
+        return plain, named | {"of": types}
+    if isinstance(value, Mapping):
+        return _encode_mapping(value, place, encode_part)
+    if isinstance(value, list | tuple | set | frozenset | deque | KeysView | ValuesView | ItemsView | range):
+        parts = [encode_part(part, f"[{index}]") for index, part in enumerate(value)]
+        if isinstance(value, set | frozenset):  # in the same order in every process
+            parts.sort(key=json.dumps)
+        items = {str(index): types for index, (_, types) in enumerate(parts) if types}
+        return [plain for plain, _ in parts], {
+            "type": kind.__name__,
+            "of": items,
+        } if items or kind is not list else None
+    return _encode_scalar(value, place, is_output=is_output)
+
+
+def _encode_mapping(
+    mapping: Mapping[Any, Any], place: str, encode_part: Callable[[Any, str], tuple[Any, Any]]
+) -> tuple[Any, Any]:
+    plain, items, keys = {}, {}, {}
+    for key, part in mapping.items():
+        name, key_types = encode_part(key, "")
+        if key_types or not isinstance(name, str):
+            name, plain_key = name if isinstance(name, str) else json.dumps(name), name
+            keys[name] = [plain_key, key_types]
+        if name in plain:
+            raise BadPayload(f"two keys of `{place[:200]}` are the same as text; use only strings as keys")
+        plain[name], types = encode_part(part, f".{name[:40]}")
+        if types:
+            items[name] = types
+    return plain, {"type": "dict", "of": items, "keys": keys} if items or keys else None
+
+
+def _encode_scalar(value: Any, place: str, *, is_output: bool) -> tuple[Any, Any]:
+    if isinstance(value, Decimal):
+        # An argument is a number where that is exact, because rules compare only numbers.
+        is_exact = not is_output and value.is_finite() and Decimal(repr(float(value))) == value
+        return float(value) if is_exact else str(value), {"type": "Decimal", "text": str(value)}
+    for name, (kind, to_plain, _) in _SCALARS.items():
+        if isinstance(value, kind):
+            return to_plain(value), {"type": name}
+    if isinstance(value, str | int | float):
+        return json.loads(json.dumps(value)), OPAQUE
+    is_described = is_output or type(value).__module__.partition(".")[0] in _HAS_FAITHFUL_TEXT
+    if is_described and not isinstance(value, Iterator | AsyncIterator):
+        return str(value), OPAQUE
+    advice = "use JSON values, bytes, Decimal, dates, UUID, paths, data classes or models"
+    raise BadPayload(f"`{place[:200]}` is a `{type(value).__name__}`, which nobody can review; {advice}")
+
+
+def decode(plain: Any, types: Any) -> Any:
+    """Make a value again from its JSON, which a person may have edited, and its types. Raises BadPayload."""
+    try:
+        return _decode(plain, types)
+    except Exception:  # noqa: BLE001  # the classes' own code runs
+        advice = "make the call again with its arguments"
+        raise BadPayload(f"the arguments cannot be edited in this way, or made again from JSON; {advice}") from None
+
+
+def _decode(plain: Any, types: Any) -> Any:
+    if types is None:
+        return plain
+    name, inner = types["type"], types.get("of")
+    if name == "dict":
+        keys = {key: _decode(*described) for key, described in types["keys"].items()}
+        return {keys.get(key, key): _decode(part, inner.get(key)) for key, part in plain.items()}
+    if name in _COLLECTIONS:
+        return _COLLECTIONS[name](_decode(part, inner.get(str(index))) for index, part in enumerate(plain))
+    if name == "Decimal":
+        number, as_sent = Decimal(str(plain)), Decimal(types["text"])
+        return as_sent if number.is_finite() and number == as_sent else number  # 19.90 keeps its zero
+    if name == "class":
+        return _construct(types["name"], _decode(plain, inner))
+    return int(plain, 16) if name == "int" else _SCALARS[name][2](plain)
+
+
+def _construct(name: str, content: Any) -> Any:
+    """The name comes from the log, so nothing is imported, and only a class that holds data is called."""
+    module, _, qualified = name.partition(":")
+    kind: Any = reduce(getattr, qualified.split("."), sys.modules[module])
+    if issubclass(kind, Enum):
+        return kind(content)
+    if hasattr(kind, "model_fields"):
+        return kind.model_validate(content, by_name=True, by_alias=False)
+    if kind is not SimpleNamespace and _field_names(kind) is None:
+        raise TypeError(name)
+    return kind(**content)
+
+
+def restore(changed: Any, sent: Any, original: Any, *, is_output: bool) -> Any:
+    """``changed`` with the objects of ``original`` wherever it equals ``sent``, which is the JSON of ``original``.
+
+    An edited argument gets the type that it had; raises BadPayload if it cannot. A part of an output that review has
+    changed is plain JSON, or bytes if it was.
+    """
+    if json.dumps(changed) == json.dumps(sent):
+        return original
+    fields = _fields_of(original) if is_output else None
+    mapping = original if isinstance(original, Mapping) else fields
+    if mapping is not None and isinstance(changed, dict):
+        own = dict(zip(sent, mapping.items(), strict=True))
+        return dict(
+            (own[key][0], restore(part, sent[key], own[key][1], is_output=is_output)) if key in own else (key, part)
+            for key, part in changed.items()
+        )
+    if type(original) in (list, tuple) and isinstance(changed, list) and len(changed) == len(sent):
+        parts = zip(changed, sent, original, strict=True)
+        return type(original)(restore(*part, is_output=is_output) for part in parts)
+    if is_output and not (isinstance(original, bytes) and isinstance(changed, str)):
+        return changed
+    return decode(changed, encode_arguments(original)[1])

@@ -1,0 +1,56 @@
+"""The definition of an MCP tool as `actions.yaml` records it, and what has changed in one. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+KEYS: Final = ("title", "description", "annotations", "inputSchema", "outputSchema")
+"""What a model reads of a tool, and what a draft is made from."""
+CHANGES_MAX: Final = 20
+SHOWN_CHARS_MAX: Final = 400
+
+
+def definition_text(tool: Mapping[str, Any]) -> str:
+    """An entry of `tools/list` as JSON in ASCII, the same for every order of keys."""
+    return json.dumps(_normalize({key: tool[key] for key in KEYS if tool.get(key)}), sort_keys=True)
+
+
+def _normalize(value: Any, key: str = "") -> Any:
+    if isinstance(value, dict):
+        return {name: _normalize(part, name) for name, part in value.items()}
+    if not isinstance(value, list):
+        return value
+    parts = [_normalize(part) for part in value]
+    return sorted(parts, key=str) if key in ("required", "enum") else parts  # some servers make them from sets
+
+
+def definition_hash(text: str) -> str:
+    """SHA-256 in hex of a `definition_text`."""
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+def describe_changes(recorded: str, current: str) -> dict[str, Any]:
+    """For people: `was` and `now` of each place where two texts of `definition_text` differ."""
+    changes = list(_compare(json.loads(recorded), json.loads(current), ""))
+    more = {"more": f"{len(changes) - CHANGES_MAX} further changes"} if len(changes) > CHANGES_MAX else {}
+    return dict(changes[:CHANGES_MAX]) | more
+
+
+def _compare(old: Any, new: Any, place: str) -> Iterator[tuple[str, dict[str, str]]]:
+    if isinstance(old, dict) and isinstance(new, dict):
+        for key in sorted({*old, *new}):
+            yield from _compare(old.get(key), new.get(key), f"{place}.{key[:100]}".removeprefix("."))
+    elif old != new:
+        was, now = (side if isinstance(side, str) else json.dumps(side) for side in (old, new))
+        # From just before the first difference, so that none hides behind a long beginning.
+        first = next((at for at, pair in enumerate(zip(was, now, strict=False)) if len(set(pair)) > 1), None)
+        start = max(0, (min(len(was), len(now)) if first is None else first) - SHOWN_CHARS_MAX // 4)
+        yield place, {"was": _excerpt(was, start), "now": _excerpt(now, start)}
+
+
+def _excerpt(text: str, start: int) -> str:
+    rest = len(text) - start - SHOWN_CHARS_MAX
+    return "..." * (start > 0) + text[start : start + SHOWN_CHARS_MAX] + f"... ({rest} more characters)" * (rest > 0)
