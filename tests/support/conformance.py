@@ -6,6 +6,10 @@ real framework. With ``gate`` None, no code of Sluicegate takes part.
 
 from __future__ import annotations
 
+import hashlib
+import random
+import struct
+import zlib
 from typing import Any, NamedTuple
 
 
@@ -35,8 +39,34 @@ class Call(NamedTuple):
 class Seen(NamedTuple):
     """What the tool got (None if it did not run) and what the model read, in full.
 
-    They are texts that show types and the order of keys, and have no ids or times that differ between two runs.
+    They are texts that show types and the order of keys, and have no ids or times that differ between two runs. An
+    attachment is shown with its type in the framework and `describe_content`. If the framework itself cannot handle a
+    value, ``model_read`` is the class of its error, and the next call begins a new run.
     """
 
     tool_got: str | None
     model_read: str
+
+
+def describe_content(content: bytes) -> str:
+    """Stands for the bytes of an attachment in `Seen`."""
+    return f"<{len(content)} bytes {hashlib.sha256(content).hexdigest()[:16]}>"
+
+
+def make_png(size_bytes: int) -> bytes:
+    """A valid picture of noise, of about this size."""
+
+    def chunk(kind: bytes, data: bytes) -> bytes:
+        return struct.pack(">I", len(data)) + kind + data + struct.pack(">I", zlib.crc32(kind + data))
+
+    side, noise = int((size_bytes / 3) ** 0.5), random.Random(size_bytes)
+    rows = b"".join(b"\0" + noise.randbytes(3 * side) for _ in range(side))
+    header = chunk(b"IHDR", struct.pack(">IIBBBBB", side, side, 8, 2, 0, 0, 0))
+    return b"\x89PNG\r\n\x1a\n" + header + chunk(b"IDAT", zlib.compress(rows, 1)) + chunk(b"IEND", b"")
+
+
+def make_pdf(size_bytes: int) -> bytes:
+    """A file in the form of a PDF with one stream of noise."""
+    stream = random.Random(size_bytes).randbytes(size_bytes)
+    table = b"xref\n0 2\n0000000000 65535 f \n0000000009 00000 n \ntrailer\n<< /Size 2 >>\n%%EOF\n"
+    return b"%%PDF-1.7\n1 0 obj\n<< /Length %d >>\nstream\n%b\nendstream\nendobj\n%b" % (size_bytes, stream, table)

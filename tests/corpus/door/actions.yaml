@@ -13,3 +13,5 @@ actions:
   - topics: ["job.order.*", "job.refund.*"]
     run_by: agent
     audience: customer  # so that a key holds the output
+  - topics: ["job.plain.*", "job.watched.*"]
+    run_by: agent

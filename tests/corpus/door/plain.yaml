@@ -1,0 +1,4 @@
+rules:
+  - id: plain-tools
+    match: { topics: ["job.plain.*"] }
+    decision: allow

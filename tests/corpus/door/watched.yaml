@@ -1,0 +1,6 @@
+mode: observe
+observed_topics: ["job.watched.*"]
+rules:
+  - id: watched-tools
+    match: { topics: ["job.watched.*"] }
+    decision: deny

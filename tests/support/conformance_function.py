@@ -1,0 +1,46 @@
+"""The conformance driver of `@gated`. The program around the function stands for the model."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from conformance import Call, Gate, Seen, describe_content
+
+from sluicegate.adapters import Door, gated
+
+
+@dataclass(repr=False)
+class Attachment:
+    """A class of the user's own."""
+
+    media_type: str
+    content: bytes
+
+    def __repr__(self) -> str:
+        return f"Attachment({self.media_type}, {describe_content(self.content)})"
+
+
+def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[Seen]:
+    return [_run_one(call, gate) for call in calls]
+
+
+def _run_one(call: Call, gate: Gate | None) -> Seen:
+    got = []
+
+    def tool(value: Any) -> Any:
+        got.append(ascii(value))
+        if call.fails:
+            raise LookupError(call.output)
+        return call.output if call.attachment is None else (call.output, Attachment(*call.attachment))
+
+    if gate is None:
+        try:
+            read = tool(call.argument)
+        except LookupError as error:
+            read = {"error": {"type": "LookupError", "message": str(error)}}
+    else:
+        with Door(gate.url, gate.token) as door:
+            read = gated(f"job.{gate.group}.{call.tool}", door=door)(tool)(call.argument).output
+    return Seen(next(iter(got), None), ascii(read))
