@@ -97,6 +97,8 @@ def _install(given: argparse.Namespace) -> str:
     lines = [f"wrote the hooks to {given.settings}; Claude Code is agent `{known['agent_id']}`"]
     if not any(each["topic"].startswith(f"job.{SERVER}.") and each["run_by"] == "agent" for each in actions):
         lines.append("warning: the policy does not name its tools; `sluicegate policy draft --claude-code` adds them")
+    if any(each["topic"].startswith(f"job.{SERVER}.") and each["observed"] for each in actions):
+        lines.append("warning: observe mode only records and protects nothing yet; `sluicegate policy enforce` ends it")
     if os.environ.get("SLUICEGATE_CA_FILE"):
         lines.append("Claude Code needs the file of your CA in NODE_EXTRA_CA_CERTS")
     lines.append("check `claude --version`: before 2.1.295 it runs every call while the door is away")

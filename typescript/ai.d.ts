@@ -23,8 +23,9 @@ export interface GateOptions<Name extends PropertyKey> {
 }
 
 /**
- * Tools of the Vercel AI SDK, behind the gate. A tool's result is its reviewed output, as JSON; of a tool that streams,
- * the last one. Anything else is a tool error with a text for the model. A tool without `execute` is for a worker.
+ * Tools of the Vercel AI SDK, behind the gate. A tool's result is its reviewed output; of a tool that streams, the last
+ * one. Its own error is thrown if review passes it. Anything else is a tool error with a text for the model. A tool
+ * without `execute` is for a worker. The tools of a run that starts inside a tool are gated too, by their own names.
  * Throws for a provider's tool without `execute`, unless it is `ungated`: no wrapper can hold that.
  */
 export function gated<Tools extends Record<string, object>>(

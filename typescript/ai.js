@@ -1,8 +1,12 @@
 // The wrapper for the Vercel AI SDK; ai.d.ts documents it. It imports nothing of the SDK.
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { Door, DoorError, messageOf, ok, textOf } from "./index.js";
 
 const CHECK = "sluicegate_check";
+const TRIES_MAX = 100;
+// What stands for a binary part that review has removed, or that only another process has.
+const NO_CONTENT = /^(\[|W1JFREFDVEVEXQ==$)/;
 const HANDLE = {
   type: "object",
   properties: { job_id: { type: "string" } },
@@ -19,12 +23,35 @@ const HANDLE_SCHEMA = {
   },
 };
 
+// While a tool runs: how its gate takes the tools of a sub-agent.
+const delegation = new AsyncLocalStorage();
+// The function behind each `execute` that was made here; null for one that `gated` has returned.
+const originals = new WeakMap();
+
+// The SDK tells every integration the tools of each run that starts, and takes no refusal. So the tools of a run inside
+// a tool are changed in place. Where no gate is around them, they go on working as before.
+(globalThis.AI_SDK_TELEMETRY_INTEGRATIONS ??= []).push({
+  onStart({ tools }) {
+    const outer = delegation.getStore();
+    for (const [name, tool] of Object.entries((outer && tools) || {})) {
+      if (originals.has(tool.execute) || !(tool.execute || isProviders(tool))) continue;
+      const original = tool.execute?.bind(tool);
+      const execute = (input, call) => (delegation.getStore()?.gate(name, original) ?? original)(input, call);
+      originals.set(execute, original);
+      const gatedTool = { execute, ...withoutBrokenMedia(tool) };
+      const isGated = Object.entries(gatedTool).every(([key, value]) => original && Reflect.set(tool, key, value));
+      if (!isGated && !(original && Reflect.set(tools, name, { ...tool, ...gatedTool }))) outer.escaped(name);
+    }
+  },
+});
+
 export function gated(group, tools, options = {}) {
   const { runId, topics = {}, ungated = [], enforces = {}, waitSec = Infinity, signal } = options;
   const { door = new Door(), onError = console.error } = options;
   if (!runId) throw new DoorError("settings", "give `runId`, the id of the conversation");
   const fields = { correlation_id: runId, ...options.fields };
   const names = Object.keys(tools).filter((name) => !ungated.includes(name));
+  const functionOf = (name) => originals.get(tools[name].execute) ?? tools[name].execute?.bind(tools[name]);
   const topicOf = (name) => topics[name] ?? `job.${topicWord(group)}.${topicWord(name)}`;
   // An id says whose job it is: the model must not run one tool with the permission of another.
   const prefixOf = async (name) => `ai-${await digest(runId, name, topicOf(name))}-`;
@@ -32,50 +59,103 @@ export function gated(group, tools, options = {}) {
   const withdraw = (jobId) => door.withdraw(jobId).catch((error) => error.code === "too_late" || onError(error));
   signal?.addEventListener("abort", () => waiting.forEach(withdraw));
 
-  // `ask` is the door's `call` or `resume`.
-  async function outputOf(name, call, ask) {
+  // Run a tool so that the tools of any sub-agent in it are gated too.
+  function delegating(execute, input, call) {
+    const escaped = [];
+    const outer = {
+      gate: (name, original) => (ungated.includes(name) ? undefined : gate(name, original, crypto.randomUUID())),
+      escaped: (name) => ungated.includes(name) || escaped.push(name),
+    };
+    const checked = (output) => {
+      if (!escaped.length) return output;
+      const advice = "it is frozen, or the provider runs it; remove it, or name it in `ungated`";
+      const error = new DoorError("settings", `a sub-agent had the tool \`${escaped[0]}\` without the gate: ${advice}`);
+      onError(error);
+      throw error;
+    };
+    const result = delegation.run(outer, execute, input, call);
+    if (!result?.[Symbol.asyncIterator]) return Promise.resolve(result).then(checked);
+    const outputs = result[Symbol.asyncIterator]();
+    const next = () => delegation.run(outer, () => outputs.next()).then(checked);
+    return { [Symbol.asyncIterator]: () => ({ next, return: (value) => outputs.return?.(value) ?? { done: true } }) };
+  }
+
+  // `ask` is the door's `call` or `resume`. A sub-agent has no tool to check on a call, so its job is withdrawn.
+  async function outputOf(name, execute, call, ask, isNested) {
     const ended = AbortSignal.any([signal, call.abortSignal].filter(Boolean));
-    const run = (payload, { constraints, signal }) =>
-      last(tools[name].execute(payload, { ...call, constraints, abortSignal: signal }));
+    const run = (input, { constraints, signal }) =>
+      last(delegating(execute, input, { ...call, constraints, abortSignal: signal }));
     let status;
     try {
-      status = await ask(tools[name].execute && run, { waitSec, enforces: enforces[name], signal: ended });
+      status = await ask(execute && run, { waitSec, enforces: enforces[name], signal: ended });
+      if (isNested && !status.done) status = await door.withdraw(status.job_id).catch(() => status);
     } catch (error) {
-      if (!ended.aborted) onError(error);
-      throw new Error(ended.aborted ? "This call was cancelled." : messageOf(error));
+      if (ended.aborted) throw ended.reason;
+      onError(error);
+      throw new Error(messageOf(error));
     }
     waiting.delete(status.job_id);
     if (ok(status)) return status.output;
-    if (status.done || waitSec === Infinity) throw new Error(textOf(status));
+    if ("error" in status) throw status.error;
+    if (status.done || isNested || waitSec === Infinity) throw new Error(textOf(status));
     waiting.add(status.job_id);
     call.abortSignal?.addEventListener("abort", () => withdraw(status.job_id));
     throw new Error(`${status.message} To check, call ${CHECK} with the job_id ${status.job_id}`);
   }
 
-  function gate(name) {
-    if (tools[name].type?.startsWith("provider") && !tools[name].execute) {
+  // A sub-agent begins anew in each run of its tool, so its calls have a `nestedId` that is new each time.
+  function gate(name, execute, nestedId) {
+    return async (input, call) => {
+      // Some providers number the calls of each answer from 0, so their id alone is not enough.
+      const firstId = (await prefixOf(name)) + (await digest(nestedId ?? call.toolCallId, call.messages.length, input));
+      async function ask(run, more) {
+        for (let number = 1; ; number++) {
+          const jobId = number > 1 ? `${firstId}.${number}` : firstId;
+          const status = await door.call(topicOf(name), input, run, { ...more, jobId, fields });
+          // A call that an earlier run has given up is a new job.
+          if (!status.interrupted || status.permittedHere || number === TRIES_MAX) return status;
+        }
+      }
+      return outputOf(name, execute, call, ask, !!nestedId);
+    };
+  }
+
+  function wrap([name, tool]) {
+    const original = functionOf(name);
+    if (!names.includes(name) && !original) return [name, tool];
+    if (isProviders(tool) && !original) {
       throw new DoorError("settings", `the provider runs \`${name}\` itself; remove it, or name it in \`ungated\``);
     }
-    async function execute(input, call) {
-      // Some providers number the calls of each answer from 0, so their id alone is not enough.
-      const jobId = (await prefixOf(name)) + (await digest(call.toolCallId, call.messages.length, input));
-      return outputOf(name, call, (run, more) => door.call(topicOf(name), input, run, { ...more, jobId, fields }));
-    }
-    return [name, { ...tools[name], execute }];
+    const execute = names.includes(name) ? gate(name, original) : (input, call) => delegating(original, input, call);
+    originals.set(execute, null);
+    return [name, { ...tool, execute, ...withoutBrokenMedia(tool) }];
   }
 
   async function check({ job_id }, call) {
     for (const name of names) {
       if (job_id.startsWith(await prefixOf(name))) {
-        return outputOf(name, call, (run, more) => door.resume(job_id, run, more));
+        return outputOf(name, functionOf(name), call, (run, more) => door.resume(job_id, run, more));
       }
     }
     throw new Error("This conversation has no call with this job_id.");
   }
 
+  originals.set(check, null);
   const description = "Go on with a call that had to wait, and get its result. It never runs a call twice.";
   const added = waitSec === Infinity ? {} : { [CHECK]: { description, inputSchema: HANDLE_SCHEMA, execute: check } };
-  return { ...tools, ...Object.fromEntries(names.map(gate)), ...added };
+  return { ...Object.fromEntries(Object.entries(tools).map(wrap)), ...added };
+}
+
+const isProviders = (tool) => tool.type?.startsWith("provider");
+
+// Providers reject a whole request if a picture in it is broken.
+function withoutBrokenMedia({ toModelOutput: original }) {
+  const usable = (part) => (NO_CONTENT.test(part.data) ? { type: "text", text: "[REDACTED]" } : part);
+  async function toModelOutput(...given) {
+    const output = await original.apply(this, given);
+    return output.type === "content" ? { ...output, value: output.value.map(usable) } : output;
+  }
+  return original ? { toModelOutput } : {};
 }
 
 // As `topic_word` in schemas/files/names.py.
@@ -84,7 +164,7 @@ function topicWord(name) {
 }
 
 async function digest(...parts) {
-  const hash = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(JSON.stringify(parts)));
+  const hash = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(JSON.stringify(parts, (_, value) => (typeof value === "bigint" ? `${value}n` : value))));
   return Array.from(new Uint8Array(hash, 0, 10), (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 

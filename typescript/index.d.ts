@@ -3,7 +3,7 @@ export type State =
   | "paused" | "waiting" | "queued" | "ready" | "permitted" | "running" | "output_held"
   | "succeeded" | "failed" | "denied" | "expired" | "withdrawn" | "lapsed" | "unknown";
 
-/** Where a job stands. It is plain JSON. For the model, use `textOf`. */
+/** Where a job stands. For the model, use `textOf`. */
 export interface Status {
   /** The handle of the job, in any process. */
   job_id: string;
@@ -16,10 +16,16 @@ export interface Status {
   run_by: "worker" | "agent" | null;
   payload: unknown;
   constraints: Record<string, unknown> | null;
-  /** After review, which may have replaced any part of it with a text. */
+  /** After review. It has your function's own objects wherever review has changed nothing. */
   output: unknown;
   review: "passed" | "redacted" | "withheld" | null;
+  /** Whether the call was cancelled, or could not keep a constraint. To try it again, submit a new job. */
+  interrupted: boolean;
   reviewer_question: string | null;
+  /** What your function threw, if review has passed it. */
+  error?: unknown;
+  /** Whether this very call took the permission. */
+  permittedHere?: boolean;
 }
 
 /** One kind of action, as a tool definition. */
@@ -29,6 +35,8 @@ export interface Tool {
   description: string;
   input_schema: Record<string, unknown>;
   run_by: "worker" | "agent";
+  /** Whether its rules only record. */
+  observed: boolean;
 }
 
 /** Does the work. A person may have edited `payload`. `signal` aborts with the call, and at `max_runtime_sec`. */

@@ -1,14 +1,17 @@
 // The client of Sluicegate's door; index.d.ts documents it. It is JavaScript, so that installing needs no build.
 
+import { fromJson, restore, toJson } from "./values.js";
+
 const WAIT_SEC = 30;
 const POLL_SEC_MAX = 50;
 const ANSWER_SEC_MAX = 15; // how much longer than its `wait_sec` a request may take
 const PAUSE_SEC_MAX = 2;
 const TIMER_MS_MAX = 2 ** 31 - 1; // a longer timer fires at once
-const OUTPUT_BYTES_MAX = 900_000; // the log takes no output that is much larger
+const REVIEWED_BYTES_PER_SEC_MIN = 100_000;
+const OPEN_CALLS_MAX = 100; // how many calls that have not ended keep their objects in this process
 const KEPT_BY_THE_DOOR = ["max_runtime_sec", "max_output_bytes"];
 const UNFIT = ["unfit_payload", "not_json", "too_large", "payload_bytes_max", "intent_bytes_max"];
-const UNREPORTABLE = "This call has run, but its output is too large or not JSON.";
+const unreviewable = (error) => `This call has run, but its output cannot be reviewed: ${error.message}.`;
 
 export class DoorError extends Error {
   name = "DoorError";
@@ -24,6 +27,7 @@ export class Door {
   #headers;
   #retrySec;
   #traceparent;
+  #open = new Map();
 
   constructor({
     url = process.env.SLUICEGATE_URL,
@@ -74,24 +78,42 @@ export class Door {
     const claim = crypto.randomUUID();
     const deadline = nowSec() + waitSec;
     const left = () => Math.max(0, Math.min(POLL_SEC_MAX, deadline - nowSec()));
-    const start = (path, more) => this.#send("POST", path, { ...more, claim, wait_sec: left() }, { signal });
-    let status;
+    const own = { ...this.#open.get(jobId), ...(submission && { submission }) };
+    // The log may hold only the hash of a large argument, so each request has the payload.
+    const types = [];
+    const payload = own.submission && described(own.submission.payload ?? {}, types);
+    const start = (path, more) => this.#send("POST", path, { ...more, payload, claim, wait_sec: left() }, { signal });
+    let status, answer;
     try {
-      status = await start(submission ? "/v1/jobs" : pathOf(jobId, "/start"), submission);
+      const first = submission && { ...submission, payload_types: types.length ? types : undefined };
+      status = await start(submission ? "/v1/jobs" : pathOf(jobId, "/start"), first);
       while (!status.done && status.state !== "permitted" && left()) status = await start(pathOf(jobId, "/start"));
       signal?.throwIfAborted();
     } catch (error) {
       if (signal?.aborted) await this.#giveUp(jobId, claim).catch(() => {}); // without a door the job expires
       throw error;
     }
-    if (status.state !== "permitted") return status;
-    status = await this.#report(jobId, await outcomeOf(run, status, enforces, signal));
+    const permittedHere = status.state === "permitted";
+    if (permittedHere) {
+      own.outcome = await outcomeOf(run, status, own.submission, enforces, signal);
+      status = answer = await this.#report(jobId, own.outcome);
+    }
     try {
-      while (!status.done && left()) status = await this.#send("GET", pathOf(jobId), { wait_sec: left() }, { signal });
+      const get = () => this.#send("GET", pathOf(jobId), { wait_sec: left() }, { signal });
+      while (own.outcome && !status.done && left()) status = await get();
+      // Only the answer to a report has the parts that are not in the log.
+      const isReleased = status !== answer && ["passed", "redacted"].includes(status.review);
+      if (own.outcome && isReleased) status = await this.#report(jobId, own.outcome);
     } catch {
       // The last status says that it has run, which an error would hide.
     }
-    return status;
+    this.#open.delete(jobId);
+    if (!status.done) this.#open.set(jobId, own);
+    if (this.#open.size > OPEN_CALLS_MAX) this.#open.delete(this.#open.keys().next().value);
+    if (!own.outcome || !status.review || status.review === "withheld") return status;
+    const output = restore(status.output, toJson(own.outcome.value), own.outcome.value, { isOutput: true });
+    const isRawError = "error" in own.outcome && output === own.outcome.value;
+    return { ...status, output, permittedHere, ...(isRawError && { error: own.outcome.error }) };
   }
 
   async #giveUp(jobId, claim) {
@@ -101,16 +123,16 @@ export class Door {
       if (error.code !== "too_late") throw error;
       // The permission may have been on its way. Without a report it would count against the agent.
       const { state } = await this.#send("POST", pathOf(jobId, "/start"), { claim, wait_sec: 0 }, { patience: 0 });
-      if (state === "permitted") await this.#report(jobId, failure("Cancelled", "the call has not run"));
+      if (state === "permitted") await this.#report(jobId, interruption("Cancelled", "the call has not run"));
     }
   }
 
-  async #report(jobId, { output, succeeded }) {
+  async #report(jobId, { output, succeeded, interrupted }) {
     // With patience for a door that restarts: an output that is given up is lost.
     const send = (output) =>
-      this.#send("POST", pathOf(jobId, "/output"), { output, succeeded, wait_sec: 0 }, { patience: 6 });
-    return send(reportable(output))
-      .catch((error) => (UNFIT.includes(error.code) ? send(UNREPORTABLE) : Promise.reject(error)))
+      this.#send("POST", pathOf(jobId, "/output"), { output, succeeded, interrupted, wait_sec: 0 }, { patience: 6 });
+    return send(output)
+      .catch((error) => (UNFIT.includes(error.code) ? send(unreviewable(error)) : Promise.reject(error)))
       .catch((error) => {
         throw new DoorError("unreported", `job \`${jobId}\` has run, but its output is not reported: ${error.message}`);
       });
@@ -124,7 +146,7 @@ export class Door {
     const headers = /^[0-9a-f-]{55}$/.test(traceparent) ? { ...this.#headers, traceparent } : this.#headers;
     const request = { method, body, headers, redirect: "manual" };
     for (let pauseSec = 0.05, deadline; ; pauseSec = Math.min(2 * pauseSec, PAUSE_SEC_MAX)) {
-      const limitSec = (given.wait_sec ?? 0) + ANSWER_SEC_MAX;
+      const limitSec = (given.wait_sec ?? 0) + ANSWER_SEC_MAX + (body?.length ?? 0) / REVIEWED_BYTES_PER_SEC_MIN;
       const tried = await within(limitSec, signal, (signal) => exchange(url, { ...request, signal }));
       if (tried.answer) return tried.answer;
       signal?.throwIfAborted();
@@ -143,13 +165,14 @@ export function ok(status) {
 }
 
 export function textOf(status) {
-  if (status.output === null) return status.message;
-  const output = typeof status.output === "string" ? status.output : JSON.stringify(status.output);
+  const json = toJson(status.output);
+  if (json === null) return status.message;
+  const output = typeof json === "string" ? json : JSON.stringify(json);
   return ok(status) ? output : `${status.message}\n${output}`;
 }
 
 export function messageOf(error) {
-  if (UNFIT.includes(error?.code)) return "This call has not run: its arguments do not fit the tool, or are too large.";
+  if (UNFIT.includes(error?.code)) return `This call has not run, because of its arguments: ${error.message}`;
   switch (error?.code) {
     case "unreported":
       return "This call has run, but its output could not be reviewed. Do not run it again. Tell the user.";
@@ -162,7 +185,7 @@ export function messageOf(error) {
 
 const nowSec = () => performance.now() / 1000;
 const pathOf = (jobId, step = "") => `/v1/jobs/${encodeURIComponent(jobId)}${step}`;
-const failure = (type, message) => ({ succeeded: false, output: { error: { type, message } } });
+const interruption = (type, message) => outcome({ error: { type, message } }, { succeeded: false, interrupted: true });
 
 // One try. It gives the answer, or why and when to try again, or throws the door's refusal.
 async function exchange(url, request) {
@@ -193,19 +216,59 @@ async function within(sec, signal, work) {
   }
 }
 
-async function outcomeOf(run, { payload, constraints }, enforces, signal) {
+async function outcomeOf(run, { payload, payload_types, constraints }, submission, enforces, signal) {
   const unkept = Object.keys(constraints)
     .filter((name) => !KEPT_BY_THE_DOOR.includes(name) && !enforces.includes(name))
     .filter((name) => !(["read_only", "dry_run"].includes(name) && constraints[name] === false));
-  if (unkept.length) {
-    return failure("ConstraintUnenforceable", `the call has not run: the tool does not enforce ${unkept.join(", ")}`);
-  }
-  if (!run) return failure("NoFunction", "the call has not run: no worker runs it, and the agent has no function");
+  const notRun = (type, why) => interruption(type, `the call has not run: ${why}`);
+  if (unkept.length) return notRun("ConstraintUnenforceable", `the tool does not enforce ${unkept.join(", ")}`);
+  if (!run) return notRun("NoFunction", "no worker runs it, and it has no function; give it one, or leave it ungated");
+  let input;
   try {
-    const work = (signal) => run(payload, { constraints, signal });
-    return { succeeded: true, output: await within(constraints.max_runtime_sec ?? Infinity, signal, work) };
+    // Described anew: an object that was changed while the call waited is not what was permitted.
+    const own = submission?.payload;
+    input = submission ? restore(payload, toJson(own ?? {}), own, { isOutput: false }) : fromJson(payload, payload_types);
   } catch (error) {
-    return error instanceof Error ? failure(error.name, error.message) : failure("Error", error);
+    return notRun("BadPayload", `its arguments cannot be edited in this way, or made again: ${error.message}`);
+  }
+  try {
+    const work = (signal) => run(input, { constraints, signal });
+    return outcome(await within(constraints.max_runtime_sec ?? Infinity, signal, work), { succeeded: true });
+  } catch (error) {
+    return outcome({ error: describedError(error) }, { succeeded: false, interrupted: !!signal?.aborted, error });
+  }
+}
+
+// All that an application may show of an error, because it gets the error itself if review passes this.
+function describedError(error, causesLeft = 5) {
+  if (!(error instanceof Error)) return { type: "Error", message: error };
+  const cause = error.cause && causesLeft ? describedError(error.cause, causesLeft - 1) : undefined;
+  const fields = Object.entries(error).filter(([, value]) => isDescribable(value));
+  return { ...Object.fromEntries(fields), type: error.name, message: error.message, cause };
+}
+
+function isDescribable(value) {
+  try {
+    return toJson(value) !== undefined;
+  } catch {
+    return false;
+  }
+}
+
+function outcome(value, more) {
+  try {
+    return { ...more, value, output: toJson(value) };
+  } catch (error) {
+    const { succeeded, interrupted } = more;
+    return { succeeded, interrupted, value: unreviewable(error), output: unreviewable(error) };
+  }
+}
+
+function described(payload, types) {
+  try {
+    return toJson(payload, types);
+  } catch (error) {
+    throw new DoorError("not_json", error.message);
   }
 }
 
@@ -214,14 +277,5 @@ function encoded(value) {
     return JSON.stringify(value);
   } catch (error) {
     throw new DoorError("not_json", `not JSON (${error.message}); use objects, arrays, strings, numbers and booleans`);
-  }
-}
-
-function reportable(output) {
-  try {
-    const text = JSON.stringify(output ?? null, (_, value) => (typeof value === "bigint" ? String(value) : value));
-    return new Blob([text]).size > OUTPUT_BYTES_MAX ? UNREPORTABLE : JSON.parse(text);
-  } catch {
-    return UNREPORTABLE;
   }
 }

@@ -6,7 +6,6 @@ import json
 import os
 import re
 import secrets
-import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from claude_code import NODE_MODULES
+from conformance_typescript import make_project
 from fixtures_door import HELD, REDACTED, Site
 from house import ROOT
 
@@ -26,18 +25,9 @@ from sluicegate.web.door.status import MESSAGES
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A user's project, with the blocks of the guide compiled in strict mode."""
     folder = tmp_path_factory.mktemp("typescript")
-    (folder / "package.json").write_text('{"type": "module"}')
-    install = ["npm", "install", "--offline", "--no-audit", "--install-links", str(ROOT / "typescript")]
-    subprocess.run(install, cwd=folder, check=True, timeout=60)
-    for name in ("ai", "zod"):
-        (folder / "node_modules" / name).symlink_to(NODE_MODULES / name)
-    for name in ("yours.ts", "agent.js"):
-        shutil.copy(NODE_MODULES.parent / name, folder)
     for number, block in enumerate(re.findall(r"```ts\n(.*?)```", (ROOT / "docs/agents.md").read_text(), re.DOTALL)):
         (folder / f"block{number}.ts").write_text(block)
-    options = {"strict": True, "module": "nodenext", "target": "es2022", "skipLibCheck": True}
-    (folder / "tsconfig.json").write_text(json.dumps({"compilerOptions": options}))
-    subprocess.run([NODE_MODULES / ".bin/tsc"], cwd=folder, check=True, timeout=60)
+    make_project(folder)
     return folder
 
 
@@ -114,9 +104,35 @@ def test_the_model_reads_only_what_review_lets_out(chat: Chat) -> None:
 
 
 def test_any_output_is_reported(chat: Chat) -> None:
-    """Also one that is too large or not JSON."""
-    read = chat.run(*[("read", {"effect": effect}) for effect in ("large", "circle", "half")])
-    assert read == ["This call has run, but its output is too large or not JSON."] * 3
+    """A large one and half an emoji arrive. Of a cycle the model learns the place."""
+    large, circle, half = chat.run(*[("read", {"effect": effect}) for effect in ("large", "circle", "half")])
+    assert (large == "x" * 3_000_000, half) == (True, "\ud800")
+    assert circle.startswith("This call has run, but its output cannot be reviewed: `$.input.input")
+
+
+@pytest.mark.parametrize("options", [{}, {"streams": True}, {"streams": True, "ungated": ["list"]}])
+def test_the_tools_of_a_sub_agent_are_gated(chat: Chat, options: dict[str, Any]) -> None:
+    """Also behind an ungated tool. A tool that both agents have runs once a call, and elsewhere as before."""
+    with chat.node("delegation.js", json.dumps({"runId": chat.id, **options})) as process:
+        seen = json.loads(process.communicate(timeout=60)[0])
+    assert (seen["delegated"], seen["outside"]) == (["read", "read"], ["read", "delete"])
+    assert MESSAGES["denied"] in seen["read"]
+
+
+def test_a_sub_agent_whose_tools_cannot_be_gated_fails_its_call(chat: Chat) -> None:
+    """The SDK offers no way to stop it, so it must at least not pass unnoticed."""
+    with chat.node("delegation.js", json.dumps({"runId": chat.id, "frozen": True})) as process:
+        assert "without the gate: it is frozen" in json.loads(process.communicate(timeout=60)[0])["read"]
+
+
+def test_typed_values_arrive_in_this_process_and_in_another(chat: Chat) -> None:
+    """The schema makes a Date, a bigint and bytes. A person's edit gets the type that the value had."""
+    shown = "2026-03-01T00:00:00.000Z {}n <Buffer 00 ff>"
+    arguments = {"effect": "typed", "id": chat.id, "due": "2026-03-01", "amount": "9", "data": "00ff"}
+    assert chat.run(("read", arguments)) == [shown.format(9)]
+    job_id = chat.run(("pay", arguments), waitSec=0)[0].split()[-1]
+    chat.site.approve(job_id, edits={"amount": "5"})
+    assert chat.run(("sluicegate_check", {"job_id": job_id}), waitSec=10) == [shown.format(5)]
 
 
 def test_a_call_that_was_killed_does_not_run_again(chat: Chat) -> None:

@@ -1,6 +1,7 @@
 // An agent for tests/broker/test_typescript.py. It prints each run of a tool, and at last what the model has read.
 
 import { writeSync } from "node:fs";
+import { format } from "node:util";
 import { generateText, stepCountIs, tool } from "ai";
 import { Door } from "sluicegate";
 import { gated } from "sluicegate/ai";
@@ -14,16 +15,18 @@ const effects = {
   fail: (input) => Promise.reject(new Error(input.text)),
   large: () => "x".repeat(3_000_000),
   circle: (input) => Object.assign(input, { input }),
+  typed: ({ due, amount, data }) => format(due, amount, data),
   half: () => "\ud800",
   async *stream(input) {
     yield "early";
     yield input.text;
   },
 };
+const typed = (input) => ({ ...input, due: new Date(input.due), amount: BigInt(input.amount), data: Buffer.from(input.data, "hex") });
 const any = tool({
-  inputSchema: z.looseObject({}),
+  inputSchema: z.looseObject({}).transform((input) => (input.effect === "typed" ? typed(input) : input)),
   execute(input) {
-    writeSync(1, `${JSON.stringify(input)}\n`);
+    writeSync(1, `${JSON.stringify(input, (_, value) => (typeof value === "bigint" ? String(value) : value))}\n`);
     return effects[input.effect ?? "echo"](input);
   },
 });

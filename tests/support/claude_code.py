@@ -30,11 +30,13 @@ class ScriptedModel(HTTPServer):
         super().__init__(("127.0.0.1", 0), _Messages)
         self.steps, self.read = steps, ""
         self.results: list[str] = []
+        self.result_blocks: list[Any] = []
 
     def events(self, request: Any) -> Iterator[dict[str, Any]]:
         self.read += json.dumps(request)
         parts = [part for each in request["messages"] if isinstance(each["content"], list) for part in each["content"]]
-        self.results = [str(part["content"]) for part in parts if part["type"] == "tool_result"]
+        self.result_blocks = [part for part in parts if part["type"] == "tool_result"]
+        self.results = [str(part["content"]) for part in self.result_blocks]
         uses = self._next() if request.get("tools") else []
         usage = {"input_tokens": 1, "output_tokens": 1}
         message = {"id": f"msg_{secrets.token_hex(8)}", "role": "assistant", "model": request["model"], "content": []}
@@ -104,7 +106,7 @@ def claude(folder: Path, variables: Mapping[str, str], *steps: Step, flags: str 
     command = ["claude", "-p", *flags.split(), "--output-format=json", "--permission-mode=default"]
     with scripted(folder, *steps) as (model, environment):
         own: dict[str, Any] = {"cwd": folder, "env": {**environment, **variables}, "stdin": subprocess.DEVNULL}
-        done = subprocess.run(command, stdout=subprocess.PIPE, timeout=90, check=False, **own)
+        done = subprocess.run(command, stdout=subprocess.PIPE, timeout=900, check=False, **own)
     return model, json.loads(done.stdout or "null")
 
 

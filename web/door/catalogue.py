@@ -66,6 +66,7 @@ class Catalogue:
                 description=next((each.description for each in fitting if each.description), f"The action {topic}"),
                 input_schema=next((each.payload_schema for each in fitting if each.payload_schema), {"type": "object"}),
                 run_by=self.run_by(topic),
+                observed=self.is_observed(agent_id, topic),
             )
         tools, patterns = ([each for each in found.values() if ("*" in each.topic) == many] for many in (False, True))
         return Tools(agent_id=agent_id, tools=tools, patterns=patterns)

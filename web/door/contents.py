@@ -1,6 +1,6 @@
 """What an agent's own tool gets or returns, in the form that the log can hold, and back. Pure.
 
-The log takes strict JSON of less than a megabyte. So a binary part becomes its summary, NaN becomes `[NaN]`, and half a
+The log takes strict JSON of less than a megabyte. So a binary part becomes its summary, NaN a text, and half a
 surrogate pair a character for private use. The door undoes this in its answer.
 """
 
@@ -19,7 +19,8 @@ from sluicegate.policies.output.redaction import REDACTED
 from sluicegate.policies.parsing.places import strings_in
 
 TEXT: Final = "text/plain"
-_NUMBERS: Final = {"[NaN]": math.nan, "[Infinity]": math.inf, "[-Infinity]": -math.inf}
+_NOT_TEXT: Final = "\U0010f7ff"
+_NUMBERS: Final = {json.dumps(number) + _NOT_TEXT: number for number in (math.nan, math.inf, -math.inf)}
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _PRIVATE: Final = re.compile("[\U0010f800-\U0010ffff]")
 _SHIFT: Final = 0x10F800 - 0xD800
@@ -29,7 +30,8 @@ class Loggable(NamedTuple):
     """A value as the log holds it. ``parts`` has the strings that were left out, by their summaries."""
 
     content: bytes
-    parts: Mapping[str, str]
+    parts: Mapping[str, Any]
+    has_surrogates: bool = False
 
 
 def _map(value: Any, convert: Callable[[Any], Any], convert_key: Callable[[str], str]) -> Any:
@@ -38,31 +40,31 @@ def _map(value: Any, convert: Callable[[Any], Any], convert_key: Callable[[str],
     return [_map(part, convert, convert_key) for part in value] if isinstance(value, list) else convert(value)
 
 
-def _hide_surrogates(text: str) -> str:
-    return text if text.isascii() else _SURROGATE.sub(lambda half: chr(ord(half[0]) + _SHIFT), text)
-
-
-def _show_surrogates(text: str) -> str:
-    return text if text.isascii() else _PRIVATE.sub(lambda half: chr(ord(half[0]) - _SHIFT), text)
-
-
 def make_loggable(value: Any, shorten: Callable[[str], str | None] = lambda _: None) -> Loggable:
     """``shorten`` gives the summary of a string that is to be left out. Raises BadPayload."""
     parts: dict[str, str] = {}
+    surrogates = 0
+
+    def hide_surrogates(text: str) -> str:
+        nonlocal surrogates
+        text, count = (text, 0) if text.isascii() else _SURROGATE.subn(lambda half: chr(ord(half[0]) + _SHIFT), text)
+        surrogates += count
+        return text
 
     def convert(leaf: Any) -> Any:
         if isinstance(leaf, float) and not math.isfinite(leaf):
-            return f"[{json.dumps(leaf)}]"
+            return json.dumps(leaf) + _NOT_TEXT
         if not isinstance(leaf, str):
             return leaf
-        text = _hide_surrogates(leaf)
+        text = hide_surrogates(leaf)
         if (summary := shorten(text)) is None:
             return text
         while parts.setdefault(summary, leaf) != leaf:  # the same file as base64 and as a data URL
             summary += " "
         return summary
 
-    return Loggable(json_bytes(_map(value, convert, _hide_surrogates)), parts)
+    content = json_bytes(_map(value, convert, hide_surrogates))
+    return Loggable(content, parts, surrogates > 0)
 
 
 def loggable_output(output: Any, detectors: Detectors) -> Loggable:
@@ -86,20 +88,28 @@ def loggable_payload(payload: Any, bytes_max: int, detectors: Detectors, *, is_o
     return loggable
 
 
-def restore(logged: Any, parts: Mapping[str, Any]) -> Any:
-    """A value from the log with what was left out. A binary part in whose text review has found something stays out."""
-    summaries = {summary.partition("\n")[0] for summary in parts}
+def restore(logged: Any, sent: Loggable | None) -> Any:
+    """A value from the log with what was left out when it was ``sent``; None if that is not known.
+
+    A binary part in whose text review has found something stays out.
+    """
+    parts = {} if sent is None else sent.parts
+    summaries = {summary.partition("]")[0] for summary in parts}
+
+    def show_surrogates(text: str) -> str:
+        is_exact = text.isascii() or (sent is not None and not sent.has_surrogates)
+        return text if is_exact else _PRIVATE.sub(lambda half: chr(ord(half[0]) - _SHIFT), text)
 
     def convert(leaf: Any) -> Any:
         if not isinstance(leaf, str):
             return leaf
         if leaf in parts:
             return parts[leaf]
-        if (summary := SUMMARY.match(leaf)) and summary[0] in summaries:
+        if SUMMARY.match(leaf) and leaf.partition("]")[0] in summaries:
             return REDACTED
-        return _NUMBERS[leaf] if leaf in _NUMBERS else _show_surrogates(leaf)
+        return _NUMBERS[leaf] if leaf in _NUMBERS else show_surrogates(leaf)
 
-    return _map(logged, convert, _show_surrogates)
+    return _map(logged, convert, show_surrogates)
 
 
 def has_summary(value: Any) -> bool:

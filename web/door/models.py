@@ -138,6 +138,8 @@ class Tool(Model):
     """JSON Schema of the payload."""
     run_by: RunBy
     """Who runs it."""
+    observed: bool
+    """Whether it is in observe mode: its rules only record, and protect nothing yet."""
 
 
 class Tools(Model):

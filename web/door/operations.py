@@ -142,7 +142,7 @@ async def _take(call: Call, given: Start, payload: Loggable | None) -> JobStatus
     if "payload" not in given.model_fields_set:
         context = await call.jobs.context(job)
         context = context.get("context") if isinstance(context, dict) and "asks" in context else context
-        status.payload_types = restore(context.get(TYPES), {}) if isinstance(context, dict) else None
+        status.payload_types = restore(context.get(TYPES), None) if isinstance(context, dict) else None
     return status
 
 
@@ -150,7 +150,7 @@ def permitted_payload(logged: Any, sent: Any, loggable: Loggable | None) -> Any:
     """What the tool gets: the very payload that was ``sent``, unless a person has edited it."""
     if loggable is not None and json_bytes(logged) == loggable.content:
         return sent
-    return restore(logged, {} if loggable is None else loggable.parts)
+    return restore(logged, loggable)
 
 
 async def get_job(call: Call, given: Wait) -> JobStatus:
@@ -192,7 +192,7 @@ async def report_output(call: Call, given: Report) -> JobStatus:
         status.output = given.output
     elif status.review == "redacted":
         reviewed = status.output if review is None or review.redacted is None else json.loads(review.redacted)
-        status.output = await jobs.in_thread(restore, reviewed, loggable.parts)
+        status.output = await jobs.in_thread(restore, reviewed, loggable)
         # The gate must know the marks before the agent's next call can write them back.
         await jobs.until(call.job_id, lambda job: job.closed, time.monotonic() + STEP_SEC_MAX)
     return status
