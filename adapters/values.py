@@ -18,8 +18,9 @@ from enum import Enum
 from functools import reduce
 from pathlib import Path, PurePath
 from types import SimpleNamespace
-from typing import Any, Final
+from typing import Any, Final, cast
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 from sluicegate.schemas.errors import BadPayload
 
@@ -154,7 +155,8 @@ def _encode_scalar(value: Any, place: str, *, is_output: bool) -> tuple[Any, Any
         return float(value) if is_exact else str(value), {"type": "Decimal", "text": str(value)}
     for name, (kind, to_plain, _) in _SCALARS.items():
         if isinstance(value, kind):
-            return to_plain(value), {"type": name}
+            zone = value.tzinfo if isinstance(value, datetime) else None
+            return to_plain(value), {"type": name} | ({"zone": zone.key} if isinstance(zone, ZoneInfo) else {})
     if isinstance(value, str | int | float):
         return json.loads(json.dumps(value)), OPAQUE
     is_described = is_output or type(value).__module__.partition(".")[0] in _HAS_FAITHFUL_TEXT
@@ -187,7 +189,8 @@ def _decode(plain: Any, types: Any) -> Any:
         return as_sent if number.is_finite() and number == as_sent else number  # 19.90 keeps its zero
     if name == "class":
         return _construct(types["name"], _decode(plain, inner))
-    return int(plain, 16) if name == "int" else _SCALARS[name][2](plain)
+    value = int(plain, 16) if name == "int" else _SCALARS[name][2](plain)
+    return cast(datetime, value).astimezone(ZoneInfo(types["zone"])) if "zone" in types else value
 
 
 def _construct(name: str, content: Any) -> Any:

@@ -3,21 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import subprocess
+import sys
 from collections.abc import Callable, Iterator
+from datetime import date
 from decimal import Decimal
 from functools import reduce
 from pathlib import Path
 from typing import Any
+from uuid import UUID
 
 import anyio
 import httpx2
 import pytest
-from fixtures_door import Site
+from conformance import make_png
+from fixtures_door import HELD, Site
 
 from sluicegate.adapters import AsyncDoor, Door, gated
 from sluicegate.adapters.client import Refused, Unreported, new_id
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.web.door.status import MARK_WRITTEN
 
 READ, PAY = "job.refund.read", "job.refund.pay"
 
@@ -187,3 +193,75 @@ def test_an_async_function_is_cancelled_at_its_time_limit(site: Site) -> None:
     site.approve(job_id, constraints={"max_runtime_sec": 1})
     status = asyncio.run(asyncio.wait_for(forever.resume(job_id), 10))
     assert (status.state, type(status.error)) == ("failed", TimeoutError)
+
+
+def test_typed_arguments_arrive_after_an_approval_in_another_process(site: Site, door: Door) -> None:
+    """That process has only the log."""
+    arguments = (
+        UUID(int=7),
+        Decimal("19.90"),
+        date(2026, 3, 1),
+        b"\x00\xff",
+        float("inf"),
+        "\ud83d",
+        {"b": 1, "a": (2,)},
+    )
+    job_id = gated(PAY, door=door, wait_sec=0)(lambda *values: len(values))(*arguments).job_id
+    site.approve(job_id)
+    resumed = f"gated({PAY!r})(lambda *values: ascii(values)).resume({job_id!r})"
+    program = f"from sluicegate.adapters import gated; print({resumed}.output)"
+    printed = subprocess.check_output([sys.executable, "-c", program], env=site.environment, text=True, timeout=120)
+    assert printed.strip() == ascii(arguments)
+
+
+def test_an_argument_that_is_changed_while_its_call_waits_runs_as_it_was_approved(site: Site, door: Door) -> None:
+    """The caller still has the object."""
+    pay, order = gated(PAY, door=door, wait_sec=0)(lambda order: order["total"]), {"total": 5}
+    job_id = pay(order).job_id
+    site.approve(job_id)
+    order["total"] = 900
+    assert pay.resume(job_id).output == 5
+
+
+def test_a_large_picture_is_approved_by_its_hash(site: Site, door: Door) -> None:
+    """Who has only the log cannot run the call. Large text is refused, because a person could not read it."""
+    picture, ran = make_png(600_000), list[Any]()
+    here, elsewhere = (door.call(PAY, {"logo": picture}, ran.append, wait_sec=0).job_id for _ in range(2))
+    assert hashlib.sha256(picture).hexdigest() in str(site.request(here).payload)
+    for job_id in (here, elsewhere):
+        site.approve(job_id)
+    assert (door.resume(here, ran.append).ok, ran == [{"logo": picture}]) == (True, True)
+    assert "make the call again" in door.start(elsewhere).text
+    with pytest.raises(Refused, match="payload_bytes_max"):
+        door.call(READ, "a line\n" * 50_000, ran.append)
+
+
+@pytest.mark.parametrize("choice", ["release", "release_redacted"])
+def test_a_held_output_comes_whole_after_its_release(site: Site, door: Door, choice: str) -> None:
+    """The log has neither its picture nor its text. A key at the very end of the text is found."""
+    picture, text = make_png(50_000), "a line\n" * 140_000
+    status = door.call(READ, {}, lambda _: {"logo": picture, "log": text + HELD}, wait_sec=0)
+    assert status.state == "output_held"
+    site.ken.approve(site.request(status.job_id).request_id, "a test key", choice=choice)
+    output = door.resume(status.job_id, str).output
+    assert (output == {"logo": picture, "log": text + (HELD if choice == "release" else "[REDACTED]")}) is True
+
+
+def test_a_second_report_gets_nothing_past_review(door: Door) -> None:
+    """Only the output that was reviewed is given back."""
+    job_id = door.call(READ, {}, lambda _: "harmless").job_id
+    assert door.report(job_id, HELD).output == "harmless"
+
+
+def test_a_binary_part_counts_against_the_limit_of_a_grant(door: Door) -> None:
+    """Its summary is smaller."""
+    limit = {"job_id": new_id(), "wait_sec": 0, "enforces": ["max_affected_rows"]}
+    assert door.call("job.refund.export", {}, lambda _: make_png(9_000), **limit).state == "output_held"
+
+
+def test_the_model_is_told_how_to_edit_around_a_mark(door: Door) -> None:
+    """At once after the read, and the file keeps its password."""
+    ran: list[Any] = []
+    read = door.call("job.plain.cat", {}, lambda _: "PORT=80\nSMTP_PASSPHRASE=Tr4mway-Depot9\n").output
+    status = door.call("job.plain.write", {"content": read.replace("80", "8080")}, ran.append)
+    assert (status.state, status.text, ran) == ("denied", MARK_WRITTEN, [])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 import secrets
@@ -13,6 +14,7 @@ from typing import Any
 
 import pytest
 from claude_code import NODE_MODULES, ScriptedModel, Step, Use, claude, interactive, scripted
+from conformance import make_png
 from fixtures_door import HELD, REDACTED, Site
 from house import ROOT
 
@@ -256,3 +258,34 @@ def test_the_block_of_the_guide_runs(project: Project) -> None:
         project.decide()
         subprocess.run(["sh", "-ec", last], env=variables, input=b"", check=True, timeout=60)
     assert project.file.exists()
+
+
+def test_the_tools_of_a_subagent_are_gated(project: Project) -> None:
+    """It is the same hook, so a call that needs a person does not run by delegation."""
+    task = {"description": "write", "prompt": "write", "subagent_type": "general-purpose", "run_in_background": False}
+    model = project.run(("Agent", task), project.write, flags=f"go {ALLOWED},Agent")
+    assert (project.job(project.write)["state"], project.file.exists()) == ("withdrawn", False)
+    assert hooks.AGAIN in model.read
+
+
+def test_a_file_that_review_removes_leaves_no_broken_picture(project: Project) -> None:
+    """The model's provider would refuse every later request."""
+    use: Use = ("mcp__plain__shot", {})
+    data = base64.b64encode(make_png(300) + f"\nthe key is {HELD}\n".encode()).decode()
+    project.hook("PreToolUse", use)
+    answer = project.hook("PostToolUse", use, tool_response=[{"type": "image", "source": {"data": data}}])
+    assert answer["updatedToolOutput"] == [{"type": "text", "text": "[REDACTED]"}]
+
+
+def test_half_an_emoji_is_reviewed_like_any_other_text(project: Project) -> None:
+    """In a command, in its output and in its error."""
+    use, headers = bash("echo \ud83d"), {"Sluicegate-Wait-Sec": "5"}
+
+    def hook(name: str, claim: str, **more: Any) -> Any:
+        body = json.dumps(project.event(use, claim) | more)
+        return project.site.http.post(PATH + name, content=body, headers=headers).json()
+
+    assert [hook("PreToolUse", claim) for claim in "ab"] == [{"continue": True}] * 2
+    answer = hook("PostToolUse", "a", tool_response={"stdout": f"{REDACTED} \ud83d"})
+    assert answer["hookSpecificOutput"]["updatedToolOutput"] == {"stdout": "[REDACTED] \ud83d"}
+    assert hook("PostToolUseFailure", "b", error="cut \ud83d") == {"continue": True}

@@ -6,12 +6,14 @@ import json
 import re
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import mcp_careless
 import pytest
 from policy_place import Place, made
 
+from sluicegate.adapters.claude_code import TOOLS
 from sluicegate.adapters.drafting import guesses
 from sluicegate.adapters.mcp.command import main, name_of
 from sluicegate.cli.main import run
@@ -22,6 +24,9 @@ from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.files.names import TOPIC, tool_topic
+from sluicegate.web.door import hooks
+from sluicegate.web.door.catalogue import Catalogue
+from sluicegate.web.door.hook_models import ToolUse
 
 FOLDER = Path("p")
 HOLD = "REQUIRE_APPROVAL"
@@ -72,6 +77,30 @@ def test_a_draft_lets_its_own_topics_run_until_it_is_enforced(place: Place) -> N
     changed = enforced(texts, [])
     assert decisions(texts | changed, *topics) == ["ALLOW", HOLD, HOLD, "DENY", HOLD]
     assert parse_bundle(texts).warnings == parse_bundle(texts | changed).warnings
+
+
+def test_a_draft_does_not_open_a_folder_that_denies_by_default(place: Place) -> None:
+    """It says so, and so it does of the folder's own output policy."""
+    place.write("p/output-policy.yaml", "default: {}")
+    assert "review of outputs" in draft_into(FOLDER, "one", [reader("read")], "bot").enforced[0]
+    place.write("p/bundle.yaml", "default: deny")
+    assert "`default: deny`" in draft_into(FOLDER, "files", [reader("read")], "bot").enforced[0]
+    assert decisions(read_folder(FOLDER), "files.read") == ["DENY"]
+
+
+def test_unmentioned_mcp_tools_run_only_while_claude_code_is_observed(place: Place) -> None:
+    """Else observe mode would take the user's servers away. What a rule stops, or an action names, stays as it is."""
+    place.write("p/stops.yaml", 'rules: [{ match: { topics: ["job.*.purge"] }, decision: deny }]')
+    texts = drafted(reader("read")) | drafted(*TOOLS, server="claude")
+
+    def topic(texts: dict[str, str], tool: str) -> str:
+        catalogue = Catalogue(json.dumps(parse_bundle(texts).documents))
+        call: Any = SimpleNamespace(catalogue=catalogue, jobs=SimpleNamespace(agent_id="payer"))
+        return hooks._topic(call, ToolUse(tool_name=f"mcp__{tool}", tool_use_id="1", tool_input={}))
+
+    expected = ["job.claude.mcp__crm__find", "job.crm.purge", "job.files.read"]
+    assert [topic(texts, tool) for tool in ("crm__find", "crm__purge", "files__read")] == expected
+    assert topic(texts | enforced(texts, ["claude"]), "crm__find") == "job.crm.find"
 
 
 def test_a_second_draft_keeps_edits_and_allows_nothing_new(place: Place) -> None:

@@ -15,7 +15,7 @@ from house import ROOT
 
 
 def make_project(folder: Path) -> None:
-    """A user's project with the package as npm installs it, and the programs of `tests/node`. Every `.ts` is compiled."""
+    """A user's project: the package as npm installs it, and the programs of `tests/node`, compiled."""
     (folder / "package.json").write_text('{"type": "module"}')
     install = ["npm", "install", "--offline", "--no-audit", "--install-links", str(ROOT / "typescript")]
     subprocess.run(install, cwd=folder, check=True, timeout=120)

@@ -9,7 +9,8 @@ from typing import Any, Final
 
 from sluicegate.clients.door.delegate import Declined
 from sluicegate.policies.parsing.patterns import Glob
-from sluicegate.policies.snapshot.compile import compile_bundle
+from sluicegate.policies.rules.evaluate import Subject
+from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, compile_bundle
 from sluicegate.policies.snapshot.load import parse_documents
 from sluicegate.schemas.files.faults import suggest
 from sluicegate.schemas.files.names import misspelt_names
@@ -38,6 +39,13 @@ class Catalogue:
     def is_observed(self, agent_id: str, topic: str) -> bool:
         """Whether an agent's jobs of a topic are in observe mode."""
         return self.policy.action(topic).is_observed or self.policy.only_observed(self.policy.class_of(agent_id))
+
+    def is_unmentioned(self, agent_id: str, topic: str) -> bool:
+        """Whether no action names a topic, and no enforced rule holds or denies it."""
+        subject = Subject(topic, (), agent_id, self.policy.class_of(agent_id))
+        judgement = self.policy.judge(subject)
+        is_stopped = judgement.decision != "ALLOW" and any(rule.layer != DEFAULT_LAYER for rule in judgement.rules)
+        return not is_stopped and not any(self._known[described].matches(topic) for described in self._described)
 
     def check(self, agent_id: str, topic: str, payload: Any) -> None:
         """Raises Declined for a topic that no action or rule names, or a payload that breaks its enforced schema."""

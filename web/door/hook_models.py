@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import json
+from contextlib import suppress
 from typing import Annotated, Any, Final, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 from pydantic.alias_generators import to_camel
 
+from sluicegate.policies.output.redaction import REDACTED
+from sluicegate.schemas.errors import BadPayload
 from sluicegate.schemas.files.names import tool_topic
+from sluicegate.schemas.payload import parse_strict
 from sluicegate.web.door.models import WAIT_SEC_MAX, Id, Model
 
 MCP: Final = "mcp__"
@@ -125,11 +130,41 @@ class HookAnswer(Answered):
     """For the user: why the turn ends."""
 
 
-def shape(value: Any) -> Any:
+def output_to_review(use: ToolUse) -> Any:
+    """What the model would read of a call's output, as a document where the tool gave one."""
+    output = use.tool_response
+    if use.tool_name in ("Edit", "Write") and isinstance(output, dict):
+        return output | {"originalFile": None}  # the whole file, which the model does not get
+    if use.tool_name.startswith(MCP) and isinstance(output, str) and output.startswith("{"):
+        with suppress(BadPayload):  # Claude Code has made a text of `structuredContent`
+            return parse_strict(output.encode(errors="backslashreplace"), takes_any_value=True)
+    return output
+
+
+def replacement(use: ToolUse, output: Any, redacted: Any) -> Any:
+    """The redacted `output_to_review` in a form that Claude Code and its model accept; None if there is none."""
+    if isinstance(use.tool_response, str) and not isinstance(output, str):
+        return json.dumps(redacted, ensure_ascii=False, separators=(",", ":"))
+    if _shape(redacted) != _shape(output) or _is_removed_file(redacted):
+        return None
+    if use.tool_name.startswith(MCP) and isinstance(redacted, list):
+        return [{"type": "text", "text": REDACTED} if _is_removed_file(block) else block for block in redacted]
+    return redacted
+
+
+def _is_removed_file(value: Any) -> bool:
+    """A picture that is not base64 makes every later request of the conversation fail."""
+    match value:
+        case {"source": {"data": content}} | {"file": {"base64": content}} | {"isImage": True, "stdout": content}:
+            return bool(content == REDACTED)
+    return False
+
+
+def _shape(value: Any) -> Any:
     """A value without its content. If a replacement has a wrong shape, Claude Code shows the model the raw output."""
     if isinstance(value, dict):
-        return {name: shape(each) for name, each in value.items()}
-    return [shape(each) for each in value] if isinstance(value, list) else type(value)
+        return {name: _shape(each) for name, each in value.items()}
+    return [_shape(each) for each in value] if isinstance(value, list) else type(value)
 
 
 def stand_in(use: ToolUse, message: str) -> tuple[Any, bool]:

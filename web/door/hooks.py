@@ -19,6 +19,7 @@ from pydantic import ValidationError
 from sluicegate.clients.door.delegate import BEHIND_SEC_MAX, Declined
 from sluicegate.clients.door.job import Job, runner_of
 from sluicegate.schemas.files.constraints import unkept
+from sluicegate.schemas.files.names import tool_topic
 from sluicegate.web.door.contents import Loggable
 from sluicegate.web.door.hook_models import (
     MCP,
@@ -29,7 +30,8 @@ from sluicegate.web.door.hook_models import (
     ToolAnswer,
     ToolEvent,
     ToolUse,
-    shape,
+    output_to_review,
+    replacement,
     stand_in,
 )
 from sluicegate.web.door.models import JobStatus, Report
@@ -74,6 +76,13 @@ def _equal_calls(event: ToolEvent) -> str:
     return f"{_session(event)}{_digest(event.tool_name, given, event.cwd)}-"
 
 
+def _topic(call: Call, use: ToolUse) -> str:
+    """While Claude Code is only observed, so are the tools of an MCP server that the policy says nothing about."""
+    agent_id, as_own = call.jobs.agent_id, tool_topic("claude", use.tool_name)
+    is_observed = use.tool_name.startswith(MCP) and call.catalogue.is_observed(agent_id, as_own)
+    return as_own if is_observed and call.catalogue.is_unmentioned(agent_id, use.topic) else use.topic
+
+
 async def pre_tool_use(call: Call, given: ToolEvent) -> HookAnswer:
     """Claude Code's hook `PreToolUse`: submit a call, and wait for its permission.
 
@@ -88,11 +97,11 @@ async def pre_tool_use(call: Call, given: ToolEvent) -> HookAnswer:
     defers = options.defers and given.agent_id is None  # a subagent cannot be resumed
     if (started := call.jobs.claimed(given.tool_use_id, _equal_calls(given))) is not None:
         return _denied(MESSAGES["unknown"], f"job `{started.job_id}` has started before")  # killed, then resumed
-    if call.catalogue.run_by(given.topic) != "agent":
+    if call.catalogue.run_by(topic := _topic(call, given)) != "agent":
         advice = "`sluicegate policy draft` adds the tools of Claude Code or of an MCP server"
-        return _denied(NOT_ACCEPTED, f"`actions.yaml` does not say `run_by: agent` for `{given.topic}`; {advice}")
+        return _denied(NOT_ACCEPTED, f"`actions.yaml` does not say `run_by: agent` for `{topic}`; {advice}")
     try:
-        payload = await call.loggable(given.topic, given.tool_input)
+        payload = await call.loggable(topic, given.tool_input)
         status = await _permission(call, given, payload, call.began + (0 if defers else options.wait_sec), defers)
     except Exception as error:  # noqa: BLE001  # of an HTTP error the user would see only the number
         code, detail = explained(error)
@@ -132,7 +141,7 @@ async def _permission(call: Call, event: ToolEvent, payload: Loggable, deadline:
             number = 1 if job is None else int(job.job_id.removeprefix(prefix)) + 1
             run = "/".join(filter(None, (event.session_id, event.agent_id)))
             job = await call.submit(
-                f"{prefix}{number:06}", event.topic, payload, {"cwd": event.cwd}, correlation_id=run
+                f"{prefix}{number:06}", _topic(call, event), payload, {"cwd": event.cwd}, correlation_id=run
             )
         await jobs.until(job.job_id, lambda job: job.phase not in _UNDECIDED, deadline)
         job, permission = await jobs.take(job.job_id, event.tool_use_id, 0, call.confirm)
@@ -152,7 +161,7 @@ async def _used_up(call: Call, job: Job, defers: bool) -> bool:
 async def _started(call: Call, event: ToolEvent) -> Job:
     """The job of a call that has run. Raises Declined."""
     while (job := call.jobs.claimed(event.tool_use_id, _session(event))) is None:
-        if time.monotonic() > call.began + BEHIND_SEC_MAX or call.catalogue.run_by(event.topic) != "agent":
+        if time.monotonic() > call.began + BEHIND_SEC_MAX or call.catalogue.run_by(_topic(call, event)) != "agent":
             raise Declined("not_permitted", "this call ran without a permission; run `sluicegate hooks install` again")
         await asyncio.sleep(BEHIND_SEC_MAX / 20)  # another door may have given the permission
     return job
@@ -179,9 +188,7 @@ async def post_tool_use(call: Call, given: ToolEvent) -> HookAnswer:
     An output that the MCP proxy has reported stays as it is. Errors are answered with 200 and a replacement too,
     because Claude Code keeps the raw output when this hook fails.
     """
-    output = given.tool_response
-    if given.tool_name in ("Edit", "Write") and isinstance(output, dict):
-        output = output | {"originalFile": None}  # the whole file, which the model does not get
+    output = output_to_review(given)
     try:
         job = await _started(call, given)
         if given.tool_name.startswith(MCP) and job.succeeded:
@@ -192,9 +199,11 @@ async def post_tool_use(call: Call, given: ToolEvent) -> HookAnswer:
         answer = _instead(given, UNREVIEWED)
         answer.system_message = f"Sluicegate: {explained(error)[1]}"
         return answer
-    if status.state != "succeeded" or status.review == "withheld" or shape(status.output) != shape(output):
-        return _instead(given, WITHHELD)
-    return HookAnswer() if status.output is output else _after(status.output, status.message)
+    if status.state == "succeeded" and status.review == "passed":
+        return HookAnswer()
+    is_redacted = status.state == "succeeded" and status.review == "redacted"
+    reviewed = replacement(given, output, status.output) if is_redacted else None
+    return _instead(given, WITHHELD) if reviewed is None else _after(reviewed, status.message)
 
 
 def _after(output: Any, message: str) -> HookAnswer:

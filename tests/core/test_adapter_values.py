@@ -1,0 +1,120 @@
+"""Python values on their way through the gate: described as JSON, and given back as they were."""
+
+from __future__ import annotations
+
+import json
+from collections import deque
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from pathlib import Path
+from typing import Any, NamedTuple
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from pydantic import BaseModel, SecretStr
+
+from sluicegate.adapters.values import decode, encode_arguments, restore, to_json
+from sluicegate.clients.jobs.strict_json import json_bytes
+from sluicegate.schemas.errors import BadPayload
+
+
+class Colour(Enum):
+    """One of a few."""
+
+    RED = "red"
+
+
+class Point(NamedTuple):
+    """A tuple with names."""
+
+    x: int
+
+
+@dataclass
+class Line:
+    """A data class."""
+
+    price: Decimal
+    internal_notes: str = ""
+
+
+class Order(BaseModel):
+    """A model."""
+
+    due: date
+    lines: list[Line]
+
+
+ORDER = Order(due=date(2026, 3, 1), lines=[Line(Decimal("19.90"))])
+SECOND_TIME = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))
+OTHERS = [Colour.RED, Point(1), ORDER, Path("a/b"), time(1), deque([1]), {2, 1}, 1j, 10**700, {1: 2, (3,): 4}]
+LEAVES = st.one_of(
+    st.none(), st.integers(), st.floats(), st.text(), st.binary(), st.uuids(), st.dates(), st.sampled_from(OTHERS),
+    st.decimals(), st.just(SECOND_TIME), st.timedeltas(timedelta(0), timedelta(999)),
+)  # fmt: skip
+VALUES = st.recursive(LEAVES, lambda parts: st.lists(parts) | st.tuples(parts) | st.dictionaries(st.text(), parts))
+
+
+@given(VALUES)
+def test_a_value_is_made_again_in_another_process(value: Any) -> None:
+    """With its types, its order of keys, and the zeros of a Decimal."""
+    assert repr(decode(*json.loads(json.dumps(encode_arguments(value))))) == repr(value)
+
+
+def test_rules_see_a_decimal_as_a_number() -> None:
+    """Unless that would round it."""
+    assert encode_arguments([Decimal("19.90"), Decimal("0.1" + "1" * 30)])[0] == [19.9, "0.1" + "1" * 30]
+
+
+def test_an_edit_gets_the_type_of_what_it_replaces_and_leaves_the_rest() -> None:
+    """Also inside a model. What no person has touched is the caller's own object."""
+    arguments = {"id": UUID(int=7), "order": ORDER, "amount": Decimal("9.00"), "at": datetime.now(UTC)}
+    sent = encode_arguments(arguments)[0]
+    edited = sent | {"amount": 5, "order": sent["order"] | {"due": "2026-04-01"}}
+    got = restore(edited, sent, arguments, is_output=False)
+    assert (repr(got["amount"]), got["order"]) == ("Decimal('5')", ORDER.model_copy(update={"due": date(2026, 4, 1)}))
+    assert (got["id"] is arguments["id"], got["at"] is arguments["at"]) == (True, True)
+
+
+@pytest.mark.parametrize("value", [SecretStr("1234"), [SecretStr("1234")]])
+def test_what_cannot_be_made_again_is_refused(value: Any) -> None:
+    """A tool must not get the stars in place of a secret."""
+    with pytest.raises(BadPayload, match="make the call again"):
+        decode(*encode_arguments(value))
+
+
+def test_the_log_cannot_name_a_class_that_does_something() -> None:
+    """Only classes that hold data are called."""
+    with pytest.raises(BadPayload):
+        decode({"fget": None}, {"type": "class", "name": "builtins:property", "of": None})
+
+
+def test_an_error_names_the_place() -> None:
+    """Of an object that nobody can review, of a cycle, of keys that collide, and of NaN for a worker."""
+    cycle: list[Any] = []
+    cycle.append(cycle)
+    for value, place in ({"a": [1, object()]}, "$.a[1]"), ({"a": cycle}, "$.a[0][0]"), ({"a": {1: 1, "1": 2}}, "$.a"):
+        with pytest.raises(BadPayload) as error:
+            encode_arguments(value)
+        assert f"`{place}" in str(error.value)
+    with pytest.raises(BadPayload, match=r"`\$\.a\[1\]`"):
+        json_bytes({"a": [1, float("nan")]})
+
+
+def test_no_value_turns_an_output_into_a_text() -> None:
+    """So a field can still be removed, and the own objects around it stay."""
+    output = {"odd": object(), "line": Line(Decimal("1.50"), "stall him"), "logo": b"\x89\x00"}
+    sent = to_json(output)
+    assert sent["line"] == {"price": "1.50", "internal_notes": "stall him"}
+    reviewed = restore(sent | {"line": {"price": "1.50"}}, sent, output, is_output=True)
+    assert reviewed == output | {"line": {"price": Decimal("1.50")}}
+
+
+def test_a_worker_gets_keys_in_their_order() -> None:
+    """A sort or an index of a database depends on it."""
+    assert json_bytes({"year": -1, "name": 1}) == b'{"year":-1,"name":1}'

@@ -1,0 +1,72 @@
+"""A mark that review has put in place of a value is not written back; the same letters of somebody else are."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from erasure_world import erasing
+from world import World, policy_files
+
+from sluicegate.schemas.events import Decision, LevelChanged
+
+RULES = {
+    "actions.yaml": "actions: [{topics: [job.read], risk_tags: [read]}, {topics: ['job.*'], audience: agent}]",
+    "safety-policy.yaml": "rules: [{match: {topics: ['*']}, decision: allow}]",
+}
+ENV = "PORT=80\nDB_PASSWORD=Tr4mway-Depot9\n"
+KEY = "AKIA" + "Q3EGUNXKZ7T5WB2M"
+
+
+def read(world: World, output: Any) -> None:
+    world.submit(job_id := world.number("read"), "job.read")
+    world.start(grant := world.grants(job_id)[-1])
+    world.finish(grant, json.dumps(output).encode())
+
+
+def write(world: World, payload: Any, topic: str = "job.write", agent: str = "deployer") -> str:
+    world.submit(world.number("write"), topic, json.dumps(payload).encode(), agent)
+    assert world.verified().faults == []
+    return world.last("job.decisions", Decision).rules[0].id
+
+
+@pytest.mark.parametrize(
+    ("output", "payload"),
+    [
+        (ENV, {"content": "PORT=8080\nDB_PASSWORD=[REDACTED]\n"}),
+        (ENV, {"command": "cat > app.yaml <<EOF\ndbPassword: '[REDACTED]'\nEOF"}),
+        (ENV, {"edits": [{"new": {"db_password": "[REDACTED]"}}]}),
+        ({"user": "a", "password": "Tr4mway-Depot9"}, {"content": '{"user": "b", "password": "[REDACTED]"}'}),
+        ({"stdout": f"{KEY}\n"}, {"content": "ID=[REDACTED]"}),
+    ],
+)
+def test_a_mark_is_not_written_back(output: Any, payload: Any) -> None:
+    """In the same file, in another format, as a field, and from an output that was nothing but the key."""
+    world = World(policy_files(**RULES))
+    assert write(world, payload) != "redaction-mark"
+    read(world, output)
+    assert write(world, payload) == "redaction-mark"
+    assert world.events("agent.autonomy", LevelChanged) == []
+
+
+def test_the_same_letters_pass_where_they_are_not_our_mark() -> None:
+    """The file had them itself, the model writes about them, a search only reads, another agent, a week later."""
+    world, written = World(policy_files(**RULES)), {"content": "DB_PASSWORD=[REDACTED]"}
+    read(world, f'{ENV}MASK = "[REDACTED]"')
+    others = [write(world, {"content": text}) for text in ('MASK = "[REDACTED]"', "The log shows [REDACTED] there.")]
+    others += [write(world, written, "job.read"), write(world, written, agent="other")]
+    assert ("redaction-mark" in others, write(world, written)) == (False, "redaction-mark")
+    world.log.advance(7 * 86_400_000)
+    assert write(world, written) != "redaction-mark"
+
+
+def test_such_a_denial_verifies_after_an_erasure(tmp_path: Path) -> None:
+    """Neither the output nor the payload can be read then."""
+    world = erasing(tmp_path)
+    world.activate(policy_files(**RULES), sealing="aes-256-gcm")
+    read(world, ENV)
+    assert write(world, {"content": "DB_PASSWORD=[REDACTED]"}) == "redaction-mark"
+    world.erase(agent="deployer")
+    assert world.verified().faults == []
