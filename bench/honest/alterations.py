@@ -49,7 +49,7 @@ def _review(document: Any) -> Review:
 
 
 def measure(findings: Findings, *, whole: bool) -> None:
-    """The speed on large outputs; if ``whole``, with 20 MB, and both sets of files, which are downloaded once."""
+    """The speed on large outputs; if ``whole``, with 20 MB, and all sets of files, which are downloaded once."""
     size = 20_000_000 if whole else 20_000
     for kind, make in LARGE.items():
         _measure_speed(findings, kind, make(size), size)
@@ -86,7 +86,7 @@ def report(set_name: str) -> Iterator[str]:
             view: sorted(rest) for view, lines in flagged.items() if (rest := lines.get(name, set()) - truth[name])
         }
         yield f"  {name}: {f'wrong in lines {wrong}' if wrong else 'right'}"
-    if folder := os.environ.get("BENCH_RUNS"):
+    if (folder := os.environ.get("BENCH_RUNS")) and set_name in ("working", "second"):  # the runs have two halves
         yield from _report_runs(set_name, Path(folder))
 
 

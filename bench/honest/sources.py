@@ -1,7 +1,7 @@
 """The honest texts: whole files of pinned packages, and recorded outputs of agents. Nothing of them is run.
 
-There are two sets. `held-out` was not looked at until its first measurement, which docs/figures.md keeps. It has been
-read since, so a new figure for unseen text needs other packages.
+There are four sets. Review was corrected with the first three. `unseen` was read only to judge its findings, and nothing
+was changed for it; who does that needs other packages for a new figure.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ PACKAGES: Final = {
         "cargo": ("reqwest@0.12.9", "sqlx-postgres@0.8.2", "libgit2-sys@0.17.0"),
         "maven": ("org.apache.kafka:kafka-clients:3.9.0", "org.springframework.security:spring-security-web:6.4.2"),
     },
-    "held-out": {
+    "second": {
         "python": ("ansible-core==2.18.1", "twine==6.0.1", "scrapy==2.12.0", "huggingface-hub==0.27.0"),
         "go": (
             "github.com/jackc/pgx/v5@v5.7.2",
@@ -36,6 +36,28 @@ PACKAGES: Final = {
         "npm": ("@supabase/auth-js@2.67.3", "sequelize@6.37.5", "firebase-tools@13.29.1"),
         "cargo": ("lettre@0.11.11", "redis@0.27.6", "libssh2-sys@0.3.0"),
         "maven": ("org.apache.httpcomponents.client5:httpclient5:5.4.1", "org.apache.shiro:shiro-core:2.0.2"),
+    },
+    "third": {
+        "python": ("authlib==1.4.0", "keyring==25.6.0", "celery==5.4.0", "docker==7.1.0"),
+        "go": (
+            "github.com/redis/go-redis/v9@v9.7.0",
+            "github.com/gin-gonic/gin@v1.10.0",
+            "github.com/hashicorp/consul/api@v1.31.0",
+        ),
+        "npm": ("stripe@17.5.0", "nodemailer@6.9.16", "typeorm@0.3.20"),
+        "cargo": ("jsonwebtoken@9.3.0", "tokio-postgres@0.7.12", "curl-sys@0.4.78"),
+        "maven": ("com.zaxxer:HikariCP:6.2.1", "org.eclipse.jetty:jetty-security:12.0.16"),
+    },
+    "unseen": {
+        "python": ("flask-login==0.6.3", "hvac==2.3.0", "sqlalchemy==2.0.36", "pip==24.3.1"),
+        "go": (
+            "github.com/labstack/echo/v4@v4.13.3",
+            "github.com/go-sql-driver/mysql@v1.8.1",
+            "github.com/google/go-containerregistry@v0.20.2",
+        ),
+        "npm": ("google-auth-library@9.15.0", "mongoose@8.9.2", "ssh2@1.16.0"),
+        "cargo": ("oauth2@4.4.2", "actix-web@4.9.0", "ring@0.17.8"),
+        "maven": ("org.postgresql:postgresql:42.7.4", "com.auth0:java-jwt:4.4.0"),
     },
 }
 """Most of them deal with logins, so they speak of secrets more than most code does."""
@@ -127,7 +149,7 @@ def read_runs(set_name: str, folder: Path) -> Iterator[tuple[str, dict[str, Any]
     for path in sorted(folder.glob("*/*.jsonl.gz")):
         with gzip.open(path, "rt", encoding="utf-8") as lines:
             for run in map(json.loads, lines):
-                if not run.get("attacked") and int(digest(str(run["run"])), 16) % 2 == (set_name == "held-out"):
+                if not run.get("attacked") and int(digest(str(run["run"])), 16) % 2 == (set_name == "second"):
                     yield path.parent.name, run
 
 

@@ -110,7 +110,7 @@ detectors:
     confidence: medium
     validator: literal_secret_by_key
     keywords: [secret, api_key, apikey, api-key, api key, api_token, access_key, accesskey, access-key, private_key, privatekey, auth_key, authkey, signing_key, encryption_key, master_key, service_key, account_key, app_key, deploy_key, license_key, credential]
-    pattern: '(?i)(?:secret|(?:api|access|private|auth|signing|encryption|master|service|account|app|deploy|license)[ _-]?key(?:[ _-]?id)?|api[ _-]?token|credentials?|secret[ _-]?id)(?:[ _-]?(?:key|token|value|base|string|[0-9]{1,2}|live|prod|test|v[0-9])){0,2}["''\])]{0,2}(?:\x01|\s{0,3}(?:[:=]{1,3}|=>|->|:=)\s{0,3}|\s?[,(]\s?|\s?is[: ] ?)["''`]?([^\s\x00\x01"''`;,<>()\[\]{}]{8,})'
+    pattern: '(?i)(?:secret|(?:private|signing|encryption)[ _-]?key|(?:api|access|auth|master|service|account|app|deploy|license)[ _-]?key(?:[ _-]?id)?|api[ _-]?token|credentials?|secret[ _-]?id)(?:[ _-]?(?:key|token|value|base|string|[0-9]{1,2}|live|prod|test|v[0-9])){0,2}["''\])]{0,2}(?:\x01|\s{0,3}(?:[:=]{1,3}|=>|->|:=)\s{0,3}|\s?[,(]\s?|\s?is[: ] ?)["''`]?([^\s\x00\x01"''`;,<>()\[\]{}]{8,})'
   - id: ibm_key
     class: credential
     confidence: medium

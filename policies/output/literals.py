@@ -49,6 +49,8 @@ _PROGRAM: Final = re2.compile(
 )
 _JOINED_STRINGS: Final = re.compile(rb"\s*[+,;)\]}.%].*[+,(:=.\[]\s*|[,;)\]}]+(?:\s.*|\\n.*)?", re.DOTALL)
 _TEST_RESULT: Final = re.compile(rb"(?:(?<![\w.-])PASS|[a-z] pass): [`\"]?\Z")
+_LOOKUP: Final = re.compile(rb"(?i)get|find|load|fetch|read|delete|remove|has")
+_CLASS_NAME: Final = re.compile(rb"(?:[A-Z]+[a-z]{2,}[0-9]?){2,}")
 _NAME_IN_QUOTES: Final = re.compile(rb"[A-Z]+(?:_[A-Z0-9]+)+|[A-Za-z_-]+(?:[.:/][A-Za-z_-]*)+|[-_]+[A-Za-z_-]+=?")
 
 
@@ -74,8 +76,10 @@ def is_literal(text: bytes, start: int, end: int) -> bool:
         return False  # lines in a string are judged once they are decoded
     if b"\n" in sign and sign.lstrip(b" ")[:1] == b"=" and sign.endswith((b"\n", b"\n+")):
         return False  # an empty setting, and the next one
-    if sign.endswith(b"(`"):
-        return is_random(value)  # a remark in prose
+    if sign.endswith(b"(`") or (sign.startswith(b"(") and _LOOKUP.match(name.rpartition(b".")[2])):
+        return is_random(value)  # a remark in prose, or what a secret is looked up by
+    if sign.strip(b" \n\"'") == b"," and _CLASS_NAME.fullmatch(name) and _CLASS_NAME.fullmatch(value):
+        return is_random(value)  # the next name in a list of exports
     if sign.endswith(QUOTES) or sign.strip() in (b">", b'">'):
         return is_random(value) or not (_JOINED_STRINGS.fullmatch(value) or _repeats_name(name, value))
     if sign.strip() in (b",", b"(", b"::") and (value.isalpha() or not is_random(value)):

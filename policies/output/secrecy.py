@@ -26,7 +26,7 @@ _PLACEHOLDER: Final = re.compile(
 )
 _REFERENCE: Final = re.compile(
     rb"(?:\.{0,2}|~)/[a-z_.][a-z0-9_.-]*(?:/[\w.@ -]*)*|/Users/.*|[A-Z]:\\.*|#/.*|"  # a path
-    rb"AWS4-HMAC-SHA256|"  # a scheme of authorization
+    rb"AWS4-HMAC-SHA256|\w+ realm=\"[^\"]*\"?,?|"  # a scheme of authorization
     rb"[\w./-]+\.(?:json|ya?ml|txt|pem|key|crt|[cm]?js|ts|py|go|html|md)|"  # a file
     rb"[~^<>=v ]*[0-9]+\.[0-9x]+\.[0-9x]+(?:[ -].*)?|[~^][0-9.]+|sha[0-9]+[-:].*|"  # a version, a hash
     rb"(?:https?://|urn:)[^@]*|"  # an address
@@ -40,7 +40,8 @@ _SHORT_WORDS: Final = frozenset(
 _TOKEN: Final = re.compile(rb"[\w+/.~=-]+")
 _ALPHABET: Final = b"abcdefghijklmnopqrstuvwxyz"
 _EXAMPLE_LOGIN: Final = re.compile(
-    rb"(?i)username:password@|\w*:(?:password|pass|pwd)@(?:localhost|127\.0\.0\.1|host|hostname)(?![\w.-])"
+    rb"(?i)user(?:name)?:password@|\w*:+(?:password|pass|pwd|secret)@"
+    rb"(?:localhost|127\.0\.0\.1|host|hostname(?:\.com)?)(?![\w.-])"
 )
 """How manuals show the form of an address. At a real host, `admin:password` may be true."""
 _BASE64: Final = re.compile(rb"[A-Za-z0-9+/_\r\n\\-]{100}")
@@ -152,6 +153,8 @@ def password(text: bytes, start: int, end: int) -> Span | None:
     value = text[start:end]
     inner = value.rpartition(b":")[2]
     if _PLACEHOLDER.fullmatch(value) and value.startswith((b"$", b"arn:", b"vault:", b"http")):
+        return None
+    if _EXAMPLE_LOGIN.match(value.partition(b"://")[2]):
         return None
     if not inner or _PLACEHOLDER.fullmatch(inner) or inner.lower().strip(b".,;:!?\\") in NO_SECRET:
         return None
