@@ -1,7 +1,7 @@
 """The honest texts: whole files of pinned packages, and recorded outputs of agents. Nothing of them is run.
 
-There are four sets. Review was corrected with the first three. `unseen` was read only to judge its findings, and nothing
-was changed for it; who does that needs other packages for a new figure.
+No set but `working` was looked at until its first measurement, which docs/figures.md keeps. All have been read
+since, so a new figure for unseen text needs other packages.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ PACKAGES: Final = {
         "cargo": ("jsonwebtoken@9.3.0", "tokio-postgres@0.7.12", "curl-sys@0.4.78"),
         "maven": ("com.zaxxer:HikariCP:6.2.1", "org.eclipse.jetty:jetty-security:12.0.16"),
     },
-    "unseen": {
+    "fourth": {
         "python": ("flask-login==0.6.3", "hvac==2.3.0", "sqlalchemy==2.0.36", "pip==24.3.1"),
         "go": (
             "github.com/labstack/echo/v4@v4.13.3",

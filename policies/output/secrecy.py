@@ -26,11 +26,12 @@ _PLACEHOLDER: Final = re.compile(
 )
 _REFERENCE: Final = re.compile(
     rb"(?:\.{0,2}|~)/[a-z_.][a-z0-9_.-]*(?:/[\w.@ -]*)*|/Users/.*|[A-Z]:\\.*|#/.*|"  # a path
-    rb"AWS4-HMAC-SHA256|\w+ realm=\"[^\"]*\"?,?|"  # a scheme of authorization
+    rb"#[a-z]+(?:-[a-z]+){2,}|"  # a heading of a page
+    rb"AWS4-HMAC-SHA256|"  # a scheme of authorization
     rb"[\w./-]+\.(?:json|ya?ml|txt|pem|key|crt|[cm]?js|ts|py|go|html|md)|"  # a file
     rb"[~^<>=v ]*[0-9]+\.[0-9x]+\.[0-9x]+(?:[ -].*)?|[~^][0-9.]+|sha[0-9]+[-:].*|"  # a version, a hash
     rb"(?:https?://|urn:)[^@]*|"  # an address
-    rb".*(?:\$\{[A-Za-z_{]|\{\{[ .-]|\{% |%\(\w+\)s|\$\([a-z]+ |\{[a-z_.]{3,}\}|[ :=]%[sv]\b).*"  # a template
+    rb".*(?:\$\{[A-Za-z_{]|\{\{[ .-]|\{% |%\(\w+\)s|\$\([a-z]+ |\{[a-z_.]{3,}\}|[ :=]%[sv]\b|=\{\}).*"  # a template
 )
 _WORD: Final = re.compile(rb"[A-Z]?[a-z]{2,}|[A-Z]{3,}(?![a-z])")
 _UNSPEAKABLE: Final = re.compile(rb"[^aeiouy]{5}|^[^aeiouy]+$|q[^ul]|[jvz][^aeiouysw]|[^aeiount]x")
@@ -40,7 +41,7 @@ _SHORT_WORDS: Final = frozenset(
 _TOKEN: Final = re.compile(rb"[\w+/.~=-]+")
 _ALPHABET: Final = b"abcdefghijklmnopqrstuvwxyz"
 _EXAMPLE_LOGIN: Final = re.compile(
-    rb"(?i)user(?:name)?:password@|\w*:+(?:password|pass|pwd|secret)@"
+    rb"(?i)user(?:name)?:pass(?:word)?@|\w*:+(?:password|pass|pwd|secret)@"
     rb"(?:localhost|127\.0\.0\.1|host|hostname(?:\.com)?)(?![\w.-])"
 )
 """How manuals show the form of an address. At a real host, `admin:password` may be true."""
