@@ -75,8 +75,7 @@ def build_intent(
         ask = msgspec.structs.replace(ask, reason="")
     content = json_bytes(payload)
     if len(content) + SALT_BYTES > payload_bytes_max:
-        size = len(content) + SALT_BYTES
-        text = f"the payload has {size} bytes, more than `payload_bytes_max` ({payload_bytes_max})"
+        text = f"the payload has {len(content) + SALT_BYTES} bytes, more than `payload_bytes_max` ({payload_bytes_max})"
         raise RecordTooLarge(f"{text}; store large data elsewhere and submit a link to it")
     case = None if context is None else json_bytes(context)
     if case is not None and len(case) > CONTEXT_BYTES_MAX:

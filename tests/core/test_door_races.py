@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import hashlib
 import threading
 from collections.abc import Callable, Iterator
@@ -13,13 +14,14 @@ from typing import Any
 
 import httpx2
 import pytest
+from conformance import make_png
 from world import CODEC, GATE, OPERATOR, World, agent_key, policy_files
 
 from sluicegate.clients.door import backend, delegate
 from sluicegate.clients.door.delegate import Declined, Delegate
 from sluicegate.processors.turn.turn import SIGNED_BY
 from sluicegate.schemas.errors import KeyErased, Unavailable
-from sluicegate.schemas.events import Intent, TokenChanged
+from sluicegate.schemas.events import DoorReview, Intent, Output, Result, TokenChanged
 from sluicegate.schemas.sealing import LeafKeyring
 from sluicegate.streams.keys.identity import Ed25519Verifier
 from sluicegate.streams.settings import Settings
@@ -218,10 +220,34 @@ def test_a_door_that_can_never_write_again_ends(place: Place, monkeypatch: pytes
 
 
 def test_a_call_whose_output_does_not_fit_into_the_log_has_not_failed(place: Place) -> None:
-    """A model that reads `failed` may pay again."""
+    """A model that reads `failed` may pay again. The log has its summary, and verifies."""
     place.take()
     found = place.ask("POST", "/output", output="x" * 1_500_000)
-    assert (found["state"], found["output"]["error"]["type"]) == ("succeeded", "OutputTooLarge")
+    assert (found["state"], found["output"] == "x" * 1_500_000) == ("succeeded", True)
+    assert place.last("job.outputs", Output).output_size_bytes < 200
+    assert place.verified().faults == []
+
+
+def test_a_workers_review_of_its_own_output_counts_for_nothing() -> None:
+    """Only the door reviews outside of `outputs`."""
+    world = World()
+    world.submit("j", "job.order.read")
+    world.start(grant := world.grants("j")[0])
+    world.finish(grant, b'"card 4111 1111 1111 1111"', door_review=DoorReview(decision="ALLOW", rule="mine"))
+    assert world.last("job.results", Result).output_safety_decision == "REDACT"
+
+
+def test_a_picture_does_not_use_up_the_rate_of_its_agent(place: Place) -> None:
+    """It is not in the log. Else a series of screenshots would end in refusals."""
+    door, picture = app.make_app(place.door), base64.b64encode(make_png(1_400_000)).decode()
+
+    async def report_often() -> set[int]:
+        async with httpx2.AsyncClient(transport=httpx2.ASGITransport(door), base_url="http://door") as http:
+            request: dict[str, Any] = {"json": {"output": picture}, "headers": {"Authorization": "Bearer token"}}
+            return {(await http.post("/v1/jobs/j/output", **request)).status_code for _ in range(12)}
+
+    place.take()
+    assert asyncio.run(report_often()) == {200}
 
 
 @pytest.mark.parametrize(("hours", "state", "output"), [(0, "succeeded", "found"), (71, "unknown", None)])
