@@ -1,102 +1,82 @@
-"""LangChain and LangGraph: a middleware that gates tools, and parks the run with `interrupt`."""
+"""LangChain and LangGraph: a middleware that gates tools, also those inside a tool, and parks with an interrupt."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from typing import Any
+from typing import Any, Final
 
-from langchain.agents.middleware import AgentMiddleware
+from langchain.agents.middleware import AgentMiddleware, ModelRequest
 from langchain_core.messages import ToolMessage
 from langgraph.prebuilt.tool_node import ToolCallRequest
-from langgraph.types import Command, Interrupt, interrupt
+from langgraph.types import Command, Interrupt
 
-from sluicegate.adapters.status import Failed, Status
-from sluicegate.adapters.tools import JOB, ToolGate, job_id_of
+from sluicegate.adapters.langchain_call import ANSWERS, Call, is_parked
+from sluicegate.adapters.langchain_hooks import install
+from sluicegate.adapters.tools import JOB, ToolGate
 from sluicegate.schemas.errors import BadInput
 
 Result = ToolMessage | Command[Any]
+_SCHEMA_KEYS: Final = {"function", "parameters", "input_schema", "properties", "function_declarations"}
+_LOCAL_TYPES: Final = ("function", "custom", "bash_", "text_editor_", "memory_", "computer", "tool_search")
+"""Tools that a provider defines, but whose calls come back to the agent, or which only look up other tools."""
+
+install()
 
 
 class Sluicegate(ToolGate[Sequence[Interrupt], Command[Any]], AgentMiddleware[Any, Any]):
-    """The middleware; see `ToolGate` for its options. Put it last, so that no other one changes a permitted call.
+    """The middleware; see `ToolGate` for its options. Put it last, so that no other one sees an unreviewed output.
 
-    A parked run is its list of interrupts, and needs a checkpointer.
+    A parked run is its list of interrupts, and needs a checkpointer. A tool that the model's provider runs raises
+    BadInput, unless it is in ``ungated``.
     """
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Result]) -> Result:
-        call = _Call(request)
-        if call.name in self.ungated:
-            return handler(request)
-
-        def run(payload: Any) -> Any:
-            return call.output(handler(call.permitted(payload)))
-
-        return call.answer(self.call(call.name, call.job_id(), request.tool_call["args"], run))
+        result: Result = self._make_call(request).execute(lambda args: handler(_with_args(request, args)))
+        return result
 
     async def awrap_tool_call(
         self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Awaitable[Result]]
     ) -> Result:
-        call = _Call(request)
-        if call.name in self.ungated:
-            return await handler(request)
+        result: Result = await self._make_call(request).aexecute(lambda args: handler(_with_args(request, args)))
+        return result
 
-        async def run(payload: Any) -> Any:
-            return call.output(await handler(call.permitted(payload)))
+    def wrap_model_call(self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Any]) -> Any:
+        self._refuse_provider_tools(request)
+        return handler(request)
 
-        return call.answer(await self.acall(call.name, call.job_id(), request.tool_call["args"], run))
+    async def awrap_model_call(self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Any]) -> Any:
+        self._refuse_provider_tools(request)
+        return await handler(request)
 
-    def job_ids(self, parked: Sequence[Interrupt]) -> list[str]:
-        return [each.value[JOB] for each in _ours(parked)]
+    def _refuse_provider_tools(self, request: ModelRequest[Any]) -> None:
+        for tool in request.tools:
+            if isinstance(tool, dict) and not (
+                _SCHEMA_KEYS & tool.keys() or tool.get("type", "").startswith(_LOCAL_TYPES)
+            ):
+                name = tool.get("name") or tool.get("type") or next(iter(tool), "")
+                if name not in self.ungated:
+                    raise BadInput(f"the model's provider runs `{name}`, so it cannot be gated; name it in `ungated`")
 
-    def _resumed(self, parked: Sequence[Interrupt], pending: Collection[str]) -> Command[Any]:
-        if not (ours := _ours(parked)):
-            raise BadInput("no interrupt of this run is Sluicegate's; answer them with your own `Command(resume=...)`")
-        return Command(resume={each.id: True for each in ours})
-
-
-def _ours(parked: Sequence[Interrupt]) -> list[Interrupt]:
-    return [each for each in parked if isinstance(each.value, dict) and JOB in each.value]
-
-
-class _Call:
-    def __init__(self, request: ToolCallRequest) -> None:
-        self._request, self.name, self._id = request, request.tool_call["name"], request.tool_call["id"]
-        self._result: Result | None = None
-
-    def job_id(self) -> str:
-        """Some models number their calls anew in each message, so the message counts too."""
-        state, place = self._request.state, self._request.runtime.execution_info
+    def _make_call(self, request: ToolCallRequest) -> Call:
+        """Some models number their calls anew in each message, so the message counts for the job's id too."""
+        call, state, place = request.tool_call, request.state, request.runtime.execution_info
         messages = state.get("messages") if isinstance(state, dict) else getattr(state, "messages", state)
         asking = (
             message.id
             for message in reversed(messages if isinstance(messages, list) else [])
-            if any(call["id"] == self._id for call in getattr(message, "tool_calls", ()))
+            if any(each["id"] == call["id"] for each in getattr(message, "tool_calls", ()))
         )
         turn = next(asking, None) or (place and place.task_id)
-        return job_id_of(place and place.thread_id, turn, self._id, self.name, self._request.tool_call["args"])
+        return Call(self, call, request.runtime.config, (place and place.thread_id, turn))
 
-    def permitted(self, payload: Any) -> ToolCallRequest:
-        return self._request.override(tool_call={**self._request.tool_call, "args": payload})
+    def job_ids(self, parked: Sequence[Interrupt]) -> list[str]:
+        return [each.value[JOB] for each in parked if is_parked(each)]
 
-    def output(self, result: Result) -> Any:
-        self._result = result
-        if not isinstance(result, ToolMessage):
-            return {"command": result}
-        if result.status == "error":
-            raise Failed(result.content)
-        return result.content
+    def _resumed(self, parked: Sequence[Interrupt], pending: Collection[str]) -> Command[Any]:
+        if not (ours := list(filter(is_parked, parked))):
+            raise BadInput("no interrupt of this run is Sluicegate's; answer them with your own `Command(resume=...)`")
+        return Command(resume={each.id: {ANSWERS: each.value.get(ANSWERS)} for each in ours})
 
-    def answer(self, status: Status) -> Result:
-        while status.pending:  # it returns once for each earlier resume, and then raises
-            interrupt({JOB: status.job_id, "tool": self.name, "state": status.state})
-        unchanged = self._result if status.ok and status.review == "passed" else None
-        if unchanged is not None and isinstance(status.output, dict):
-            return unchanged  # a command, all of which was reviewed
-        blocks = status.ok and status.run_by == "agent" and isinstance(status.output, list)
-        return ToolMessage(
-            status.output if blocks else status.text,
-            tool_call_id=self._id,
-            name=self.name,
-            status="success" if status.ok else "error",
-            artifact=getattr(unchanged, "artifact", None),  # for the application; no model reads it
-        )
+
+def _with_args(request: ToolCallRequest, args: Any) -> ToolCallRequest:
+    return request.override(tool_call={**request.tool_call, "args": args})

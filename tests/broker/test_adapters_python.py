@@ -99,7 +99,7 @@ def test_a_job_of_a_worker_does_not_run_in_the_agent(shop: Shop, kind: str) -> N
     assert ("worker_got" in shop.run(kind, "job.worker.read").go(), shop.paid) == (True, [])
 
 
-@each_adapter
+@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind != LANGCHAIN])  # there it propagates
 def test_an_exception_is_a_failure_and_is_reviewed(shop: Shop, kind: str) -> None:
     """Its text may hold what an output must not."""
     read = shop.run(kind, "job.refund.read", lambda: int(f"card {REDACTED}")).go()
@@ -169,7 +169,7 @@ def test_a_held_output_parks_the_run(site: Site, shop: Shop, kind: str) -> None:
     assert (run.go(), shop.paid) == (WITHHELD, [900])
 
 
-def test_langchain_with_asyncio_follows_a_command_only_if_it_passed_review(site: Site, shop: Shop) -> None:
+def test_langchain_with_asyncio_follows_a_command_as_review_left_it(site: Site, shop: Shop) -> None:
     """A command can put any text before the model."""
     from langchain_core.messages import ToolMessage
     from langgraph.types import Command

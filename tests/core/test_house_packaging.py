@@ -132,7 +132,8 @@ def test_the_light_install_is_small_and_has_the_adapters(site: Path) -> None:
     assert sum(path.stat().st_size for path in site.rglob("*") if path.is_file()) <= 15_000_000
     assert list(site.glob("*kafka*")) == []
     frameworks = tuple(f"sluicegate.adapters.{name}" for name in ("langchain", "openai_agents", "pydantic_ai"))
-    modules = {module_of(path) for path in (ROOT / "adapters").rglob("[a-z]*.py")} - set(frameworks)
+    modules = {module_of(path) for path in (ROOT / "adapters").rglob("[a-z]*.py")}
+    modules = {module for module in modules if not module.startswith(frameworks)}
     assert in_light(site, "-c", f"import {', '.join(modules)}") == (0, "")
 
 

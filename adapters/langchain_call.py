@@ -1,0 +1,283 @@
+"""One call of a LangChain tool: its job, what review sees of it, and what the framework gets afterwards."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from itertools import count
+from typing import Any, Final
+
+from langchain_core.messages import ToolMessage
+from langchain_core.tools import BaseTool, ToolException
+from langgraph.errors import GraphBubbleUp, GraphInterrupt, ParentCommand, is_invalid_resume
+from langgraph.prebuilt import ToolRuntime
+from langgraph.prebuilt.tool_node import msg_content_output
+from langgraph.types import Interrupt
+
+from sluicegate.adapters.langchain_hooks import SCOPE, Scope
+from sluicegate.adapters.langchain_results import KIND, describe, format_content, get_kind, rebuild
+from sluicegate.adapters.status import Failed, Status
+from sluicegate.adapters.tools import JOB, ToolGate, job_id_of
+
+ANSWERS: Final = "answers"
+"""The key by which a parked call keeps what the user has answered to the tool's own interrupts."""
+_COUNTERS_KEY: Final = "__pregel_sluicegate_counters"
+_RESUME_MAP_KEY: Final = "__pregel_resume_map"
+_SCRATCHPAD_KEY: Final = "__pregel_scratchpad"
+
+
+class NoResult(ToolException):
+    """A tool that another tool has invoked was denied, or has no output. Uncaught, its text goes to the model."""
+
+
+def is_parked(interrupt: Interrupt) -> bool:
+    """Whether an interrupt is the gate's."""
+    return isinstance(interrupt.value, dict) and JOB in interrupt.value
+
+
+def _make_interrupt_id(job_id: str) -> str:
+    """Not the id that `interrupt` would choose, so that no tool takes the gate's resume for its user's answer."""
+    return job_id_of(job_id).removeprefix("call-")
+
+
+def _is_signal(outcome: Any) -> bool:
+    """Whether the tool has paused, and will run again."""
+    return (isinstance(outcome, GraphBubbleUp) and not isinstance(outcome, ParentCommand)) or (
+        isinstance(outcome, Exception) and is_invalid_resume(outcome)
+    )
+
+
+def _get_arguments(tool: BaseTool, tool_input: Any) -> dict[str, Any]:
+    """Without those that the framework has injected."""
+    if not isinstance(tool_input, dict):
+        return {next(iter(tool.args), "input"): tool_input}
+    arguments = tool._filter_injected_args(tool_input)  # noqa: SLF001
+    return {name: value for name, value in arguments.items() if not isinstance(value, ToolRuntime)}
+
+
+class Call(Scope):
+    """``call`` has `name`, `args` and `id`; without an id its result is no message. ``place`` is where it was made."""
+
+    def __init__(self, gate: ToolGate[Any, Any], call: Any, config: Any, place: Any, outer: Call | None = None) -> None:
+        super().__init__(config)
+        self._gate, self._name, self._args, self._id = gate, call["name"], call["args"], call["id"]
+        self._values = config.get("configurable", {})
+        self._job_id = self._first_job_id = job_id_of(*place, self._id, self._name, self._args)
+        # A retry and a tool's loop make the same call again. Each is a job, with the same number after a resume.
+        self._counters: Any = outer._counters if outer else self._values.setdefault(_COUNTERS_KEY, defaultdict(count))
+        self._permitted: list[Any] = []
+        self._outcome: Any = None  # what the tool has returned or raised; after review, what the framework gets
+        self._document: Any = object()
+
+    def execute(self, run: Callable[[Any], Any]) -> Any:
+        """Call ``run(args)`` if that is permitted. Returns or raises what it did, after review."""
+
+        def run_and_report(args: Any) -> Any:
+            with self._running(args):
+                self._outcome = run(args)
+            return self._report()
+
+        try:
+            if self._name in self._gate.ungated:
+                run_and_report(self._args)
+            else:
+                while not self._conclude(self._gate.call(self._name, self._next_job_id(), self._args, run_and_report)):
+                    pass
+        except BaseException as error:  # noqa: BLE001  # it is raised below, after the held runs have ended
+            self._replace_outcome(error)
+        for event in self.events:
+            event.send()
+        return self._deliver()
+
+    async def aexecute(self, run: Callable[[Any], Awaitable[Any]]) -> Any:
+        """`execute` for asyncio."""
+
+        async def run_and_report(args: Any) -> Any:
+            with self._running(args):
+                self._outcome = await run(args)
+            return self._report()
+
+        try:
+            if self._name in self._gate.ungated:
+                await run_and_report(self._args)
+            else:
+                acall = self._gate.acall
+                while not self._conclude(await acall(self._name, self._next_job_id(), self._args, run_and_report)):
+                    pass
+        except BaseException as error:  # noqa: BLE001
+            self._replace_outcome(error)
+        for event in self.events:
+            await event.asend()
+        return self._deliver()
+
+    def run_tool(self, tool: BaseTool, tool_input: Any, options: dict[str, Any], run: Any, *, is_async: bool) -> Any:
+        """The permitted tool runs once, with the permitted arguments. Every other start is a call of its own."""
+        args, config = _get_arguments(tool, tool_input), options["config"]
+        if self._permitted and tool.name == self._name and args == _get_arguments(tool, self._permitted[0]):
+            self._permitted.clear()
+            return run(self, tool_input)
+        place = self._job_id, config.get("configurable", {}).get("checkpoint_ns")
+        call = Call(
+            self._gate, {"name": tool.name, "args": args, "id": options.get("tool_call_id")}, config, place, self
+        )
+
+        def run_inner(permitted: Any) -> Any:
+            call._permitted.clear()
+            if not isinstance(tool_input, dict):
+                return run(call, tool_input if permitted is args else permitted)
+            return run(call, permitted | {name: value for name, value in tool_input.items() if name not in args})
+
+        return call.aexecute(run_inner) if is_async else call.execute(run_inner)
+
+    def _next_job_id(self) -> str:
+        number = next(self._counters[self._first_job_id])
+        self._job_id = job_id_of(self._first_job_id, number) if number else self._first_job_id
+        return self._job_id
+
+    @contextmanager
+    def _running(self, args: Any) -> Iterator[None]:
+        self._permitted, self.is_holding = [args], self._name not in self._gate.ungated
+        self._restore_answers()
+        token = SCOPE.set(self)
+        try:
+            yield
+        except NoResult as error:
+            self._outcome = self._make_refusal(str(error))
+        except Exception as error:  # noqa: BLE001  # it is raised after review
+            self._outcome = error
+        finally:
+            SCOPE.reset(token)
+            self._permitted, self.is_holding = [], False
+
+    def _report(self) -> Any:
+        """The document for review: the tool's own value, if nothing else can be seen of the call."""
+        if self._name in self._gate.ungated:
+            return None
+        outcome = self._outcome
+        document = self._describe_outcome()
+        if shown := [describe(each.value) for each in self.events if each.needs_review and each.value is not outcome]:
+            document = {KIND: "streamed", "result": document, "events": shown}
+        self._document = document
+        if isinstance(outcome, Exception) and not isinstance(outcome, ParentCommand):
+            raise Failed(document, interrupted=_is_signal(outcome)) from outcome
+        if isinstance(outcome, ToolMessage) and outcome.status == "error":
+            raise Failed(document)
+        return document
+
+    def _describe_outcome(self) -> Any:
+        outcome = self._outcome
+        if isinstance(outcome, GraphInterrupt):
+            return [None if is_parked(each) else describe(each.value) for each in outcome.args[0]]
+        if self._id is None or not isinstance(outcome, ToolMessage):
+            return (
+                {KIND: "list", "items": describe(outcome)}
+                if self._id and isinstance(outcome, list)
+                else describe(outcome)
+            )
+        content = outcome.content
+        if self.returned and content in (self.returned[1], msg_content_output(self.returned[1])):
+            content = self.returned[0]  # LangChain has made a text of it, in which review could remove no field
+        document = describe(outcome)
+        if document.keys() <= {KIND, "content", "name", "tool_call_id", "status"} and get_kind(content) is None:
+            return content
+        return document | {"content": describe(content)}
+
+    def _conclude(self, status: Status) -> bool:
+        """Take the reviewed outcome of a job. False if it raised in an earlier try, so that this is a retry."""
+        document, events = status.output, []
+        is_reviewed = status.run_by == "agent" and status.review in ("passed", "redacted")
+        if is_reviewed and document is self._document:
+            self.events = [
+                each.replace_result(self._outcome) if each.name == "on_tool_end" else each for each in self.events
+            ]
+            return True
+        if is_reviewed and get_kind(document) == "streamed":
+            document, events = document["result"], document["events"]
+        if is_reviewed and get_kind(document) == "error" and not (status.permitted_here or self._was_awaited(status)):
+            return False
+        if _is_signal(self._outcome) and status.state != "unknown":
+            outcome = self._rebuild_signal(document if is_reviewed else None, status.message)
+        elif status.pending:
+            outcome = self._park(status)
+        elif is_reviewed and not status.interrupted and isinstance(status.error, Failed | None):
+            outcome = self._rebuild_outcome(document, status)
+        elif status.ok and self._id is None:
+            outcome = status.output
+        else:
+            outcome = self._make_message(status.text, is_ok=True) if status.ok else self._make_refusal(status.text)
+        self._replace_outcome(outcome, events)
+        return True
+
+    def _rebuild_signal(self, values: Any, message: str) -> Any:
+        if not isinstance(self._outcome, GraphInterrupt):
+            return self._outcome
+        interrupts = self._outcome.args[0]
+        reviewed = zip(interrupts, values if isinstance(values, list) else [message] * len(interrupts), strict=True)
+        return GraphInterrupt(
+            [each if is_parked(each) else dataclasses.replace(each, value=rebuild(value)) for each, value in reviewed]
+        )
+
+    def _rebuild_outcome(self, document: Any, status: Status) -> Any:
+        if get_kind(document) == "list":
+            return rebuild(document["items"])
+        if self._id is None or get_kind(document):
+            return rebuild(document, status.error and status.error.__cause__)
+        return self._make_message(format_content(document), is_ok=status.ok)
+
+    def _make_message(self, content: Any, *, is_ok: bool) -> ToolMessage:
+        return ToolMessage(content, tool_call_id=self._id, name=self._name, status="success" if is_ok else "error")
+
+    def _make_refusal(self, text: str) -> ToolMessage | NoResult:
+        return NoResult(text) if self._id is None else self._make_message(text, is_ok=False)
+
+    def _replace_outcome(self, outcome: Any, reviewed_events: Any = ()) -> None:
+        """Every held run still ends. What else was held goes out as review left it, or not at all."""
+        reviewed, held, self.events = list(reviewed_events), self.events, []
+        for event in held:
+            if reviewed and event.needs_review and event.value is not self._outcome:
+                self.events.append(event._replace(value=rebuild(reviewed.pop(0), event.value)))
+            elif event.name.endswith(("_end", "_error")):
+                self.events.append(event.replace_result(outcome))
+        self._outcome = outcome
+
+    def _deliver(self) -> Any:
+        if isinstance(self._outcome, BaseException):
+            raise self._outcome
+        return self._outcome
+
+    def _was_awaited(self, status: Status) -> bool:
+        """Whether the run is resumed for this job, and the node is not being retried."""
+        place = getattr(self._values.get("__pregel_runtime"), "execution_info", None)
+        is_resumed = _make_interrupt_id(status.job_id) in self._values.get(_RESUME_MAP_KEY, {})
+        return is_resumed and getattr(place, "node_attempt", 1) == 1
+
+    def _park(self, status: Status) -> GraphInterrupt:
+        """A tool that has asked its user may need a new approval. LangGraph would forget the answer meanwhile."""
+        value: dict[str, Any] = {JOB: status.job_id, "tool": self._name, "state": status.state}
+        was_interrupted = status.job_id != self._job_id
+        if was_interrupted and (scratchpad := self._values.get(_SCRATCHPAD_KEY)):
+            self._restore_answers()
+            by_id = {key: each for key, each in self._values.get(_RESUME_MAP_KEY, {}).items() if not _is_resume(each)}
+            if scratchpad.resume:  # the answers are the tool's own, not those of a sub-agent
+                self._values["__pregel_send"]([("__resume__", scratchpad.resume)])
+                by_id = {}
+            has_bare = scratchpad.get_null_resume(True) is not None
+            value[ANSWERS] = {"job_id": self._job_id, "by_id": by_id, "has_bare": has_bare}
+        return GraphInterrupt([Interrupt(value, _make_interrupt_id(status.job_id))])
+
+    def _restore_answers(self) -> None:
+        """After the gate's resume, the tool finds the answers that it has not read yet, and no others."""
+        resume_map = self._values.get(_RESUME_MAP_KEY, {})
+        kept = [each[ANSWERS] or {} for each in list(resume_map.values()) if _is_resume(each)]
+        for answers in kept:
+            if answers.get("job_id") == self._job_id:
+                resume_map.update(answers["by_id"])
+        if kept and not any(answers.get("has_bare") for answers in kept):
+            # An answer without an id stays in the checkpoint after it is read, and would answer the next question too.
+            self._values[_SCRATCHPAD_KEY].get_null_resume(True)
+
+
+def _is_resume(value: Any) -> bool:
+    return isinstance(value, dict) and value.keys() == {ANSWERS}

@@ -1,0 +1,162 @@
+"""What middleware cannot reach in LangChain: tools that start inside a tool, and the events that show an output.
+
+LangChain has no extension point for either, so `install` wraps five of its functions. Outside a tool call of a gated
+agent they do what they did.
+"""
+
+from __future__ import annotations
+
+import copy
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from contextvars import ContextVar, copy_context
+from functools import cache, partial, wraps
+from typing import Any, Final, NamedTuple
+
+from langchain_core.callbacks import manager
+from langchain_core.runnables import ensure_config
+from langchain_core.tools import BaseTool, base
+from langgraph.errors import GraphBubbleUp
+from langgraph.prebuilt import ToolRuntime
+
+_SCOPE_KEY: Final = "__pregel_sluicegate_scope"  # LangGraph keeps keys with this prefix out of streams and checkpoints
+_RUNTIME_KEY: Final = "__pregel_runtime"
+_ENDS: Final = ("on_tool_end", "on_chain_end", "on_retriever_end")
+_HELD: Final = (*_ENDS, "on_tool_error", "on_chain_error", "on_retriever_error", "on_custom_event", "on_text")
+_handle_event, _ahandle_event = manager.handle_event, manager.ahandle_event
+
+
+class Event(NamedTuple):
+    """A held callback, whose last argument is ``value``; or without a ``name``, a call of the writer ``target``."""
+
+    name: str
+    value: Any
+    target: Any
+    args: tuple[Any, ...] = ()
+    kwargs: Any = None
+
+    @property
+    def needs_review(self) -> bool:
+        """Whether it shows something other than the result."""
+        return self.name not in _ENDS and not isinstance(self.value, GraphBubbleUp)
+
+    def replace_result(self, outcome: Any) -> Event:
+        """The end of the same run, with the reviewed ``outcome``."""
+        run = self.name.rpartition("_")[0]
+        if isinstance(outcome, BaseException):
+            return self._replace(name=f"{run}_error", value=outcome)
+        inner_values = {"on_retriever": [], "on_chain": getattr(outcome, "content", outcome)}
+        return self._replace(name=f"{run}_end", value=inner_values.get(run, outcome))
+
+    def send(self, handle: Any = _handle_event) -> Any:
+        """Deliver it."""
+        if not self.name:
+            return self.target(self.value)
+        return handle(self.target, self.name, *self.args, self.value, **self.kwargs)
+
+    async def asend(self) -> None:
+        """`send` for asyncio."""
+        sending = self.send(_ahandle_event)
+        if self.name:
+            await sending
+
+
+class Scope(ABC):
+    """One tool call. While ``is_holding``, its events wait in ``events``; those of a sub-agent's steps do not."""
+
+    def __init__(self, config: Any) -> None:
+        self.config, self.is_holding = config, False
+        self.events: list[Event] = []
+        self.returned: tuple[Any, Any] | None = None  # the tool's own value, and the content that was made of it
+        self._run_ids: set[Any] = set()
+
+    @abstractmethod
+    def run_tool(self, tool: BaseTool, tool_input: Any, options: dict[str, Any], run: Any, *, is_async: bool) -> Any:
+        """A tool starts in this scope. ``run(scope, tool_input)`` runs it."""
+
+    def _is_own(self, metadata: Any) -> bool:
+        key = "langgraph_checkpoint_ns"
+        return (metadata or {}).get(key) in (None, self.config.get("metadata", {}).get(key))
+
+    def hold(self, handlers: Any, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+        """Whether a callback has to wait for review."""
+        if name.endswith("_start") and self._is_own(kwargs.get("metadata")):
+            self._run_ids.add(kwargs["run_id"])
+        is_held = self.is_holding and name in _HELD and kwargs["run_id"] in self._run_ids
+        if is_held:
+            self.events.append(Event(name, args[-1], handlers, args[:-1], kwargs))
+        return is_held
+
+    def _delay(self, write: Callable[[Any], None]) -> Callable[[Any], None]:
+        def hold_or_write(chunk: Any) -> None:
+            if self.is_holding and self._is_own(ensure_config().get("metadata")):
+                chunk = copy.copy(chunk)  # a tool may write one dict again and again
+                self.events.append(Event("", chunk, partial(copy_context().run, write)))
+            else:
+                write(chunk)
+
+        return hold_or_write
+
+    def bind_config(self, config: Any) -> Any:
+        """A config that holds what is written to the stream, and carries this scope into threads of the tool's own."""
+        values = config.get("configurable", {}) | {_SCOPE_KEY: self}
+        if runtime := values.get(_RUNTIME_KEY):
+            values[_RUNTIME_KEY] = runtime.override(stream_writer=self._delay(runtime.stream_writer))
+        return config | {"configurable": values}
+
+    def bind_argument(self, argument: Any) -> Any:
+        """The same for an argument that is a `ToolRuntime`."""
+        if not isinstance(argument, ToolRuntime):
+            return argument
+        bound: Any = copy.copy(argument)
+        bound.config, bound.stream_writer = self.bind_config(argument.config), self._delay(argument.stream_writer)
+        bound.emit_output_delta = self._delay(argument.emit_output_delta)
+        return bound
+
+
+SCOPE: Final[ContextVar[Scope | None]] = ContextVar("sluicegate_scope", default=None)
+
+
+def _wrap_run(original: Any, *, is_async: bool) -> Any:
+    def run(tool: BaseTool, tool_input: Any, *args: Any, **options: Any) -> Any:
+        outer = SCOPE.get() or (options.get("config") or {}).get("configurable", {}).get(_SCOPE_KEY)
+        if outer is None:
+            return original(tool, tool_input, *args, **options)
+        options["config"] = options.get("config") or ensure_config()
+
+        def run_in(scope: Scope, given: Any) -> Any:
+            if isinstance(given, dict):
+                given = {name: scope.bind_argument(argument) for name, argument in given.items()}
+            return original(tool, given, *args, **options | {"config": scope.bind_config(options["config"])})
+
+        return outer.run_tool(tool, tool_input, options, run_in, is_async=is_async)
+
+    async def arun(*args: Any, **options: Any) -> Any:
+        return await run(*args, **options)
+
+    return wraps(original)(arun if is_async else run)
+
+
+@cache
+def install() -> None:
+    """Wrap LangChain's functions, once."""
+    format_output = base._format_output  # noqa: SLF001
+
+    def keep_returned(content: Any, *args: Any, **kwargs: Any) -> Any:
+        output = format_output(content, *args, **kwargs)
+        if (scope := SCOPE.get()) and output is not content:
+            scope.returned = content, getattr(output, "content", None)
+        return output
+
+    def handle_event(handlers: Any, name: str, /, *args: Any, **kwargs: Any) -> None:
+        if not ((scope := SCOPE.get()) and scope.hold(handlers, name, args, kwargs)):
+            _handle_event(handlers, name, *args, **kwargs)
+
+    async def ahandle_event(handlers: Any, name: str, /, *args: Any, **kwargs: Any) -> None:
+        if not ((scope := SCOPE.get()) and scope.hold(handlers, name, args, kwargs)):
+            await _ahandle_event(handlers, name, *args, **kwargs)
+
+    vars(base).update(_format_output=keep_returned)
+    vars(manager).update(handle_event=handle_event, ahandle_event=ahandle_event)
+    for name in ("run", "arun"):
+        setattr(BaseTool, name, _wrap_run(getattr(BaseTool, name), is_async=name == "arun"))

@@ -1,0 +1,102 @@
+"""LangChain's results and errors as documents for review, and the way back, also from the log in another process."""
+
+from __future__ import annotations
+
+import builtins
+import dataclasses
+import re
+from contextlib import suppress
+from typing import Any, Final
+
+from langchain_core.documents import Document
+from langchain_core.messages import AIMessage, ChatMessage, HumanMessage, RemoveMessage, SystemMessage, ToolMessage
+from langchain_core.tools import ToolException
+from langchain_core.tools.base import _format_output
+from langgraph.errors import GraphBubbleUp, ParentCommand
+from langgraph.prebuilt.tool_node import msg_content_output
+from langgraph.types import Command, Overwrite, Send
+
+KIND: Final = "langchain_type"
+"""The key by which a document names the class that it describes."""
+_MODELS: Final = (ToolMessage, AIMessage, HumanMessage, SystemMessage, ChatMessage, RemoveMessage, Document)
+_CLASSES: Final[dict[str, Any]] = {kind.__name__: kind for kind in (*_MODELS, Command, Send, Overwrite, ParentCommand)}
+_LEFT_OUT: Final = re.compile(r"\[REDACTED[^\]]*\]|\[\S+, \d+ bytes, sha256 [^\]]*\]")
+_SOURCES: Final = ("base64", "data", "url", "image_url", "source", "file", "file_data")
+
+
+def get_kind(document: Any) -> Any:
+    """The name of the class that a document describes; None for a tool's own value."""
+    return document.get(KIND) if isinstance(document, dict) else None
+
+
+def describe(value: Any) -> Any:
+    """A value with a document in place of each of the framework's objects."""
+    name = next((name for name, kind in _CLASSES.items() if isinstance(value, kind)), None)
+    if isinstance(value, _MODELS):
+        fields = {key: part for key, part in value if key != "type" and (part or key.endswith("content"))}
+    elif isinstance(value, Send):
+        fields = {"node": value.node, "arg": value.arg}
+    elif isinstance(value, ParentCommand):
+        fields = {"command": value.args[0]}
+    elif name:
+        fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value) if field.init}
+    elif isinstance(value, BaseException):
+        return {KIND: "error", "type": type(value).__name__, "message": str(value), "details": _list_details(value)}
+    elif isinstance(value, dict):
+        fields = {key: describe(part) for key, part in value.items()}
+        return {KIND: "dict", "items": fields} if KIND in value else fields  # data must not pose as a command
+    else:
+        return type(value)(map(describe, value)) if type(value) in (list, tuple) else value
+    return {KIND: name} | {key: describe(part) for key, part in fields.items()}
+
+
+def _list_details(error: BaseException | None) -> list[str]:
+    """What a traceback or a handler of errors shows besides the message."""
+    chain = []
+    while error is not None and error not in chain:
+        chain.append(error)
+        error = error.__cause__ or error.__context__
+    shown = [each for each in chain if not isinstance(each, GraphBubbleUp)]
+    return [text for each in shown for text in (str(each), repr(each), *getattr(each, "__notes__", ()))][1:]
+
+
+def rebuild(document: Any, raised: object = None) -> Any:
+    """The reverse of `describe`, for a reviewed document. An error gets the class of ``raised``, if that is one."""
+    if not isinstance(document, dict):
+        return type(document)(map(rebuild, document)) if type(document) in (list, tuple) else document
+    name = get_kind(document)
+    if name == "error":
+        return _rebuild_error(document["type"], document["message"], raised)
+    items = document["items"] if name == "dict" else document
+    fields = {key: rebuild(part) for key, part in items.items() if key != KIND or name == "dict"}
+    if name == "ToolMessage":
+        fields["content"] = format_content(fields["content"])
+    return _CLASSES[name](**fields) if name in _CLASSES else fields
+
+
+def _rebuild_error(name: str, message: str, raised: object) -> Exception:
+    """Without the attributes and causes of the original, which hold raw text."""
+    kind: Any = type(raised) if isinstance(raised, Exception) else getattr(builtins, name, ToolException)
+    with suppress(Exception):  # the class may need its attributes to make its text
+        error = kind.__new__(kind)
+        error.args = (message,)
+        if isinstance(error, Exception) and str(error) in (message, repr(message)) and repr(error):
+            return error
+    return ToolException(f"{name}: {message}")
+
+
+def format_content(content: Any) -> Any:
+    """Reviewed content as LangChain gives it to a model. A picture or file that has lost its data becomes a text."""
+    if isinstance(content, list):
+        content = [
+            {"type": "text", "text": note} if isinstance(block, dict) and (note := _find_gap(block)) else block
+            for block in content
+        ]
+    return msg_content_output(_format_output(content, None, "", "", "success").content)  # type: ignore[union-attr]
+
+
+def _find_gap(block: dict[str, Any]) -> str | None:
+    if block.get("type") not in ("image", "image_url", "file", "document", "audio", "video"):
+        return None
+    gap = _LEFT_OUT.search(str([block.get(key) for key in _SOURCES]))
+    return gap and gap[0]
