@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
+from functools import wraps
+from inspect import isroutine
 from typing import Any, Final
 
 from langchain.agents.middleware import AgentMiddleware, ModelRequest
 from langchain_core.messages import ToolMessage
-from langgraph.prebuilt.tool_node import ToolCallRequest
+from langgraph.prebuilt.tool_node import ToolCallRequest, ToolNode
 from langgraph.types import Command, Interrupt
 
 from sluicegate.adapters.langchain_call import ANSWERS, Call, is_parked
@@ -20,8 +23,6 @@ _SCHEMA_KEYS: Final = {"function", "parameters", "input_schema", "properties", "
 _LOCAL_TYPES: Final = ("function", "custom", "bash_", "text_editor_", "memory_", "computer", "tool_search")
 """Tools that a provider defines, but whose calls come back to the agent, or which only look up other tools."""
 
-install()
-
 
 class Sluicegate(ToolGate[Sequence[Interrupt], Command[Any]], AgentMiddleware[Any, Any]):
     """The middleware; see `ToolGate` for its options. Put it last, so that no other one sees an unreviewed output.
@@ -31,13 +32,13 @@ class Sluicegate(ToolGate[Sequence[Interrupt], Command[Any]], AgentMiddleware[An
     """
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Result]) -> Result:
-        result: Result = self._make_call(request).execute(lambda args: handler(_with_args(request, args)))
+        result: Result = self.make_call(request).execute(lambda args: handler(_with_args(request, args)))
         return result
 
     async def awrap_tool_call(
         self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Awaitable[Result]]
     ) -> Result:
-        result: Result = await self._make_call(request).aexecute(lambda args: handler(_with_args(request, args)))
+        result: Result = await self.make_call(request).aexecute(lambda args: handler(_with_args(request, args)))
         return result
 
     def wrap_model_call(self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Any]) -> Any:
@@ -57,8 +58,8 @@ class Sluicegate(ToolGate[Sequence[Interrupt], Command[Any]], AgentMiddleware[An
                 if name not in self.ungated:
                     raise BadInput(f"the model's provider runs `{name}`, so it cannot be gated; name it in `ungated`")
 
-    def _make_call(self, request: ToolCallRequest) -> Call:
-        """Some models number their calls anew in each message, so the message counts for the job's id too."""
+    def make_call(self, request: ToolCallRequest) -> Call:
+        """The call of a request. Some models number their calls anew in each message, so the message counts too."""
         call, state, place = request.tool_call, request.state, request.runtime.execution_info
         messages = state.get("messages") if isinstance(state, dict) else getattr(state, "messages", state)
         asking = (
@@ -80,3 +81,44 @@ class Sluicegate(ToolGate[Sequence[Interrupt], Command[Any]], AgentMiddleware[An
 
 def _with_args(request: ToolCallRequest, args: Any) -> ToolCallRequest:
     return request.override(tool_call={**request.tool_call, "args": args})
+
+
+def _find_gate(wrapper: Any) -> Sluicegate | None:
+    """The gate in a chain of middleware, which `create_agent` hands on as nested closures."""
+    functions = [wrapper]
+    for function in functions:
+        if isinstance(gate := getattr(function, "__self__", None), Sluicegate):
+            return gate
+        for cell in getattr(function, "__closure__", None) or ():
+            with suppress(ValueError):  # an empty cell
+                if isroutine(inner := cell.cell_contents) and inner not in functions:
+                    functions.append(inner)
+    return None
+
+
+def _enclose_middleware(initialize: Any) -> Any:
+    """Middleware before the gate may run a tool itself instead of passing the call on. That tool is gated too."""
+
+    @wraps(initialize)
+    def initialize_node(node: ToolNode, *args: Any, **options: Any) -> None:
+        wrap, awrap = options.get("wrap_tool_call"), options.get("awrap_tool_call")
+        gate: Any = _find_gate(wrap) or _find_gate(awrap)
+
+        def enclose(request: ToolCallRequest, handler: Any) -> Any:
+            with gate.make_call(request).enclose() as refusals:
+                return options["wrap_tool_call"](request, handler)
+            return refusals[0]
+
+        async def aenclose(request: ToolCallRequest, handler: Any) -> Any:
+            with gate.make_call(request).enclose() as refusals:
+                return await options["awrap_tool_call"](request, handler)
+            return refusals[0]
+
+        enclosed = {"wrap_tool_call": wrap and enclose, "awrap_tool_call": awrap and aenclose} if gate else {}
+        initialize(node, *args, **options | enclosed)
+
+    return initialize_node
+
+
+install()
+ToolNode.__init__ = _enclose_middleware(ToolNode.__init__)  # type: ignore[method-assign]

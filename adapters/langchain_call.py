@@ -137,18 +137,28 @@ class Call(Scope):
         return self._job_id
 
     @contextmanager
+    def enclose(self) -> Iterator[list[Any]]:
+        """Gate each tool that starts inside. If one has no result for its caller, the list gets the refusal."""
+        token, refusals = SCOPE.set(self), list[Any]()
+        try:
+            yield refusals
+        except NoResult as error:
+            refusals.append(self._make_refusal(str(error)))
+        finally:
+            SCOPE.reset(token)
+
+    @contextmanager
     def _running(self, args: Any) -> Iterator[None]:
         self._permitted, self.is_holding = [args], self._name not in self._gate.ungated
         self._restore_answers()
-        token = SCOPE.set(self)
         try:
-            yield
-        except NoResult as error:
-            self._outcome = self._make_refusal(str(error))
+            with self.enclose() as refusals:
+                yield
+            if refusals:
+                self._outcome = refusals[0]
         except Exception as error:  # noqa: BLE001  # it is raised after review
             self._outcome = error
         finally:
-            SCOPE.reset(token)
             self._permitted, self.is_holding = [], False
 
     def _report(self) -> Any:

@@ -34,6 +34,8 @@ def describe(value: Any) -> Any:
     name = next((name for name, kind in _CLASSES.items() if isinstance(value, kind)), None)
     if isinstance(value, _MODELS):
         fields = {key: part for key, part in value if key != "type" and (part or key.endswith("content"))}
+        if isinstance(value, ToolMessage) and str(value.id).startswith("lc_"):  # LangChain makes another
+            del fields["id"]
     elif isinstance(value, Send):
         fields = {"node": value.node, "arg": value.arg}
     elif isinstance(value, ParentCommand):

@@ -171,6 +171,21 @@ def test_later_middleware_cannot_use_a_permission_for_another_tool(site: Site) -
     assert (chat.build(chat.make_tool("look"), after=[swap]).go(), chat.ran) == (MESSAGES["denied"], [])
 
 
+@sync_and_async
+def test_a_tool_that_earlier_middleware_runs_itself_is_gated(site: Site, is_async: bool) -> None:
+    """Although the call never reaches the gate's own place in the chain."""
+    chat = Chat(site, is_async)
+
+    def run(request: Any, handler: Any) -> Any:
+        return ToolMessage(request.tool.invoke({}), tool_call_id=request.tool_call["id"])
+
+    async def arun(request: Any, handler: Any) -> Any:
+        return await request.tool.ainvoke(request.tool_call)
+
+    chat.build(chat.make_tool("look"), chat.make_tool("wipe"), before=[wrap_tool_call(arun if is_async else run)])
+    assert (chat.go(), [name for name, _ in chat.ran]) == (MESSAGES["denied"], ["look"])
+
+
 def test_an_agent_without_the_gate_stays_without_it(site: Site) -> None:
     """Also after a gated one has run in the same thread."""
     chat = Chat(site)
