@@ -66,7 +66,7 @@ class Call(Scope):
         self._values = config.get("configurable", {})
         self._job_id = self._first_job_id = job_id_of(*place, self._id, self._name, self._args)
         # A retry and a tool's loop make the same call again. Each is a job, with the same number after a resume.
-        self._counters: Any = outer._counters if outer else self._values.setdefault(_COUNTERS_KEY, defaultdict(count))
+        self.counters: Any = outer.counters if outer else self._values.setdefault(_COUNTERS_KEY, defaultdict(count))
         self._permitted: list[Any] = []
         self._outcome: Any = None  # what the tool has returned or raised; after review, what the framework gets
         self._document: Any = object()
@@ -132,7 +132,7 @@ class Call(Scope):
         return call.aexecute(run_inner) if is_async else call.execute(run_inner)
 
     def _next_job_id(self) -> str:
-        number = next(self._counters[self._first_job_id])
+        number = next(self.counters[self._first_job_id])
         self._job_id = job_id_of(self._first_job_id, number) if number else self._first_job_id
         return self._job_id
 

@@ -76,7 +76,7 @@ class Chat:
         self.result = (
             asyncio.run(agent.ainvoke(given, self.config)) if self.is_async else agent.invoke(given, self.config)
         )
-        return self.result.get("__interrupt__", [None])[0] and self.parked[0].value or self.result["messages"][-1].text
+        return self.parked[0].value if "__interrupt__" in self.result else self.result["messages"][-1].text
 
     @property
     def parked(self) -> Any:
@@ -199,7 +199,7 @@ def test_a_tool_of_the_provider_must_be_named(site: Site, is_async: bool) -> Non
     chat, named = Chat(site, is_async), Chat(site, is_async, ungated=["web_search"])
     for each in (chat, named):
         each.agent = create_agent(Planned(calls=[]), [{"type": "web_search"}], middleware=[each.gate])
-    with pytest.raises(BadInput, match="`web_search`.*`ungated`"):
+    with pytest.raises(BadInput, match=r"`web_search`.*`ungated`"):
         chat.go()
     assert named.go() == "go"
 
