@@ -10,7 +10,7 @@ import copy
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextvars import ContextVar, copy_context
-from functools import cache, partial, wraps
+from functools import cache, wraps
 from typing import Any, Final, NamedTuple
 
 from langchain_core.callbacks import manager
@@ -91,7 +91,8 @@ class Scope(ABC):
         def hold_or_write(chunk: Any) -> None:
             if self.is_holding and self._is_own(ensure_config().get("metadata")):
                 chunk = copy.copy(chunk)  # a tool may write one dict again and again
-                self.events.append(Event("", chunk, partial(copy_context().run, write)))
+                context = copy_context()  # a writer finds its namespace there
+                self.events.append(Event("", chunk, lambda reviewed: context.run(write, reviewed)))
             else:
                 write(chunk)
 

@@ -101,7 +101,12 @@ def fail(error: Exception, cause: Exception | None = None) -> Any:
 
 def count_jobs(chat: Chat, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     names, call = list[str](), chat.gate.call
-    monkeypatch.setattr(chat.gate, "call", lambda name, *rest: names.append(name) or call(name, *rest))  # type: ignore[func-returns-value]
+
+    def count(name: str, *rest: Any) -> Any:
+        names.append(name)
+        return call(name, *rest)
+
+    monkeypatch.setattr(chat.gate, "call", count)
     return names
 
 
@@ -225,7 +230,7 @@ def make_talkative_tool(text: str, recorder: Recorder) -> BaseTool:
         get_stream_writer()(text)
         runtime.emit_output_delta(text)
         dispatch_custom_event("progress", text)
-        return RunnableLambda(lambda _: text).invoke(0), [Document(text)]
+        return RunnableLambda[int, str](lambda _: text).invoke(0), [Document(text)]
 
     options: Any = {"response_format": "content_and_artifact", "callbacks": [recorder]}
     return StructuredTool.from_function(look, description="Look.", **options)
