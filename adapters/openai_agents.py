@@ -4,55 +4,46 @@ from __future__ import annotations
 
 import copy
 import json
-from collections.abc import Collection
+import weakref
+from collections.abc import Collection, Mapping
 from contextlib import suppress
-from typing import Any, TypeVar
+from contextvars import ContextVar
+from functools import partial, wraps
+from typing import Any, ClassVar, Final, NamedTuple, TypeVar
 
-from agents import Agent, FunctionTool, RunState, ToolApprovalItem
-from agents.tool import maybe_invoke_function_tool_failure_error_function, set_function_tool_failure_error_function
+from agents import Agent, FunctionTool, Handoff, ItemHelpers, RunState, ToolApprovalItem, ToolOutputText, UserError
+from agents import agent_tool_state as nested_runs
+from agents import tool as sdk
+from agents.run import AgentRunner
 from agents.tool_context import ToolContext
+from agents.util import _approvals
+from pydantic import BaseModel
 
-from sluicegate.adapters.client import WAIT_SEC, Failed, message_of, new_id
+from sluicegate.adapters.client import Failed, Status, message_of, new_id
+from sluicegate.adapters.descriptions import describe_error, describe_items, rebuild_object, to_text
+from sluicegate.adapters.life import LOGGER
 from sluicegate.adapters.tools import ToolGate, job_id_of
+from sluicegate.adapters.values import Described, fields_of
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
 
 State = RunState[Any, Any]
 Gateable = TypeVar("Gateable", FunctionTool, Agent[Any])
+_ENCLOSING_CALL: Final[ContextVar[_Calls | None]] = ContextVar("enclosing_call", default=None)
+_TEXT: Final = "__str__"
+"""The key under which review sees the text of an object, if that may show more than its fields."""
+_Invoker: Final = sdk._FailureHandlingFunctionToolInvoker
 
 
 class Sluicegate(ToolGate[State, State]):
     """Gates tools and agents; see `ToolGate` for its options. A parked run is its `RunState`."""
 
     def gated(self, what: Gateable) -> Gateable:
-        """A gated copy of a tool, or of an agent with all its tools and the agents that it hands off to.
+        """A gated copy of a tool, or of an agent with all its tools and the agents that it hands off to or runs.
 
-        Raises BadInput for a hosted tool, an MCP server or a `handoff(...)` that is not named in ``ungated``.
+        Raises BadInput for a tool that is no function tool and is not named in ``ungated``.
         """
-        gated: Gateable = self._part(what, {})
+        gated: Gateable = _Copier(self, parks=True, copies={}).copy_part(what)
         return gated
-
-    def _agent(self, agent: Agent[Any], copies: dict[int, Agent[Any]]) -> Agent[Any]:
-        if id(agent) not in copies:  # agents may hand off in a circle
-            copies[id(agent)] = gated = agent.clone()
-            for parts in ("tools", "handoffs", "mcp_servers"):
-                setattr(gated, parts, [self._part(each, copies) for each in getattr(agent, parts)])
-        return copies[id(agent)]
-
-    def _part(self, part: Any, copies: dict[int, Agent[Any]]) -> Any:
-        if isinstance(part, Agent):
-            return self._agent(part, copies)
-        name = next((getattr(part, key) for key in ("qualified_name", "name", "tool_name") if hasattr(part, key)), part)
-        if name in self.ungated or isinstance(getattr(part, "on_invoke_tool", None), _Calls):
-            return part
-        if not isinstance(part, FunctionTool):
-            raise BadInput(f"`{name}` is no function tool, so it cannot be gated here; name it in `ungated`")
-        tool, calls = copy.copy(part), _Calls(self, part)
-        tool.on_invoke_tool = calls
-        # A message of the door does not fit the tool's type of output. The tool itself still checks what it returns.
-        tool.output_json_schema = tool._output_type_adapter = None  # noqa: SLF001
-        if calls.parks:
-            tool.needs_approval = calls.must_wait
-        return tool
 
     def job_ids(self, parked: State) -> list[str]:
         return list(_ours(parked))
@@ -85,15 +76,157 @@ def _parsed(arguments: str | None) -> Any:
         return None
 
 
-class _Calls:
+class _Copier(NamedTuple):
+    """Makes gated copies. ``copies`` has each agent and its copy, by id, because agents may hand off in a circle."""
+
+    gate: Sluicegate
+    parks: bool
+    copies: dict[int, tuple[Agent[Any], Agent[Any]]]
+
+    def fork(self) -> _Copier:
+        """For agents that are made at run time, and must not be kept."""
+        return self._replace(copies=dict(self.copies))
+
+    def copy_part(self, part: Any) -> Any:
+        if isinstance(part, _GatedAgent | _GatedHandoff) or isinstance(getattr(part, "on_invoke_tool", None), _Calls):
+            return part
+        if isinstance(part, Agent):
+            return self._copy_agent(part)
+        if isinstance(part, Handoff):
+            return self._copy_handoff(part)
+        if isinstance(part, FunctionTool):
+            return self._copy_tool(part)
+        name = getattr(part, "name", part)
+        if name in self.gate.ungated or isinstance(part, sdk.ToolSearchTool | sdk.ProgrammaticToolCallingTool):
+            return part  # these two only lead to other tools
+        raise BadInput(f"`{name}` is no function tool, so it cannot be gated here; name it in `ungated`")
+
+    def _copy_agent(self, agent: Agent[Any]) -> Agent[Any]:
+        if id(agent) not in self.copies:
+            gated: Any = agent.clone(tools=list(agent.tools), handoffs=list(agent.handoffs))
+            # A class, because that is all that `clone` keeps beside the fields.
+            gated.__class__ = type(type(agent).__name__, (_GatedAgent, type(agent)), {"copier": self})
+            self.copies[id(agent)] = agent, gated
+            gated.gate_parts(self)
+        return self.copies[id(agent)][1]
+
+    def _copy_handoff(self, handoff: Handoff[Any, Any]) -> Handoff[Any, Any]:
+        async def hand_off(context: Any, arguments: str) -> Any:
+            return self.fork().copy_part(await handoff.on_invoke_handoff(context, arguments))
+
+        gated = object.__new__(_GatedHandoff)
+        vars(gated).update(vars(handoff), on_invoke_handoff=hand_off)
+        if handoff._agent_ref and (target := handoff._agent_ref()):  # by this a saved run finds its agent
+            gated._agent_ref = weakref.ref(self.copy_part(target))
+        return gated
+
+    def _copy_tool(self, original: FunctionTool) -> FunctionTool:
+        tool, calls = copy.copy(original), _Calls(self, original)
+        tool.on_invoke_tool, tool.timeout_seconds = calls, None  # the time at the door does not count
+        if original._agent_instance is not None:
+            tool._agent_instance = self.copy_part(original._agent_instance)
+        if calls.parks:
+            tool.needs_approval = calls.must_wait
+        return tool
+
+
+class _GatedHandoff(Handoff[Any, Any]):
+    """A handoff that leads to a gated agent."""
+
+
+class _GatedAgent(Agent[Any]):
+    """An agent that also gates what it gets later, and whose clones do."""
+
+    copier: ClassVar[_Copier]
+
+    def gate_parts(self, copier: _Copier | None = None) -> None:
+        for name in ("tools", "handoffs"):
+            parts = getattr(self, name)
+            gated = [(copier or self.copier).copy_part(part) for part in parts]
+            if any(new is not old for new, old in zip(gated, parts, strict=True)):
+                setattr(self, name, gated)
+
+    async def get_all_tools(self, run_context: Any) -> list[Any]:
+        self.gate_parts()
+        own = {id(tool) for tool in self.tools}
+        # A parked run does not keep the tools of MCP servers, so these wait in place.
+        copier, tools = self.copier.fork()._replace(parks=False), await super().get_all_tools(run_context)
+        return [tool if id(tool) in own or self._is_exempt(tool) else copier.copy_part(tool) for tool in tools]
+
+    def _is_exempt(self, tool: Any) -> bool:
+        origin = getattr(tool, "_tool_origin", None)
+        return origin is not None and origin.mcp_server_name in self.copier.gate.ungated
+
+
+def _gate_agent_of_run(agent: Agent[Any], given: Any) -> Agent[Any]:
+    """The agent with which a run starts: inside a gated tool, a gated copy."""
+    if isinstance(agent, _GatedAgent):
+        agent.gate_parts()  # before the SDK notes its tools, which must not change under concurrent runs
+    elif (calls := _ENCLOSING_CALL.get()) is not None:
+        # Only `as_tool` passes a parked run on to the run around it.
+        copier = calls.copier if agent is calls.tool._agent_instance else _Copier(calls.copier.gate, False, {})
+        try:
+            if isinstance(given, RunState) and not isinstance(given._current_agent, _GatedAgent):
+                raise BadInput(
+                    f"a gated tool resumes the agent `{agent.name}`; load its state with `gate.gated(agent)`"
+                )
+            agent = copier.copy_part(agent)
+        except BadInput as error:
+            LOGGER.warning("`%s` cannot delegate: %s", calls.name, error)  # the SDK hides the errors of tools
+            raise
+    return agent
+
+
+def _hook_into_sdk() -> None:
+    """The SDK has no extension points for these two. For other agents and tools than ours nothing changes."""
+    run, run_streamed, make_approval = AgentRunner.run, AgentRunner.run_streamed, _approvals.FunctionToolApproval
+
+    @wraps(run)
+    async def run_gated(self: Any, starting_agent: Any, input: Any, **options: Any) -> Any:
+        return await run(self, _gate_agent_of_run(starting_agent, input), input, **options)
+
+    @wraps(run_streamed)
+    def stream_gated(self: Any, starting_agent: Any, input: Any, **options: Any) -> Any:
+        return run_streamed(self, _gate_agent_of_run(starting_agent, input), input, **options)
+
+    def make_default_approval(outcome: Any, tool: Any, invoker: Any, arguments: str) -> Any:
+        # For empty or invalid arguments the SDK would park the run without asking `must_wait`.
+        is_ours = isinstance(invoker, _Calls) and tool.needs_approval == invoker.must_wait
+        return make_approval("invoke" if is_ours else outcome, tool, invoker, arguments)
+
+    AgentRunner.run, AgentRunner.run_streamed = run_gated, stream_gated
+    _approvals.FunctionToolApproval = make_default_approval
+
+
+_hook_into_sdk()
+
+
+class _Outcome(NamedTuple):
+    """What a tool gave. ``log_error`` puts an error that the SDK has turned into this output into trace and log."""
+
+    output: Any
+    is_raised: bool = False
+    is_sdk_text: bool = False
+    log_error: Any = None
+
+
+class _Calls(_Invoker):
     """The calls of one tool. The SDK first asks `must_wait`, and can park a run only then."""
 
-    def __init__(self, gate: Sluicegate, tool: FunctionTool) -> None:
-        self._gate, self._tool, self.name = gate, tool, tool.qualified_name
-        self._raising = set_function_tool_failure_error_function(copy.copy(tool), None)
+    def __init__(self, copier: _Copier, tool: FunctionTool) -> None:
+        self.copier, self.tool, self.name, self._gate = copier, tool, tool.qualified_name, copier.gate
+        self._invoke_tool_impl = getattr(tool.on_invoke_tool, "_invoke_tool_impl", None)  # for `__wrapped__`
         self._claims: dict[str, str] = {}
         # The tool's own checks come after `must_wait`, when a worker may have run the job already.
-        self.parks = not tool.needs_approval and not tool.tool_input_guardrails
+        has_checks = tool.needs_approval or tool.tool_input_guardrails
+        self.parks = copier.parks and not has_checks and self.name not in self._gate.ungated
+
+    def __agents_bind_function_tool__(self, function_tool: FunctionTool) -> _Calls:
+        return self
+
+    def prepare_arguments(self, input: str, tool_name: str) -> Any:
+        """With this the SDK checks that a tool's own `needs_approval` has seen what the tool gets."""
+        return None if self.parks else super().prepare_arguments(input, tool_name)
 
     async def must_wait(self, _: object, payload: dict[str, Any], call_id: str) -> bool:
         gate, job_id = self._gate, job_id_of(self.name, call_id, payload)
@@ -105,26 +238,134 @@ class _Calls:
         self._claims.setdefault(job_id, claim)
         return False
 
-    async def __call__(self, context: ToolContext[Any], arguments: str) -> str:
-        gate, asked = self._gate, _parsed(arguments)
+    async def __call__(self, context: ToolContext[Any], arguments: str) -> Any:
+        asked, tool = _parsed(arguments), copy.copy(self.tool)
+        if self.name in self._gate.ungated:
+            return _deliver(await self._invoke(tool, context, arguments), context)
         if not isinstance(asked, dict):
-            return message_of(BadPayload())
+            if not isinstance(tool.on_invoke_tool, _Invoker):
+                return _deliver(_Outcome(message_of(BadPayload()), is_sdk_text=True), context)
+            tool.on_invoke_tool._invoke_tool_impl = _reject_arguments  # the SDK words the error, and nothing runs
+            return _deliver(await self._invoke(tool, context, arguments), context)
+        job_id, run = job_id_of(self.name, context.tool_call_id, asked), partial(self._run, context, arguments)
+        status = await self._gate.acall_in_place(self.name, job_id, asked, run, claim=self._claims.pop(job_id, None))
+        if not status.permitted_here and context.tool_call is not None:  # else its parked inner run would ask again
+            scope_id = nested_runs.get_agent_tool_state_scope(context)
+            nested_runs.drop_agent_tool_run_result(context.tool_call, scope_id=scope_id)
+        return _deliver(self._outcome(status, context), context)
 
-        async def run(payload: Any) -> Any:
-            context.tool_arguments = json.dumps(payload)
+    async def _invoke(self, tool: FunctionTool, context: ToolContext[Any], arguments: str) -> _Outcome:
+        token = _ENCLOSING_CALL.set(self)
+        try:
+            result = await sdk._invoke_function_tool_with_metadata(
+                function_tool=tool, context=context, arguments=arguments
+            )
+        finally:
+            _ENCLOSING_CALL.reset(token)
+        return _Outcome(result.output, is_sdk_text=result.is_sdk_generated_error)
+
+    async def _run(self, context: ToolContext[Any], arguments: str, payload: Any) -> Described:
+        if json.dumps(payload) != json.dumps(_parsed(arguments)):
+            arguments = context.tool_arguments = json.dumps(payload)
+            context._function_tool_arguments = None
+        tool, handled = copy.copy(self.tool), list[Exception]()
+        if isinstance(invoker := tool.on_invoke_tool, _Invoker):  # it would put the raw error into the trace
+            log_error, invoker._on_handled_error = (
+                invoker._on_handled_error,
+                lambda _, error, *__: handled.append(error),
+            )
+        try:
+            outcome = await self._invoke(tool, context, arguments)
+        except Exception as error:  # noqa: BLE001  # it is raised again after review
+            handled.append(error)
+            outcome = _Outcome(error, is_raised=True)
+        if handled and isinstance(handled[0], Failed):
+            raise handled[0]
+        shown = describe_error(outcome.output) if outcome.is_raised else _describe_output(tool, outcome.output)
+        if handled and not outcome.is_raised:
+            outcome = outcome._replace(log_error=lambda text: log_error(tool, Exception(text), arguments, context))
+        described = Described(outcome, shown, lambda reviewed: outcome._replace(output=reviewed))
+        if _has_parked_inner_run(context):
+            raise Failed(described, interrupted=True)
+        if handled or outcome.is_sdk_text:
+            raise Failed(described)
+        return described
+
+    def _outcome(self, status: Status, context: ToolContext[Any]) -> _Outcome:
+        outcome = status.output
+        if not isinstance(outcome, _Outcome):  # the job has not run, or it has run elsewhere
+            if not status.ok:
+                return _Outcome(status.text, is_sdk_text=True)
+            outcome = _Outcome(outcome)
+        elif status.review == "passed" or outcome.is_raised:
+            return outcome
+        output = _without_broken_parts(outcome.output)
+        if (schema := self.tool.output_json_schema) is not None:
             try:
-                return await self._raising.on_invoke_tool(context, context.tool_arguments)
-            except Failed:
-                raise
-            except Exception as error:
-                failure: dict[str, Any] = {"function_tool": self._tool, "context": context, "error": error}
-                raise Failed(await maybe_invoke_function_tool_failure_error_function(**failure)) from error
+                types = {"output_json_schema": schema, "output_type_adapter": self.tool._output_type_adapter}
+                ItemHelpers.tool_call_output_item(context.tool_call, output, **types)
+            except UserError:  # what is left does not fit the tool's type
+                return outcome._replace(output=to_text(output), is_sdk_text=True)
+        return outcome._replace(output=output)
 
-        job_id = job_id_of(self.name, context.tool_call_id, asked)
-        status = await gate.acall(self.name, job_id, asked, run, claim=self._claims.pop(job_id, None), wait_sec=0)
-        if status.pending:  # it is too late to park
-            status = await gate.acall(self.name, job_id, None, run, wait_sec=gate.wait_sec or WAIT_SEC)
-        if status.pending:  # and nobody will come back for it
-            with suppress(SluicegateError):
-                status = await gate.async_door.withdraw(job_id)
-        return status.text
+
+async def _reject_arguments(context: ToolContext[Any], arguments: str) -> None:
+    sdk._parse_function_tool_json_input(tool_name=context.tool_name, input_json=arguments)
+
+
+def _has_parked_inner_run(context: ToolContext[Any]) -> bool:
+    scope_id = nested_runs.get_agent_tool_state_scope(context)
+    inner = context.tool_call and nested_runs.peek_agent_tool_run_result(context.tool_call, scope_id=scope_id)
+    return bool(inner and inner.interruptions)
+
+
+def _deliver(outcome: _Outcome, context: ToolContext[Any]) -> Any:
+    if outcome.is_raised:
+        raise outcome.output
+    if outcome.log_error:
+        outcome.log_error(outcome.output)
+    # With this mark a text need not fit the tool's type of output.
+    setattr(context, sdk._DEFAULT_FAILURE_HANDLED_ATTR, outcome.is_sdk_text)
+    return outcome.output
+
+
+def _describe_output(tool: FunctionTool, output: Any) -> Any:
+    if (adapter := tool._output_type_adapter) is None or isinstance(output, str):
+        return _describe(output, str)
+    dump = partial(adapter.dump_python, mode="json", by_alias=True)
+    return Described(output, dump(output), lambda reviewed: rebuild_object(type(output), reviewed, dump))
+
+
+def _describe(value: Any, show: Any = repr) -> Any:
+    """The model reads the `str` of a value, and so the `repr` of its parts. Review gets its structure as well."""
+    if (fields := fields_of(value)) is None:
+        if isinstance(value, dict | list | tuple):
+            return describe_items(value, _describe)
+        is_plain = value is None or isinstance(value, str | int | float | bytes | Mapping | set | frozenset)
+        return value if is_plain else Described(value, show(value))
+    if isinstance(value, BaseModel):
+        fields |= {name: getattr(value, name) for name in type(value).model_computed_fields}
+    pairs, shown = [f"{name}={part!r}" for name, part in fields.items()], show(value)
+    parts = {name: _describe(part) for name, part in fields.items()}
+    if shown not in (" ".join(pairs), *(f"{name}({', '.join(pairs)})" for name in _names(type(value)))):
+        parts[_TEXT] = shown
+    return Described(
+        value, parts, lambda reviewed: rebuild_object(type(value), reviewed, partial(_describe, show=show))
+    )
+
+
+def _names(kind: type) -> tuple[str, str]:
+    return kind.__name__, kind.__qualname__
+
+
+def _without_broken_parts(output: Any) -> Any:
+    """A reviewed output in which a picture or a file that review took out, or that the log lacks, is a text."""
+    if type(output) in (list, tuple):
+        return [_without_broken_parts(item) for item in output]
+    part = ItemHelpers._maybe_get_output_as_structured_function_output(output)
+    sources = [getattr(part, name, None) or "" for name in ("image_url", "file_data", "file_url", "file_id")]
+    if any(source.startswith("[") or "[REDACTED" in source for source in sources):
+        return ToolOutputText(text=to_text({name: field for name, field in part if field is not None}))
+    if type(output) is dict:  # the text of an object may have a field that review has removed
+        return {key: _without_broken_parts(item) for key, item in output.items() if key != _TEXT}
+    return output

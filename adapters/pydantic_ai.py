@@ -2,29 +2,74 @@
 
 from __future__ import annotations
 
+import copy
 import json
-from collections.abc import Collection
-from dataclasses import dataclass, replace
-from typing import Any
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, fields, is_dataclass, replace
+from functools import partial, wraps
+from typing import Any, Final, NamedTuple
 
-from pydantic_ai import DeferredToolRequests, DeferredToolResults, ModelResponse, RunContext, ToolReturn
-from pydantic_ai.capabilities import AbstractCapability
-from pydantic_ai.exceptions import ApprovalRequired, ToolFailed
+from pydantic import ValidationError
+from pydantic_ai import Agent, DeferredToolRequests, DeferredToolResults, ModelResponse, RunContext, ToolReturn
+from pydantic_ai import exceptions as errors
+from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
+from pydantic_ai.messages import BinaryContent, is_multi_modal_content, tool_return_ta
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
-from pydantic_core import to_jsonable_python
 
-from sluicegate.adapters.status import Failed
+from sluicegate.adapters.client import new_id
+from sluicegate.adapters.descriptions import describe_error, describe_items, rebuild_object, to_text
+from sluicegate.adapters.status import Failed, Status, message_of
 from sluicegate.adapters.tools import JOB, ToolGate, job_id_of
+from sluicegate.adapters.values import Described, encode_arguments, restore
+from sluicegate.schemas.errors import BadPayload
+
+_ENCLOSING_GATE: Final[ContextVar[Sluicegate | None]] = ContextVar("enclosing_gate", default=None)
+_INTERRUPTIONS: Final = (errors.ApprovalRequired, errors.CallDeferred, errors.RunCancelled)
+_SIGNAL_FIELDS: Final = {
+    errors.ModelRetry: "message",
+    errors.ToolFailed: "message",
+    errors.ApprovalRequired: "metadata",
+    errors.CallDeferred: "metadata",
+    errors.SkipToolExecution: "result",
+    errors.ToolRetryError: "tool_retry",
+    errors.ToolFailedError: "tool_failed",
+}
+_BOOKKEEPING_FIELDS: Final = ("tool_call_id", "enqueue_id", "timestamp", "_tool_call")
 
 
 class Sluicegate(ToolGate[DeferredToolRequests, DeferredToolResults], AbstractCapability[Any]):
-    """A capability that puts all tools of an agent into a `GatedToolset`; see `ToolGate` for its options.
+    """A capability that gates an agent's tools and output functions, and the agents that these run; see `ToolGate`.
 
     A parked run is its `DeferredToolRequests`, which must be among the agent's output types.
     """
 
+    parks = True
+
+    def get_ordering(self) -> CapabilityOrdering:
+        # So other capabilities see only reviewed outputs, and the calls that they make pass the gate.
+        return CapabilityOrdering(position="innermost")
+
     def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> GatedToolset:
         return GatedToolset(toolset, self)
+
+    async def wrap_tool_execute(
+        self, ctx: RunContext[Any], *, call: Any, tool_def: Any, args: Any, handler: Any
+    ) -> Any:
+        """Gates the tools that another capability adds outside of our toolset."""
+        if _marker(self) in (tool_def.metadata or {}) or tool_def.tool_kind in ("tool-search", "capability-load"):
+            return await handler(args)
+        return await _Call(self, call.tool_name, ctx, args, lambda given, _: handler(given)).make(parks=self.parks)
+
+    async def wrap_output_process(self, ctx: RunContext[Any], *, output_context: Any, output: Any, handler: Any) -> Any:
+        """Gates an output function, which the framework can neither defer nor let fail."""
+        if not output_context.has_function:
+            return await handler(output)
+        name = output_context.function_name or "output"
+        call = _Call(self, name, ctx, {"output": output}, lambda given, _: handler(given["output"]))
+        return await call.make(parks=False, refusal=errors.ModelRetry)
 
     def job_ids(self, parked: DeferredToolRequests) -> list[str]:
         return [about[JOB] for about in parked.metadata.values() if JOB in about]
@@ -40,53 +85,251 @@ class GatedToolset(WrapperToolset[Any]):
 
     gate: Sluicegate
 
+    async def get_tools(self, ctx: RunContext[Any]) -> dict[str, ToolsetTool[Any]]:
+        def mark(tool: ToolsetTool[Any]) -> ToolsetTool[Any]:
+            metadata = {**(tool.tool_def.metadata or {}), _marker(self.gate): True}
+            return replace(tool, tool_def=replace(tool.tool_def, metadata=metadata))
+
+        return {name: mark(tool) for name, tool in (await super().get_tools(ctx)).items()}
+
     async def call_tool(
         self, name: str, tool_args: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]
     ) -> Any:
-        if name in self.gate.ungated:
-            return await self.wrapped.call_tool(name, tool_args, ctx, tool)
-        job_id, asked = _job_id(name, ctx), _payload(tool_args, tool)
-        resumed = isinstance(ctx.tool_call_metadata, dict) and ctx.tool_call_metadata.get(JOB) == job_id
-        # Our resume is no approval for a tool that asks for its own.
-        inner = replace(ctx, tool_call_approved=False, tool_call_metadata=None) if resumed else ctx
+        invoke = partial(self.wrapped.call_tool, name, tool=tool)
+        return await _Call(self.gate, name, ctx, tool_args, invoke, tool).make(parks=self.gate.parks)
 
-        def typed(payload: Any) -> Any:
-            return tool.args_validator.validate_json(json.dumps(payload), context=ctx.validation_context)
 
-        async def run(payload: Any) -> Any:
-            if payload != asked and typed(asked) != tool_args:  # a secret, for one, is only stars in the payload
-                raise Failed("the call has not run: the arguments of this tool cannot be edited")
-            arguments = tool_args if payload == asked else typed(payload)
-            output = await self.wrapped.call_tool(name, arguments, inner, tool)
-            if isinstance(output, ToolReturn):  # its metadata is not for the model
-                return [output.return_value, output.content] if output.content else output.return_value
-            return output
+def _marker(gate: Sluicegate) -> str:
+    """The key in a tool's metadata which says that its calls reach a toolset of this gate, under whatever name."""
+    return f"sluicegate_{id(gate)}"
 
+
+@contextmanager
+def _inside(gate: Sluicegate) -> Iterator[None]:
+    token = _ENCLOSING_GATE.set(gate)
+    try:
+        yield
+    finally:
+        _ENCLOSING_GATE.reset(token)
+
+
+def _pass_gate_on(start_run: Any) -> Any:
+    """The framework has no hook for all runs, so `Agent.iter` is wrapped. Outside a gated tool that changes nothing."""
+
+    @wraps(start_run)
+    def start_gated_run(agent: Agent[Any, Any], *args: Any, **options: Any) -> Any:
+        if (gate := _ENCLOSING_GATE.get()) is not None:
+            given = list(options.get("capabilities") or ())
+            present = given.copy()
+            agent._effective_root_capability().apply(present.append)  # noqa: SLF001
+            if not any(isinstance(each, Sluicegate) for each in present):
+                inherited = copy.copy(gate)
+                inherited.parks = False  # the tool that runs this agent does not expect it
+                options["capabilities"] = [*given, inherited]
+        return start_run(agent, *args, **options)
+
+    return start_gated_run
+
+
+Agent.iter = _pass_gate_on(Agent.iter)  # type: ignore[method-assign]
+
+
+class _Outcome(NamedTuple):
+    """What a tool returned or raised, and the events and messages that it sent meanwhile."""
+
+    result: Any
+    is_raised: bool
+    events: list[Any]
+    messages: list[Any]
+
+
+@dataclass
+class _Call:
+    """One call of a tool or an output function."""
+
+    gate: Sluicegate
+    name: str
+    ctx: RunContext[Any]
+    arguments: dict[str, Any]
+    invoke: Callable[[Any, RunContext[Any]], Awaitable[Any]]
+    tool: ToolsetTool[Any] | None = None
+
+    async def make(self, *, parks: bool, refusal: type[Exception] = errors.ToolFailed) -> Any:
+        if self.name in self.gate.ungated:
+            with _inside(self.gate):
+                return await self.invoke(self.arguments, self.ctx)
+        try:
+            asked = self._payload()
+        except BadPayload as fault:
+            raise refusal(message_of(fault)) from None
+        ctx, job_id = self.ctx, self._job_id()
+        parked = ctx.tool_call_metadata if isinstance(ctx.tool_call_metadata, dict) else {}
+        is_resumed = str(parked.get(JOB)).startswith(job_id)
+        if is_resumed:  # our resume is no approval for a tool that asks for its own
+            ctx = replace(ctx, tool_call_approved="approved" in parked, tool_call_metadata=parked.get("approved"))
+        if ctx.tool_call_approved:  # whoever approved it may have changed its arguments
+            job_id += job_id_of(asked)[4:13]
+        acall, run = self.gate.acall if parks else self.gate.acall_in_place, partial(self._run, ctx, asked)
         # A default such as the time differs after a resume. The job keeps what was submitted.
-        status = await self.gate.acall(name, job_id, None if resumed else asked, run)
-        if status.pending:
-            raise ApprovalRequired({JOB: job_id, "state": status.state})
-        if not status.ok:
-            raise ToolFailed(status.text)
-        return status.output
+        status = await (
+            acall(self.name, parked[JOB], None, run) if is_resumed else acall(self.name, job_id, asked, run)
+        )
+        if is_resumed and status.interrupted and status.review != "withheld" and status.error is None:
+            status = await acall(self.name, job_id, asked, run)  # its signal was raised in another process
+        if status.pending or status.interrupted:
+            self._counts().clear()  # the framework makes this call again from its start
+        if status.pending and parks:
+            approval = {"approved": ctx.tool_call_metadata} if ctx.tool_call_approved else {}
+            raise errors.ApprovalRequired({JOB: status.job_id, "state": status.state, **approval})
+        return self._deliver(status, refusal)
+
+    def _counts(self) -> Counter[str]:
+        """A wrapper may call tools many times for one call of the model. A tool manager lives for one step."""
+        by_call = vars(self.ctx.tool_manager or self.ctx).setdefault("_sluicegate_counts", {})
+        counts: Counter[str] = by_call.setdefault(self.ctx.tool_call_id, Counter())
+        return counts
+
+    def _job_id(self) -> str:
+        """Some models number their calls anew in each response, so its time counts too. A resumed run has a new id."""
+        ctx, counts = self.ctx, self._counts()
+        if ctx.tool_call_id is None or ctx.partial_output:
+            return new_id()
+        counts[self.name] += 1
+        asking = (
+            message.timestamp.timestamp()
+            for message in reversed(ctx.messages)
+            if isinstance(message, ModelResponse)
+            and any(call.tool_call_id == ctx.tool_call_id for call in message.tool_calls)
+        )
+        return job_id_of(next(asking, (ctx.run_id, ctx.run_step)), ctx.tool_call_id, self.name, counts[self.name])
+
+    def _payload(self) -> Any:
+        """In the form of the tool's schema, which for a single argument that is a model has the fields of that model."""
+        payload = encode_arguments(tool_return_ta.dump_python(self.arguments, by_alias=True))[0]
+        names = self.tool and self.tool.tool_def.parameters_json_schema.get("properties")
+        if len(payload) == 1 and names:
+            ((name, value),) = payload.items()
+            if name not in names and isinstance(value, dict) and not isinstance(self.arguments[name], dict):
+                return value
+        return payload
+
+    def _edited_arguments(self, payload: Any, asked: Any) -> Any:
+        if self.tool is None:
+            return restore(payload, asked, self.arguments, is_output=False)
+        validate = partial(self.tool.args_validator.validate_json, context=self.ctx.validation_context)
+        if validate(json.dumps(asked)) != self.arguments:  # a secret, for one, is only stars in the payload
+            raise Failed("the call has not run: the arguments of this tool cannot be edited", interrupted=True)
+        own, edited = self.arguments, validate(json.dumps(payload))
+        return {name: own[name] if name in own and own[name] == value else value for name, value in edited.items()}
+
+    async def _run(self, ctx: RunContext[Any], asked: Any, payload: Any) -> Described:
+        is_edited = json.dumps(payload) != json.dumps(asked)
+        arguments = self._edited_arguments(payload, asked) if is_edited else self.arguments
+        # What the tool emits or enqueues waits for review with its result.
+        events, messages = list[Any](), list[Any]()
+        inner = replace(ctx, _event_stream_buffer=events, pending_messages=messages)
+        try:
+            with _inside(self.gate):
+                result = await self.invoke(arguments, inner)
+        except Failed:
+            raise
+        except Exception as error:  # noqa: BLE001  # it is raised again after review
+            outcome = _Outcome(error, True, events, messages)
+        else:
+            outcome = _Outcome(result, False, events, messages)
+        finally:  # for work that the tool has left running
+            inner._event_stream_buffer, inner.pending_messages = ctx._event_stream_buffer, ctx.pending_messages  # noqa: SLF001
+        if outcome.is_raised:
+            raise Failed(_describe_outcome(outcome), interrupted=isinstance(outcome.result, _INTERRUPTIONS))
+        return _describe_outcome(outcome)
+
+    def _deliver(self, status: Status, refusal: type[Exception]) -> Any:
+        outcome = status.output
+        if isinstance(outcome, _Outcome):
+            for event in outcome.events:
+                self.ctx._emit_event(event)  # noqa: SLF001
+            if self.ctx.pending_messages is not None:
+                for message in outcome.messages:
+                    self.ctx.pending_messages.append(message)
+            if outcome.is_raised:
+                raise outcome.result
+            return outcome.result
+        # There is only the JSON of the log: the job has not run, or it has run elsewhere.
+        if isinstance(outcome, dict) and outcome.keys() == {"output", "events", "messages"}:
+            outcome = outcome["output"]
+        given = outcome if isinstance(outcome, dict) else {}
+        if status.ok and given.get("kind") == "tool-return":
+            content = to_text(given["content"]) if given.get("content") else None
+            return ToolReturn(given.get("return_value"), content=content, metadata=given.get("metadata"))
+        if status.ok:
+            return outcome
+        if given.get("signal") in ("ModelRetry", "ToolFailed"):
+            raise getattr(errors, given["signal"])(to_text(given.get("message")))
+        raise refusal(status.text)
 
 
-def _payload(tool_args: dict[str, Any], tool: ToolsetTool[Any]) -> Any:
-    """In the form of the tool's schema, which for a single argument that is a model has the fields of that model."""
-    payload, fields = to_jsonable_python(tool_args), tool.tool_def.parameters_json_schema.get("properties")
-    if len(payload) == 1 and fields:
-        ((name, value),) = payload.items()
-        if name not in fields and isinstance(value, dict) and not isinstance(tool_args[name], dict):
-            return value
-    return payload
+def _describe_outcome(outcome: _Outcome) -> Described:
+    result = _describe_raised(outcome.result) if outcome.is_raised else _describe(outcome.result)
+
+    def rebuild(output: Any, events: Any = (), messages: Any = ()) -> Any:
+        if outcome.is_raised and not isinstance(output, BaseException):
+            return output
+        return _Outcome(output, outcome.is_raised, *([*filter(is_dataclass, sent)] for sent in (events, messages)))
+
+    if not outcome.events and not outcome.messages:
+        return Described(outcome, result, rebuild)
+    whole = {"output": result, "events": _describe(outcome.events), "messages": _describe(outcome.messages)}
+    return Described(outcome, whole, lambda reviewed: rebuild(*map(reviewed.get, whole, (None, (), ()))))
 
 
-def _job_id(name: str, ctx: RunContext[Any]) -> str:
-    """Some models number their calls anew in each response, so its time counts too. A resumed run has a new id."""
-    asking = (
-        message.timestamp.timestamp()
-        for message in reversed(ctx.messages)
-        if isinstance(message, ModelResponse)
-        and any(call.tool_call_id == ctx.tool_call_id for call in message.tool_calls)
-    )
-    return job_id_of(next(asking, (ctx.run_id, ctx.run_step)), ctx.tool_call_id, name)
+def _describe_raised(error: Exception) -> Described:
+    described = describe_error(error)
+    kind, field = next(((kind, field) for kind, field in _SIGNAL_FIELDS.items() if isinstance(error, kind)), (None, ""))
+    if isinstance(error, ValidationError):  # the model reads its details, and tries again
+        kind, field, content = errors.ModelRetry, "message", json.loads(error.json(include_url=False))
+    elif kind is None:
+        return described
+    else:
+        content = _describe(getattr(error, field))
+
+    def rebuild(reviewed: Any) -> Exception:
+        options = {"kind": error.kind} if isinstance(error, errors.CallDeferred) else {}
+        rebuilt: Exception = kind(
+            to_text(reviewed.get(field)) if field == "message" else reviewed.get(field), **options
+        )
+        return rebuilt
+
+    causes = {"causes": described.description["causes"]} if "causes" in described.description else {}
+    return Described(error, {"signal": kind.__name__, field: content, **causes}, rebuild)
+
+
+def _describe(value: Any) -> Any:
+    """What the model would read of a value. Files keep their bytes, and the framework's own objects their fields."""
+    if value is None or type(value) in (str, int, float, bool):
+        return value
+    if isinstance(value, bytes):  # the model reads it as base64, and can decode that
+        return value
+    if isinstance(value, dict | list | tuple):
+        return describe_items(value, _describe)
+    is_frameworks = any(kind.__module__.startswith("pydantic_ai.") for kind in type(value).__mro__)
+    if is_dataclass(value) and is_frameworks:
+        parts = {each.name: getattr(value, each.name) for each in fields(value) if each.name not in _BOOKKEEPING_FIELDS}
+        parts = {name: _describe(part) for name, part in parts.items() if part is not None}
+        return Described(value, parts, partial(_rebuild, value, parts))
+    try:
+        shown = tool_return_ta.dump_python(value, mode="json", by_alias=True, fallback=str)
+    except ValueError:  # fine in metadata; elsewhere the framework says so itself
+        shown = str(value)
+    return Described(value, shown, lambda reviewed: rebuild_object(type(value), reviewed, _describe))
+
+
+def _rebuild(original: Any, names: Collection[str], reviewed: dict[str, Any]) -> Any:
+    """One of the framework's objects with its reviewed fields. A file that review has broken becomes text."""
+    if is_multi_modal_content(original):
+        is_text = isinstance(original, BinaryContent) and original.media_type.startswith("text/")
+        source = next(iter(names))  # its bytes, URL or id
+        if reviewed.get(source) != getattr(original, source) and not (is_text and source in reviewed):
+            return to_text(reviewed)
+    rebuilt = copy.copy(original)
+    vars(rebuilt).update({name: reviewed.get(name) for name in names})
+    return rebuilt

@@ -7,7 +7,7 @@ import json
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Final, Generic, TypeVar
 
 from sluicegate.adapters.client import WAIT_SEC, AsyncDoor, Door, Refused, Status, message_of
@@ -144,4 +144,14 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
                     break
         except SluicegateError as error:
             return _without_result(job_id, tool, error)
+        return status
+
+    async def acall_in_place(
+        self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Awaitable[Any]], **more: Any
+    ) -> Status:
+        """`acall` where the run cannot be parked. Nobody comes back for the job, so it is withdrawn after the wait."""
+        status = await self.acall(tool, job_id, payload, run, wait_sec=self.wait_sec or WAIT_SEC, **more)
+        if status.pending:
+            with suppress(SluicegateError):
+                return await self.async_door.withdraw(status.job_id)
         return status

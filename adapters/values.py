@@ -33,6 +33,15 @@ _HAS_FAITHFUL_TEXT: Final = ("fractions", "ipaddress", "pydantic", "pydantic_cor
 """The packages whose objects are described by their text."""
 
 
+@dataclasses.dataclass(frozen=True)
+class Described:
+    """An output that review sees as ``description``. It comes back as ``value``, or as ``rebuild(changed)``."""
+
+    value: Any
+    description: Any
+    rebuild: Callable[[Any], Any] = lambda changed: changed
+
+
 def _bytes_to_text(content: bytes | bytearray | memoryview) -> str:
     """Bytes that are text are reviewed and shown as text."""
     try:
@@ -77,7 +86,7 @@ def to_json(output: Any) -> Any:
     return _encode(output, "$", 0, is_output=True)[0]
 
 
-def _fields_of(value: Any) -> dict[str, Any] | None:
+def fields_of(value: Any) -> dict[str, Any] | None:
     """The fields of a model, a data class, a named tuple or the like; None for another value."""
     if isinstance(value, type):
         return None
@@ -98,6 +107,8 @@ def _field_names(kind: type) -> Any:
 
 
 def _encode(value: Any, place: str, depth: int, *, is_output: bool) -> tuple[Any, Any]:
+    while isinstance(value, Described):
+        value = value.description
     kind = type(value)
     if kind is int and value.bit_length() > INT_BITS_MAX:
         return hex(value), {"type": "int"}
@@ -113,7 +124,7 @@ def _encode(value: Any, place: str, depth: int, *, is_output: bool) -> tuple[Any
     if isinstance(value, Enum):
         plain, types = encode_part(value.value, "")
         return plain, named | {"of": types}
-    if (fields := _fields_of(value)) is not None:
+    if (fields := fields_of(value)) is not None:
         plain, types = _encode_mapping(fields, place, encode_part)
         return plain, named | {"of": types}
     if isinstance(value, Mapping):
@@ -210,8 +221,10 @@ def restore(changed: Any, sent: Any, original: Any, *, is_output: bool) -> Any:
     changed is plain JSON, or bytes if it was.
     """
     if json.dumps(changed) == json.dumps(sent):
-        return original
-    fields = _fields_of(original) if is_output else None
+        return original.value if isinstance(original, Described) else original
+    if isinstance(original, Described) and type(changed) is type(sent):
+        return original.rebuild(restore(changed, sent, original.description, is_output=is_output))
+    fields = fields_of(original) if is_output else None
     mapping = original if isinstance(original, Mapping) else fields
     if mapping is not None and isinstance(changed, dict):
         own = dict(zip(sent, mapping.items(), strict=True))

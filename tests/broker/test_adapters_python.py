@@ -99,7 +99,7 @@ def test_a_job_of_a_worker_does_not_run_in_the_agent(shop: Shop, kind: str) -> N
     assert ("worker_got" in shop.run(kind, "job.worker.read").go(), shop.paid) == (True, [])
 
 
-@each_adapter
+@pytest.mark.parametrize("kind", [FUNCTION, LANGCHAIN])
 def test_an_exception_is_a_failure_and_is_reviewed(shop: Shop, kind: str) -> None:
     """Its text may hold what an output must not."""
     read = shop.run(kind, "job.refund.read", lambda: int(f"card {REDACTED}")).go()

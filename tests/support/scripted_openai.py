@@ -17,7 +17,7 @@ from agents import (
     function_tool,
     set_tracing_disabled,
 )
-from agents.testing import assistant_message, function_call
+from agents.testing import ScriptedModel, assistant_message, function_call
 from scripted_run import Run
 
 from sluicegate.adapters.openai_agents import Sluicegate
@@ -38,6 +38,26 @@ class Scripted(Model):
 
     def stream_response(self, *_: Any, **__: Any) -> Any:
         raise NotImplementedError
+
+
+class Caller(Model):
+    """It calls one tool with this text as its arguments. Then it adds what it reads to ``read``, and repeats it."""
+
+    def __init__(self, tool: str, arguments: str = "{}", **call: Any) -> None:
+        self.tool, self.arguments, self.call, self.read = tool, arguments, call, list[Any]()
+
+    def _answer(self, items: Any) -> Any:
+        own = {each["call_id"] for each in items if each.get("name") == self.tool}
+        if outputs := [each["output"] for each in items if "output" in each and each["call_id"] in own]:
+            self.read += outputs
+            return assistant_message(ascii(outputs[-1])[:500].strip("'"))
+        return function_call(self.tool, self.arguments, call_id=secrets.token_hex(8), **self.call)
+
+    async def get_response(self, *_: Any, **given: Any) -> ModelResponse:
+        return ModelResponse([self._answer(given["input"])], Usage(), None)
+
+    def stream_response(self, *given: Any, **options: Any) -> Any:
+        return ScriptedModel([[self._answer(given[1])]]).stream_response(*given, **options)
 
 
 class OpenAIRun(Run):

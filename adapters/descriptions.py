@@ -1,0 +1,54 @@
+"""What review sees of the objects and errors of a tool, and how they are made again after a redaction."""
+
+from __future__ import annotations
+
+import json
+import traceback
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from sluicegate.adapters.values import Described, to_json
+
+
+def to_text(value: Any) -> str:
+    """A text as it is, and another value as JSON."""
+    plain = to_json(value)
+    return plain if isinstance(plain, str) else json.dumps(plain, ensure_ascii=False)
+
+
+def describe_items(container: Any, describe: Callable[[Any], Any]) -> Described:
+    """A dict, list or tuple whose items are seen through ``describe``."""
+    if isinstance(container, dict):
+        return Described(container, {key: describe(item) for key, item in container.items()})
+    return Described(container, [describe(item) for item in container])
+
+
+def rebuild_object(kind: Any, fields: Any, describe: Callable[[Any], Any]) -> Any:
+    """A model or data class from its reviewed ``fields``, if it then shows exactly these; else the fields."""
+    with suppress(Exception):  # the class's own code runs
+        rebuilt = kind.model_validate(fields, by_name=True) if hasattr(kind, "model_validate") else kind(**fields)
+        if to_json(describe(rebuilt)) == to_json(fields):
+            return rebuilt
+    return fields
+
+
+def describe_error(error: BaseException) -> Described:
+    """An error with the other texts that its traceback shows. A redacted one keeps only its class and message."""
+    description: dict[str, Any] = {"type": type(error).__name__, "message": str(error)}
+    pending, texts = [traceback.TracebackException.from_exception(error, limit=0, compact=True)], []
+    for each in pending:
+        texts += each.format_exception_only()
+        pending += filter(None, (each.__cause__, each.__context__, *(each.exceptions or ())))
+    if texts[1:]:
+        description["causes"] = texts[1:]
+
+    def rebuild(reviewed: Any) -> BaseException:
+        message = to_text(reviewed.get("message", reviewed))
+        for kind in type(error).__mro__:
+            with suppress(Exception):  # it needs more than a message
+                if isinstance(rebuilt := kind(message), BaseException):
+                    return rebuilt
+        return RuntimeError(message)
+
+    return Described(error, description, rebuild)
