@@ -36,7 +36,7 @@ def rebuild_object(kind: Any, fields: Any, describe: Callable[[Any], Any]) -> An
 def describe_error(error: BaseException) -> Described:
     """An error with the other texts that its traceback shows. A redacted one keeps only its class and message."""
     description: dict[str, Any] = {"type": type(error).__name__, "message": str(error)}
-    pending, texts = [traceback.TracebackException.from_exception(error, limit=0, compact=True)], []
+    pending, texts = [traceback.TracebackException.from_exception(error, limit=0, compact=True)], list[str]()
     for each in pending:
         texts += each.format_exception_only()
         pending += filter(None, (each.__cause__, each.__context__, *(each.exceptions or ())))

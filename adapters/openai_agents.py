@@ -1,5 +1,6 @@
 """OpenAI Agents SDK: gated tools, which park the run through `needs_approval`."""
 
+# ruff: noqa: SLF001  # the SDK keeps what a wrapper of its tools needs in private names
 from __future__ import annotations
 
 import copy
@@ -31,7 +32,7 @@ Gateable = TypeVar("Gateable", FunctionTool, Agent[Any])
 _ENCLOSING_CALL: Final[ContextVar[_Calls | None]] = ContextVar("enclosing_call", default=None)
 _TEXT: Final = "__str__"
 """The key under which review sees the text of an object, if that may show more than its fields."""
-_Invoker: Final = sdk._FailureHandlingFunctionToolInvoker
+_Invoker = sdk._FailureHandlingFunctionToolInvoker
 
 
 class Sluicegate(ToolGate[State, State]):
@@ -88,12 +89,12 @@ class _Copier(NamedTuple):
         return self._replace(copies=dict(self.copies))
 
     def copy_part(self, part: Any) -> Any:
-        if isinstance(part, _GatedAgent | _GatedHandoff) or isinstance(getattr(part, "on_invoke_tool", None), _Calls):
+        if isinstance(part, _GatedAgent) or isinstance(getattr(part, "on_invoke_tool", None), _Calls):
             return part
         if isinstance(part, Agent):
             return self._copy_agent(part)
         if isinstance(part, Handoff):
-            return self._copy_handoff(part)
+            return part if hasattr(part, "_is_gated") else self._copy_handoff(part)
         if isinstance(part, FunctionTool):
             return self._copy_tool(part)
         name = getattr(part, "name", part)
@@ -103,7 +104,8 @@ class _Copier(NamedTuple):
 
     def _copy_agent(self, agent: Agent[Any]) -> Agent[Any]:
         if id(agent) not in self.copies:
-            gated: Any = agent.clone(tools=list(agent.tools), handoffs=list(agent.handoffs))
+            gated: Any = copy.copy(agent)
+            gated.tools, gated.handoffs = list(agent.tools), list(agent.handoffs)
             # A class, because that is all that `clone` keeps beside the fields.
             gated.__class__ = type(type(agent).__name__, (_GatedAgent, type(agent)), {"copier": self})
             self.copies[id(agent)] = agent, gated
@@ -114,8 +116,8 @@ class _Copier(NamedTuple):
         async def hand_off(context: Any, arguments: str) -> Any:
             return self.fork().copy_part(await handoff.on_invoke_handoff(context, arguments))
 
-        gated = object.__new__(_GatedHandoff)
-        vars(gated).update(vars(handoff), on_invoke_handoff=hand_off)
+        gated = copy.copy(handoff)
+        vars(gated).update(on_invoke_handoff=hand_off, _is_gated=True)
         if handoff._agent_ref and (target := handoff._agent_ref()):  # by this a saved run finds its agent
             gated._agent_ref = weakref.ref(self.copy_part(target))
         return gated
@@ -130,19 +132,16 @@ class _Copier(NamedTuple):
         return tool
 
 
-class _GatedHandoff(Handoff[Any, Any]):
-    """A handoff that leads to a gated agent."""
-
-
 class _GatedAgent(Agent[Any]):
     """An agent that also gates what it gets later, and whose clones do."""
 
     copier: ClassVar[_Copier]
 
     def gate_parts(self, copier: _Copier | None = None) -> None:
+        copier = copier or self.copier.fork()
         for name in ("tools", "handoffs"):
             parts = getattr(self, name)
-            gated = [(copier or self.copier).copy_part(part) for part in parts]
+            gated = [copier.copy_part(part) for part in parts]
             if any(new is not old for new, old in zip(gated, parts, strict=True)):
                 setattr(self, name, gated)
 
@@ -165,11 +164,11 @@ def _gate_agent_of_run(agent: Agent[Any], given: Any) -> Agent[Any]:
     elif (calls := _ENCLOSING_CALL.get()) is not None:
         # Only `as_tool` passes a parked run on to the run around it.
         copier = calls.copier if agent is calls.tool._agent_instance else _Copier(calls.copier.gate, False, {})
+        if isinstance(given, RunState) and not isinstance(given._current_agent, _GatedAgent):
+            advice = f"load the state of `{agent.name}` with `gate.gated(agent)`"
+            LOGGER.warning("`%s` cannot delegate: %s", calls.name, advice)
+            raise BadInput(f"a gated tool resumes an agent that is not gated; {advice}")
         try:
-            if isinstance(given, RunState) and not isinstance(given._current_agent, _GatedAgent):
-                raise BadInput(
-                    f"a gated tool resumes the agent `{agent.name}`; load its state with `gate.gated(agent)`"
-                )
             agent = copier.copy_part(agent)
         except BadInput as error:
             LOGGER.warning("`%s` cannot delegate: %s", calls.name, error)  # the SDK hides the errors of tools
@@ -179,14 +178,16 @@ def _gate_agent_of_run(agent: Agent[Any], given: Any) -> Agent[Any]:
 
 def _hook_into_sdk() -> None:
     """The SDK has no extension points for these two. For other agents and tools than ours nothing changes."""
-    run, run_streamed, make_approval = AgentRunner.run, AgentRunner.run_streamed, _approvals.FunctionToolApproval
+    runner: Any = AgentRunner
+    approvals: Any = _approvals
+    run, run_streamed, make_approval = runner.run, runner.run_streamed, approvals.FunctionToolApproval
 
     @wraps(run)
-    async def run_gated(self: Any, starting_agent: Any, input: Any, **options: Any) -> Any:
+    async def run_gated(self: Any, starting_agent: Any, input: Any, **options: Any) -> Any:  # noqa: A002
         return await run(self, _gate_agent_of_run(starting_agent, input), input, **options)
 
     @wraps(run_streamed)
-    def stream_gated(self: Any, starting_agent: Any, input: Any, **options: Any) -> Any:
+    def stream_gated(self: Any, starting_agent: Any, input: Any, **options: Any) -> Any:  # noqa: A002
         return run_streamed(self, _gate_agent_of_run(starting_agent, input), input, **options)
 
     def make_default_approval(outcome: Any, tool: Any, invoker: Any, arguments: str) -> Any:
@@ -194,8 +195,8 @@ def _hook_into_sdk() -> None:
         is_ours = isinstance(invoker, _Calls) and tool.needs_approval == invoker.must_wait
         return make_approval("invoke" if is_ours else outcome, tool, invoker, arguments)
 
-    AgentRunner.run, AgentRunner.run_streamed = run_gated, stream_gated
-    _approvals.FunctionToolApproval = make_default_approval
+    runner.run, runner.run_streamed = run_gated, stream_gated
+    approvals.FunctionToolApproval = make_default_approval
 
 
 _hook_into_sdk()
@@ -215,7 +216,7 @@ class _Calls(_Invoker):
 
     def __init__(self, copier: _Copier, tool: FunctionTool) -> None:
         self.copier, self.tool, self.name, self._gate = copier, tool, tool.qualified_name, copier.gate
-        self._invoke_tool_impl = getattr(tool.on_invoke_tool, "_invoke_tool_impl", None)  # for `__wrapped__`
+        self._invoke_tool_impl: Any = getattr(tool.on_invoke_tool, "_invoke_tool_impl", None)  # for `__wrapped__`
         self._claims: dict[str, str] = {}
         # The tool's own checks come after `must_wait`, when a worker may have run the job already.
         has_checks = tool.needs_approval or tool.tool_input_guardrails
@@ -224,9 +225,9 @@ class _Calls(_Invoker):
     def __agents_bind_function_tool__(self, function_tool: FunctionTool) -> _Calls:
         return self
 
-    def prepare_arguments(self, input: str, tool_name: str) -> Any:
+    def prepare_arguments(self, *given: Any, **named: Any) -> Any:
         """With this the SDK checks that a tool's own `needs_approval` has seen what the tool gets."""
-        return None if self.parks else super().prepare_arguments(input, tool_name)
+        return None if self.parks else super().prepare_arguments(*given, **named)
 
     async def must_wait(self, _: object, payload: dict[str, Any], call_id: str) -> bool:
         gate, job_id = self._gate, job_id_of(self.name, call_id, payload)
@@ -302,8 +303,9 @@ class _Calls(_Invoker):
         output = _without_broken_parts(outcome.output)
         if (schema := self.tool.output_json_schema) is not None:
             try:
-                types = {"output_json_schema": schema, "output_type_adapter": self.tool._output_type_adapter}
-                ItemHelpers.tool_call_output_item(context.tool_call, output, **types)
+                call: Any = context.tool_call
+                adapter = self.tool._output_type_adapter
+                ItemHelpers.tool_call_output_item(call, output, output_json_schema=schema, output_type_adapter=adapter)
             except UserError:  # what is left does not fit the tool's type
                 return outcome._replace(output=to_text(output), is_sdk_text=True)
         return outcome._replace(output=output)
@@ -362,7 +364,7 @@ def _without_broken_parts(output: Any) -> Any:
     """A reviewed output in which a picture or a file that review took out, or that the log lacks, is a text."""
     if type(output) in (list, tuple):
         return [_without_broken_parts(item) for item in output]
-    part = ItemHelpers._maybe_get_output_as_structured_function_output(output)
+    part: Any = ItemHelpers._maybe_get_output_as_structured_function_output(output)
     sources = [getattr(part, name, None) or "" for name in ("image_url", "file_data", "file_url", "file_id")]
     if any(source.startswith("[") or "[REDACTED" in source for source in sources):
         return ToolOutputText(text=to_text({name: field for name, field in part if field is not None}))

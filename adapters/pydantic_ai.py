@@ -22,9 +22,9 @@ from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 from sluicegate.adapters.client import new_id
 from sluicegate.adapters.descriptions import describe_error, describe_items, rebuild_object, to_text
 from sluicegate.adapters.status import Failed, Status, message_of
-from sluicegate.adapters.tools import JOB, ToolGate, job_id_of
+from sluicegate.adapters.tools import JOB, ToolGate, job_id_of, was_interrupted_before
 from sluicegate.adapters.values import Described, encode_arguments, restore
-from sluicegate.schemas.errors import BadPayload
+from sluicegate.schemas.errors import BadInput, BadPayload
 
 _ENCLOSING_GATE: Final[ContextVar[Sluicegate | None]] = ContextVar("enclosing_gate", default=None)
 _INTERRUPTIONS: Final = (errors.ApprovalRequired, errors.CallDeferred, errors.RunCancelled)
@@ -54,6 +54,14 @@ class Sluicegate(ToolGate[DeferredToolRequests, DeferredToolResults], AbstractCa
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> GatedToolset:
         return GatedToolset(toolset, self)
+
+    async def before_model_request(self, ctx: RunContext[Any], request_context: Any) -> Any:
+        """Raises BadInput for a tool that the provider would run, unless its kind is named in ``ungated``."""
+        supported = tuple(request_context.model.profile.get("supported_native_tools", (object,)))
+        for tool in request_context.model_request_parameters.native_tools:
+            if isinstance(tool, supported) and tool.kind not in (*self.ungated, "tool_search"):
+                raise BadInput(f"the provider runs `{tool.kind}`, so it cannot be gated here; name it in `ungated`")
+        return request_context
 
     async def wrap_tool_execute(
         self, ctx: RunContext[Any], *, call: Any, tool_def: Any, args: Any, handler: Any
@@ -174,9 +182,9 @@ class _Call:
         status = await (
             acall(self.name, parked[JOB], None, run) if is_resumed else acall(self.name, job_id, asked, run)
         )
-        if is_resumed and status.interrupted and status.review != "withheld" and status.error is None:
+        if is_resumed and was_interrupted_before(status) and status.review != "withheld" and status.error is None:
             status = await acall(self.name, job_id, asked, run)  # its signal was raised in another process
-        if status.pending or status.interrupted:
+        if status.pending or (status.interrupted and isinstance(status.output, _Outcome)):
             self._counts().clear()  # the framework makes this call again from its start
         if status.pending and parks:
             approval = {"approved": ctx.tool_call_metadata} if ctx.tool_call_approved else {}
@@ -204,7 +212,7 @@ class _Call:
         return job_id_of(next(asking, (ctx.run_id, ctx.run_step)), ctx.tool_call_id, self.name, counts[self.name])
 
     def _payload(self) -> Any:
-        """In the form of the tool's schema, which for a single argument that is a model has the fields of that model."""
+        """In the form of the tool's schema, which for a single argument that is a model has that model's fields."""
         payload = encode_arguments(tool_return_ta.dump_python(self.arguments, by_alias=True))[0]
         names = self.tool and self.tool.tool_def.parameters_json_schema.get("properties")
         if len(payload) == 1 and names:
@@ -231,6 +239,7 @@ class _Call:
         try:
             with _inside(self.gate):
                 result = await self.invoke(arguments, inner)
+                result = list(result) if isinstance(result, Iterator) else result
         except Failed:
             raise
         except Exception as error:  # noqa: BLE001  # it is raised again after review
@@ -307,7 +316,7 @@ def _describe(value: Any) -> Any:
     """What the model would read of a value. Files keep their bytes, and the framework's own objects their fields."""
     if value is None or type(value) in (str, int, float, bool):
         return value
-    if isinstance(value, bytes):  # the model reads it as base64, and can decode that
+    if isinstance(value, bytes | Iterator):  # as JSON, bytes would hide their text, and an iterator be used up
         return value
     if isinstance(value, dict | list | tuple):
         return describe_items(value, _describe)
@@ -331,5 +340,6 @@ def _rebuild(original: Any, names: Collection[str], reviewed: dict[str, Any]) ->
         if reviewed.get(source) != getattr(original, source) and not (is_text and source in reviewed):
             return to_text(reviewed)
     rebuilt = copy.copy(original)
-    vars(rebuilt).update({name: reviewed.get(name) for name in names})
+    for name in names:
+        object.__setattr__(rebuilt, name, reviewed.get(name))
     return rebuilt

@@ -222,7 +222,9 @@ def restore(changed: Any, sent: Any, original: Any, *, is_output: bool) -> Any:
     """
     if json.dumps(changed) == json.dumps(sent):
         return original.value if isinstance(original, Described) else original
-    if isinstance(original, Described) and type(changed) is type(sent):
+    if isinstance(original, Described):
+        if type(changed) is not type(sent):
+            return changed
         return original.rebuild(restore(changed, sent, original.description, is_output=is_output))
     fields = fields_of(original) if is_output else None
     mapping = original if isinstance(original, Mapping) else fields

@@ -89,6 +89,7 @@ class Account:
 def test_the_model_reads_a_value_as_without_the_gate(gate: Sluicegate) -> None:
     """The SDK takes its `str`, unless it is one of its own types or their dicts."""
     parts = [{"type": "text", "text": "see"}, {"type": "image", "image_url": "https://example.com/a.png"}]
+    value: Any
     for value in (None, (1, True), {"sum": Decimal("1.10")}, Note(text="a"), iter([]), parts):
         alone, gated = read_both(gate, make_agent(lambda: value))  # noqa: B023
         assert alone == gated
@@ -229,7 +230,7 @@ def test_an_inner_tools_own_approval_parks_the_run(gate: Sluicegate) -> None:
 def test_a_held_call_of_a_run_inside_a_tool_waits_in_place(site: Site, gate: Sluicegate) -> None:
     """The tool does not expect a parked run."""
     order = secrets.token_hex(4)
-    inner = make_agent(lambda order: "paid", "pay", json.dumps({"order": order}), strict_mode=False)
+    inner = make_agent(lambda order: order and "paid", "pay", json.dumps({"order": order}), strict_mode=False)
     with ThreadPoolExecutor() as pool:
         approval = pool.submit(site.approve, order)
         assert run(gate.gated(run_in_tool(inner))).final_output == "paid"
@@ -266,7 +267,7 @@ class Server(MCPServer):
     """An MCP server in this process."""
 
     name = "files"
-    connect = cleanup = list_prompts = get_prompt = None  # type: ignore[assignment]
+    connect = cleanup = list_prompts = get_prompt = None
 
     async def list_tools(self, *_: Any, **__: Any) -> Any:
         return [mcp.Tool(name=name, input_schema={"type": "object"}) for name in ("read", "delete")]

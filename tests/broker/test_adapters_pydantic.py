@@ -32,8 +32,9 @@ from pydantic_ai import (
     Tool,
     ToolCallPart,
     ToolReturn,
+    WebSearchTool,
 )
-from pydantic_ai.capabilities import AbstractCapability, Instrumentation
+from pydantic_ai.capabilities import AbstractCapability, Instrumentation, NativeTool
 from pydantic_ai.exceptions import ApprovalRequired, CallDeferred, ModelRetry, ToolFailed, UnexpectedModelBehavior
 from pydantic_ai.messages import CustomEvent
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
@@ -41,6 +42,7 @@ from pydantic_ai.models.instrumented import InstrumentationSettings
 from pydantic_ai.toolsets import CombinedToolset, WrapperToolset
 
 from sluicegate.adapters.pydantic_ai import Sluicegate
+from sluicegate.schemas.errors import BadInput
 from sluicegate.web.door.status import MESSAGES
 
 CARD: Final = f"card {REDACTED}"
@@ -228,7 +230,7 @@ def test_an_agent_that_a_tool_runs_is_gated(site: Site, ungated: list[str]) -> N
 def test_a_held_call_of_an_inner_agent_waits_in_place(site: Site, gate: Sluicegate) -> None:
     """The tool that runs the agent, here in a thread, does not expect a parked run."""
     order = secrets.token_hex(4)
-    inner = make_agent(lambda order: "paid", name="pay", order=order)
+    inner = make_agent(lambda order: order and "paid", name="pay", order=order)
     with ThreadPoolExecutor() as pool:
         approval = pool.submit(site.approve, order)
         assert run(make_agent(lambda: run(inner).output, gate)).output == "paid"
@@ -247,6 +249,20 @@ def test_an_output_function_is_gated(gate: Sluicegate) -> None:
     model = calling("final_result", text="a")
     assert run(Agent(model, output_type=read, capabilities=[gate])).output == Note(text="a")
     assert run(Agent(model, output_type=[delete, str], capabilities=[gate])).output == MESSAGES["denied"]
+
+
+def test_a_tool_that_the_provider_runs_must_be_named(site: Site, gate: Sluicegate) -> None:
+    """Its calls cannot pass the gate."""
+    search = NativeTool(WebSearchTool())
+    with pytest.raises(BadInput, match="`web_search`"):
+        run(make_agent(lambda: "ran", gate, search))
+    naming = Sluicegate("plain", ungated=["web_search"], url=site.url, token=site.token)
+    assert run(make_agent(lambda: "ran", naming, search)).output == "ran"
+
+
+def test_review_does_not_use_up_an_iterator(gate: Sluicegate) -> None:
+    """The model reads its items."""
+    assert read_parts(lambda: iter("ab"), gate)[0].model_response_str() == '["a","b"]'
 
 
 def test_tools_that_are_added_to_a_run_are_gated(gate: Sluicegate) -> None:

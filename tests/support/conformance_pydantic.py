@@ -28,7 +28,7 @@ def _show(content: Any) -> str:
 
 
 async def _run_one(call: Call, capabilities: list[Sluicegate]) -> Seen:
-    got, read = [], []
+    got, read = list[str](), list[str]()
 
     def tool(value: Any) -> Any:
         got.append(ascii(value))
