@@ -267,7 +267,7 @@ class Server(MCPServer):
     """An MCP server in this process."""
 
     name = "files"
-    connect = cleanup = list_prompts = get_prompt = None
+    connect = cleanup = list_prompts = get_prompt = None  # type: ignore[assignment]
 
     async def list_tools(self, *_: Any, **__: Any) -> Any:
         return [mcp.Tool(name=name, input_schema={"type": "object"}) for name in ("read", "delete")]
@@ -290,7 +290,7 @@ def test_streams_hooks_traces_and_sessions_get_only_reviewed_text(gate: Sluicega
     seen: dict[str, list[Any]] = {"hooks": [], "spans": [], "inner": []}
 
     class Watching(RunHooks[Any]):
-        async def on_tool_end(self, *given: Any) -> None:  # type: ignore[override]
+        async def on_tool_end(self, *given: Any) -> None:
             seen["hooks"].append(given[-1])
 
         def on_span_end(self, span: Any) -> None:
