@@ -99,10 +99,9 @@ def test_a_job_of_a_worker_does_not_run_in_the_agent(shop: Shop, kind: str) -> N
     assert ("worker_got" in shop.run(kind, "job.worker.read").go(), shop.paid) == (True, [])
 
 
-@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind != LANGCHAIN])  # there it propagates
-def test_an_exception_is_a_failure_and_is_reviewed(shop: Shop, kind: str) -> None:
-    """Its text may hold what an output must not."""
-    read = shop.run(kind, "job.refund.read", lambda: int(f"card {REDACTED}")).go()
+def test_an_exception_is_a_failure_and_is_reviewed(shop: Shop) -> None:
+    """Its text may hold what an output must not. In a framework it propagates; see the tests of each."""
+    read = shop.run(FUNCTION, "job.refund.read", lambda: int(f"card {REDACTED}")).go()
     assert (read.startswith(MESSAGES["failed"]), REDACTED in read) == (True, False)
 
 

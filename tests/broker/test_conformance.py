@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 ADAPTERS: Final = ("function", "langchain", "openai", "pydantic", "mcp", "claude_code", "typescript")
 each_adapter = pytest.mark.parametrize("adapter", ADAPTERS)
-AWKWARD: Final = (
+AWKWARD: Final[tuple[Any, ...]] = (
     {"year": -1, "name": 1, "10": {"b": [], "a": {}}},
     "cut inside \ud83d",
     {"rating": 1.0, "count": 2**53 - 1, "tiny": 5e-324, "none": None, "": False},
