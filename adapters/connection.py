@@ -11,6 +11,7 @@ import ssl
 import time
 from contextlib import suppress
 from typing import Any, Final
+from urllib.request import getproxies, proxy_bypass
 
 import httpx2
 
@@ -33,6 +34,26 @@ def _is_loopback(host: str) -> bool:
         return host == "localhost"
 
 
+def route_options(address: httpx2.URL, context: ssl.SSLContext | None = None) -> dict[str, Any]:
+    """The arguments of an HTTP client for proxy and certificates. Raises BadInput if the proxy for it is unusable.
+
+    httpx2 would send loopback to a proxy, with its credentials, and fail at a variable that this address does not need.
+    """
+    proxies, context = getproxies(), context or httpx2.create_ssl_context()
+    kind = address.scheme if proxies.get(address.scheme) else "all"
+    is_local = _is_loopback(address.host) or re.fullmatch(r"0\.0\.0\.0|(.+\.)?localhost\.?", address.host)
+    options = {"verify": context, "trust_env": False}
+    if is_local or not (proxy := proxies.get(kind)) or proxy_bypass(address.netloc.decode()):
+        return options
+    options["proxy"] = proxy if "://" in proxy else f"http://{proxy}"
+    try:
+        httpx2.Client(**options).close()
+    except (ImportError, ValueError, httpx2.InvalidURL):  # the text may quote a password
+        advice = f"give an `http://` proxy, install `socksio` for `socks5://`, or add `{address.host}` to NO_PROXY"
+        raise BadInput(f"the proxy in {kind.upper()}_PROXY cannot be used; {advice}") from None
+    return options
+
+
 def client_options(url: str | None, token: str | None, ca_file: str | None) -> dict[str, Any]:
     """The arguments of an HTTP client; what is None comes from the environment. Raises BadInput."""
     url, token = url or os.environ.get("SLUICEGATE_URL"), (token or os.environ.get("SLUICEGATE_TOKEN", "")).strip()
@@ -45,20 +66,18 @@ def client_options(url: str | None, token: str | None, ca_file: str | None) -> d
         address = httpx2.URL()
     if address.scheme not in ("http", "https") or not address.host:
         raise BadInput(f"`{mask_url(url)}` is not the URL of a door; it looks like `https://HOST:PORT`")
-    local = _is_loopback(address.host)
-    if address.scheme == "http" and not local:
+    if address.scheme == "http" and not _is_loopback(address.host):
         raise BadInput(f"`{mask_url(url)}` would send the token over the network in clear; use `https://`")
     if address.userinfo:  # it would be sent in place of the token
         raise BadInput(f"remove the login from the URL of the door `{mask_url(url)}`; the token is the login")
     try:
-        verify = ssl.create_default_context(cafile=ca_file) if ca_file else True
+        context = ssl.create_default_context(cafile=ca_file) if ca_file else None
     except OSError as error:
         raise BadInput(f"`{ca_file}` has no certificate ({error}); set SLUICEGATE_CA_FILE to a PEM file") from None
     return {
         "base_url": address,
         "headers": {"Authorization": f"Bearer {token}", "Content-Type": "application/json"},
-        "verify": verify,
-        "trust_env": not local,  # HTTP_PROXY would take the token off this host
+        **route_options(address, context),
         "limits": httpx2.Limits(max_connections=None, max_keepalive_connections=8),  # calls that wait block no report
     }
 

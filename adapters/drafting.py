@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
-from sluicegate.schemas.files.names import RESULT_TOOL, tool_topic
+from sluicegate.schemas.files.names import is_result_tool, tool_topic
 from sluicegate.schemas.files.tool_definitions import definition_text
 
 QUOTED_CHARS_MAX: Final = 300
@@ -83,7 +83,7 @@ def _effect(tool: Mapping[str, Any]) -> tuple[Effect, str]:
         return "write", f"{its} argument `{min(found)}` could do anything"
     if not name.isascii():
         return "write", f"{its} name has unusual letters"
-    if name == RESULT_TOOL:
+    if is_result_tool(name):
         return "read", "The proxy's own tool, which a hook may see"
     if not hints.get("readOnlyHint"):
         return "write", "The server does not say that it only reads"
@@ -103,7 +103,10 @@ def action_text(guess: Guess, schema: Mapping[str, Any]) -> str:
     claims = ", ".join(f"{name} {json.dumps(value)}" for name, value in _hints(guess.tool).items())
     lines = [f"# The server claims: {claims or 'nothing'}."] if guess.tool else []
     lines.append(f'- topics: ["{guess.topic}"]')
-    if isinstance(said := guess.tool.get("description"), str) and said.strip():
+    said, name = guess.tool.get("description"), guess.tool.get("name", "")
+    if not name.isascii():  # its topic does not show which tool this is
+        said = f"{name}: {said}" if said else name
+    if isinstance(said, str) and said.strip():
         plain = "".join(letter for letter in " ".join(said.split()) if letter.isprintable()).replace('"', "'")
         quoted = f'The server says: "{plain[:QUOTED_CHARS_MAX]}{"..." * (len(plain) > QUOTED_CHARS_MAX)}"'
         lines.append(f"  description: {json.dumps(quoted, ensure_ascii=False)}")
@@ -112,7 +115,7 @@ def action_text(guess: Guess, schema: Mapping[str, Any]) -> str:
         lines.append("  failures_count: false  # a red test is no error of the agent")
     if guess.effect == "delete":
         lines.append("  reversible: false")
-    if guess.tool and guess.tool["name"] != RESULT_TOOL:
+    if guess.tool and not is_result_tool(guess.tool["name"]):
         lines.append(f"  tool_definition: {json.dumps(definition_text(guess.tool))}")
     if schema:
         lines.append(f"  payload_schema: {json.dumps(schema)}")

@@ -80,6 +80,12 @@ export function gated(group, tools, options = {}) {
 
 // As `topic_word` in schemas/files/names.py.
 function topicWord(name) {
+  const [head, ...rest] = name.split(/[^\0-\x7f]+/);
+  if (rest.length) {
+    let code = 0xcbf29ce484222325n;
+    for (const letter of name) code = BigInt.asUintN(64, (code ^ BigInt(letter.codePointAt(0))) * 0x100000001b3n);
+    name = `${head.slice(0, 24)}_${code.toString(16).padStart(16, "0")}${rest.join("_").slice(-24)}`;
+  }
   return name.replace(/[^\w-]/gu, "_").replace(/^(?![a-z0-9])/i, "x").toLowerCase();
 }
 

@@ -22,12 +22,12 @@ from sluicegate.adapters.client import WAIT_SEC, AsyncDoor
 from sluicegate.adapters.life import LOGGER
 from sluicegate.adapters.mcp.jobs import Jobs
 from sluicegate.adapters.mcp.messages import MESSAGE_BYTES_MAX, line_of
-from sluicegate.adapters.mcp.notes import Notes
+from sluicegate.adapters.mcp.notes import Notes, digest
 from sluicegate.adapters.mcp.proxy import Proxy
 from sluicegate.adapters.mcp.remote import Remote
 from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX, Program, Server
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.schemas.files.names import topic_word
+from sluicegate.schemas.files.names import RESULT_TOOL, topic_word
 
 _COMMON: Final = frozenset("bin build cli dist index js main mcp mjs py server src ts venv".split())
 _PR_SET_DUMPABLE: Final = 4
@@ -96,6 +96,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Serve one client until it leaves. ``argv`` follows `mcp`. Returns 2 for unusable input, 3 if the server ends."""
     given = _parser().parse_args(argv)
     logging.basicConfig(format="sluicegate mcp: %(message)s")
+    sys.set_int_max_str_digits(0)  # else a message with a huge number is not JSON
     try:
         asyncio.run(_serve(given))
     except SluicegateError as error:
@@ -112,7 +113,8 @@ async def _serve(given: argparse.Namespace) -> None:
         raise BadInput("the name `claude` is for the tools of Claude Code itself; give `--name mcp_claude`")
     door, loop, left = AsyncDoor(), asyncio.get_running_loop(), asyncio.Event()
     notes = Notes(os.environ["SLUICEGATE_TOKEN"], name, *server.identity)
-    jobs = Jobs(door, name, server.identity, notes, given.wait, given.enforces)
+    result_tool = f"{RESULT_TOOL}_{digest(name, given.server)[:6]}"  # many clients put all tools into one list
+    jobs = Jobs(door, name, server.identity, result_tool, notes, given.wait, given.enforces)
     proxy = Proxy(server, jobs, _write, only_tools=given.only_tools)
     if sys.platform == "linux":  # else a tool could read the token in our /proc/PID/environ
         ctypes.CDLL(None).prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)
@@ -125,7 +127,7 @@ async def _serve(given: argparse.Namespace) -> None:
         lost = not left.is_set()
         await proxy.close()
     if lost:
-        raise Unavailable("the MCP server or its session has ended; connect again")
+        raise Unavailable("the MCP server has ended; connect again")
 
 
 def _read(loop: asyncio.AbstractEventLoop, take: Callable[[bytes], None], end: Callable[[], None]) -> None:

@@ -3,36 +3,34 @@
 from __future__ import annotations
 
 import json
-import math
+import re
 from typing import Any, Final
 
 Message = dict[str, Any]
 
-MESSAGE_BYTES_MAX: Final = 64 << 20
+MESSAGE_BYTES_MAX: Final = 256 << 20
 NOT_JSON, INVALID, NO_METHOD, BAD_PARAMS, INTERNAL = -32700, -32600, -32601, -32602, -32603
 PROTOCOL: Final = "io.modelcontextprotocol/"
 VERSION: Final = f"{PROTOCOL}protocolVersion"
 """From revision 2026-07-28 on there is no `initialize`, and each request has this and the next key in `_meta`."""
 CAPABILITIES: Final = f"{PROTOCOL}clientCapabilities"
-
-
-def _finite(text: str) -> float:
-    if not math.isfinite(number := float(text)):
-        raise ValueError("not a finite number")
-    return number
+_STRING_OR_INFINITY: Final = re.compile(r'("(?:[^"\\]++|\\.)*+")|Infinity')
 
 
 def parsed(text: str | bytes) -> Any:
-    """The value of a text; None if it is not JSON. Of duplicate keys only the last remains."""
+    """The value of a text; None if it is not JSON. NaN passes, and of duplicate keys only the last remains."""
     try:
-        return json.loads(text, parse_constant=_finite, parse_float=_finite)
+        return json.loads(text if isinstance(text, str) else text.decode("utf-8-sig", errors="replace"))
     except (ValueError, RecursionError):
         return None
 
 
 def line_of(value: Any) -> bytes:
     """JSON in ASCII, in which no reader finds another end of line."""
-    return json.dumps(value, separators=(",", ":")).encode() + b"\n"
+    text = json.dumps(value, separators=(",", ":"))
+    if "Infinity" in text:  # it may have come as a very large number, which every reader takes
+        text = _STRING_OR_INFINITY.sub(lambda found: found[1] or "1e999", text)
+    return text.encode() + b"\n"
 
 
 def is_id(value: Any) -> bool:

@@ -25,8 +25,8 @@ LOOK_SEC: Final = 0.05
 
 
 def digest(*parts: Any) -> str:
-    """32 hex digits that are equal for equal JSON."""
-    return hashlib.sha256(json.dumps(parts, sort_keys=True).encode()).hexdigest()[:32]
+    """32 hex digits that are equal for equal JSON. The order of keys counts, as it does for the door."""
+    return hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:32]
 
 
 class Note:
@@ -57,13 +57,17 @@ class Notes:
 
     @asynccontextmanager
     async def of(self, tool: str, arguments: Any) -> AsyncIterator[Note]:
-        """The note of a call. An equal call, also of another proxy, waits until the block ends. Raises OSError."""
-        path, deadline = self._folder / digest(self._owner, tool, arguments), time.monotonic() + ANSWER_SEC_MAX
+        """The note of a call. Raises OSError.
+
+        An equal call, also of another proxy, waits until the block ends, or takes another note once this call runs.
+        """
+        number, deadline = 0, time.monotonic() + ANSWER_SEC_MAX
         while time.monotonic() < deadline:
-            with path.open("a+b", buffering=0) as file:
+            with (self._folder / digest(self._owner, tool, arguments, number)).open("a+b", buffering=0) as file:
                 if _locked(file):
                     yield Note(file)
                     return
+                number += Note(file).started
             await asyncio.sleep(LOOK_SEC)
         raise TimeoutError("an equal call does not end")
 

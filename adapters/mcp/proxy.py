@@ -1,13 +1,12 @@
 """Relays messages between a client and a server. A tool call goes to the door first, and its result after review.
 
 Nothing else may start a tool or carry its output. So the server gets only tool calls that are built here, and what
-could bring its words to the model is turned off: tasks, sampling, and its log and progress notifications.
+could bring its words to the model is turned off: tasks, sampling, its log, and the texts of its progress.
 """
 
 from __future__ import annotations
 
 import asyncio
-import itertools
 import re
 from collections.abc import Callable, Coroutine
 from functools import partial
@@ -16,10 +15,11 @@ from typing import Any, Final, TypeVar
 from sluicegate.adapters.client import Failed, new_id
 from sluicegate.adapters.life import LOGGER, RELAYED_TRACEPARENT
 from sluicegate.adapters.mcp import messages
-from sluicegate.adapters.mcp.jobs import RESULT_DEFINITION, Jobs
+from sluicegate.adapters.mcp.jobs import RESULT_DEFINITION, Channel, Jobs
+from sluicegate.adapters.mcp.listing import Definitions
 from sluicegate.adapters.mcp.messages import Message, failure, is_id, notice, part, success
-from sluicegate.adapters.mcp.server import END_SEC_MAX, Server
-from sluicegate.schemas.files.names import RESULT_TOOL, topic_word
+from sluicegate.adapters.mcp.server import END_SEC_MAX, NoAnswer, Server
+from sluicegate.schemas.files.names import is_result_tool
 
 PROGRESS_SEC: Final = 5.0
 INPUT_SEC_MAX: Final = 600.0
@@ -44,7 +44,20 @@ class Call:
         self.results: asyncio.Queue[Message] = asyncio.Queue()
         self.inputs: asyncio.Queue[Message] = asyncio.Queue()
         self.task: asyncio.Task[None]
-        self.steps = itertools.count(1)
+        self.progress: float = 0
+        self.waited: float = 0
+        """The progress before the tool started. The server's is added to it, because progress must grow."""
+
+    @property
+    def meta(self) -> Message:
+        """What the server gets of `_meta`."""
+        return {key: value for key, value in part(self.request, "params", "_meta").items() if key in _META}
+
+    @property
+    def token(self) -> Any:
+        """The client's token for progress; None if it wants none."""
+        token = part(self.request, "params", "_meta").get("progressToken")
+        return token if is_id(token) else None
 
 
 class Proxy:
@@ -56,7 +69,8 @@ class Proxy:
         self._tasks: set[asyncio.Task[Any]] = set()
         self._requests: dict[Any, asyncio.Task[Message]] = {}
         self._asking: dict[str, Call] = {}
-        self._order = asyncio.Lock()
+        self._running: dict[str, Call] = {}
+        self._order, self._definitions = asyncio.Lock(), Definitions(server)
         server.heard = self._from_server
 
     def from_client(self, line: bytes) -> None:
@@ -84,7 +98,11 @@ class Proxy:
         return task
 
     def _from_server(self, message: Message) -> None:
-        if message["method"] in _SERVER_ASKS if "id" in message else _SERVER_TELLS.fullmatch(message["method"]):
+        if message["method"] == "notifications/tools/list_changed":
+            self._definitions.expire()
+        if message["method"] == "notifications/progress":
+            self._relay_progress(part(message, "params"))
+        elif message["method"] in _SERVER_ASKS if "id" in message else _SERVER_TELLS.fullmatch(message["method"]):
             self._write(message)
         elif "id" in message:
             _ = self._start(self._tell(_not_relayed(message)))
@@ -124,6 +142,8 @@ class Proxy:
             self._narrow(part(request, "params", "_meta", messages.CAPABILITIES))
         try:
             return await (self._call(request) if request["method"] == "tools/call" else self._relay(request))
+        except NoAnswer as error:
+            return failure(request, messages.INTERNAL, str(error))
         except Exception:  # noqa: BLE001  # its text could hold raw output
             LOGGER.exception("a request failed")
             return _broken(request)
@@ -143,12 +163,14 @@ class Proxy:
         result = part(response, "result")
         self._narrow(part(result, "capabilities"))
         if method == "tools/list" and "tools" in result:
+            self._definitions.expire()  # the model may read a newer definition than we have
+            added = RESULT_DEFINITION | {"name": self._jobs.result_tool}
             result["tools"] = [
                 # A client throws away a result that breaks `outputSchema`, as a redacted one or a worker's may.
                 {key: value for key, value in tool.items() if key not in ("outputSchema", "execution")}
                 for tool in messages.tools_in(response)
-                if topic_word(tool["name"]) != RESULT_TOOL
-            ] + ([] if part(request, "params").get("cursor") else [RESULT_DEFINITION])
+                if not is_result_tool(tool["name"])
+            ] + ([] if part(request, "params").get("cursor") else [added])
         return response
 
     async def _call(self, request: Message) -> Message:
@@ -176,41 +198,57 @@ class Proxy:
     async def _tick(self, call: Call) -> None:
         while True:
             await asyncio.sleep(PROGRESS_SEC)
-            self._progress(call, call.said)
+            if call.state not in self._running:  # a tool that hangs runs into the client's time-out, as without us
+                self._say(call, call.said)
 
-    def _progress(self, call: Call, text: str) -> None:
+    def _say(self, call: Call, text: str) -> None:
         call.said = text
-        if is_id(token := part(call.request, "params", "_meta").get("progressToken")):
-            self._write(notice("notifications/progress", progressToken=token, progress=next(call.steps), message=text))
+        self._write_progress(call, progress=call.progress + 1, message=text)
+
+    def _relay_progress(self, params: Message) -> None:
+        call = self._running.get(str(params.get("progressToken")))
+        numbers = {key: params[key] for key in ("progress", "total") if type(params.get(key)) in (int, float)}
+        if call is not None and "progress" in numbers:
+            self._write_progress(call, **{key: call.waited + number for key, number in numbers.items()})
+
+    def _write_progress(self, call: Call, **params: Any) -> None:
+        call.progress = params["progress"]
+        if call.token is not None:
+            self._write(notice("notifications/progress", progressToken=call.token, **params))
 
     async def _work(self, call: Call) -> None:
-        RELAYED_TRACEPARENT.set(str(part(call.request, "params", "_meta").get("traceparent", "")))
+        RELAYED_TRACEPARENT.set(str(call.meta.get("traceparent", "")))
+        channel = Channel(partial(self._run, call), partial(self._define, call), partial(self._say, call))
         try:
-            result = await self._jobs.result(
-                call.request["params"], partial(self._run, call), partial(self._progress, call)
-            )
-            call.results.put_nowait(success(call.request, result))
+            answer = await self._jobs.answer(call.request["params"], channel)
         except Exception:  # noqa: BLE001  # as in `_answer`
             LOGGER.exception("a tool call failed")
-            call.results.put_nowait(_broken(call.request))
+            answer = _broken(call.request)
+        envelope = {"jsonrpc": "2.0", "id": call.request["id"]}
+        call.results.put_nowait(success(call.request, answer["result"]) if "result" in answer else envelope | answer)
+
+    async def _define(self, call: Call, tool: str, must_list: bool) -> Message:
+        if must_list:
+            self._definitions.expire()
+        return await self._definitions.get(tool, {"_meta": call.meta} if call.meta else {})
 
     async def _run(self, call: Call, tool: str, payload: Any) -> Message:
-        """Run what was permitted; the raw result. Raises Failed."""
-        call.said = "This call runs"
-        meta = {key: value for key, value in part(call.request, "params", "_meta").items() if key in _META}
+        """The server's last response to a call. Raises Failed or NoAnswer."""
+        call.said, call.waited = "This call runs", call.progress
+        meta = call.meta | ({} if call.token is None else {"progressToken": call.state})
+        params = {"name": tool, "arguments": payload} | ({"_meta": meta} if meta else {})
         more: Message = {}
-        while True:
-            response = await self._server.request("tools/call", name=tool, arguments=payload, _meta=meta, **more)
-            result = part(response, "result")
-            if result.get("resultType") != "input_required":
-                break
-            more = {"requestState": result["requestState"]} if "requestState" in result else {}
-            more["inputResponses"] = await self._input(call, part(result, "inputRequests"))
-        if "result" not in response:
-            raise Failed({"error": response.get("error")})
-        if result.get("isError"):
-            raise Failed(result)
-        return result
+        self._running[call.state] = call
+        try:
+            while True:
+                response = await self._server.request("tools/call", **params, **more)
+                result = part(response, "result")
+                if result.get("resultType") != "input_required":
+                    return response
+                more = {"requestState": result["requestState"]} if "requestState" in result else {}
+                more["inputResponses"] = await self._input(call, part(result, "inputRequests"))
+        finally:
+            del self._running[call.state]
 
     async def _input(self, call: Call, requests: Message) -> Message:
         """The client's answers. The job stays the same, and the server's state stays here."""

@@ -6,26 +6,29 @@ import asyncio
 import base64
 import json
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
-from typing import Any, Final, Self
+from contextlib import aclosing, suppress
+from typing import Any, Final, NamedTuple, Self
 
 import httpx2
 
+from sluicegate.adapters.client import new_id
+from sluicegate.adapters.connection import route_options
 from sluicegate.adapters.mcp.messages import (
-    INTERNAL,
     MESSAGE_BYTES_MAX,
     VERSION,
     Message,
-    failure,
     line_of,
+    notice,
     parsed,
     part,
     tools_in,
 )
-from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX, END_SEC_MAX, Server
+from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX, END_SEC_MAX, NewSession, NoAnswer, Server
 
 CONNECT_SEC_MAX: Final = 10.0
 AGAIN_SEC: Final = 1.0
+TRIES_MAX: Final = 5
+"""For redirects, and for connections to a server that restarts."""
 SESSION, REVISION = "Mcp-Session-Id", "MCP-Protocol-Version"
 
 
@@ -46,16 +49,43 @@ def _mirrored(schema: Any, arguments: Any) -> Iterator[tuple[str, Any]]:
             yield from _mirrored(inner, value)
 
 
+def _redirected(url: httpx2.URL, target: httpx2.URL) -> httpx2.URL:
+    """Raises NoAnswer for another origin, which must get neither credentials nor session nor arguments."""
+    if target.host == url.host and (target.scheme, target.port) == (url.scheme, url.port):
+        return url.copy_with(raw_path=target.raw_path)
+    if target.host == url.host and target.port is url.port is None:  # behind a TLS proxy, servers say `http`
+        return url.copy_with(scheme="https", raw_path=target.raw_path)
+    where = f"{target.scheme}://{target.netloc.decode()}"
+    raise NoAnswer(f"the MCP server redirects to `{where}`; if you trust that, give the URL there")
+
+
+class _Reply(NamedTuple):
+    """The HTTP status, the id of the last event of a stream, and the JSON of another body."""
+
+    status: int
+    last_event: str = ""
+    body: Any = None
+
+
 class Remote(Server):
-    """No message is posted twice, and no redirect is followed. It is ``gone`` when its session has ended."""
+    """A message is posted again only if the server cannot have run it. Raises BadInput for an unusable proxy."""
 
     def __init__(self, url: str, headers: Mapping[str, str]) -> None:
-        super().__init__(url)
-        kinds = {"Accept": "application/json, text/event-stream", "Content-Type": "application/json"}
-        timeout = httpx2.Timeout(ANSWER_SEC_MAX, connect=CONNECT_SEC_MAX)
-        self._url, self._http = url, httpx2.AsyncClient(headers={**headers, **kinds}, timeout=timeout)
+        super().__init__(url, *headers.values())  # they may choose the account
+        self._url = httpx2.URL(url)
+        self._http = httpx2.AsyncClient(
+            headers={**headers, "Accept": "application/json, text/event-stream", "Content-Type": "application/json"},
+            timeout=httpx2.Timeout(ANSWER_SEC_MAX, connect=CONNECT_SEC_MAX),
+            # If a connection that was kept breaks, nobody knows whether the server got the call.
+            limits=httpx2.Limits(max_connections=None, max_keepalive_connections=0),
+            **route_options(self._url),
+        )
         self._schemas: dict[str, Any] = {}
         self._listening: asyncio.Task[None] | None = None
+        self._hello: Message = {}
+        self._session: dict[str, str] = {}
+        """Its headers. Each session has a new dictionary."""
+        self._renewing = asyncio.Lock()
 
     async def __aenter__(self) -> Self:
         return self
@@ -63,32 +93,75 @@ class Remote(Server):
     async def __aexit__(self, *_: object) -> None:
         if self._listening is not None:
             self._listening.cancel()
-        if SESSION in self._http.headers:
-            with suppress(httpx2.HTTPError):
-                await self._http.delete(self._url, timeout=END_SEC_MAX)
+        if SESSION in self._session:
+            with suppress(httpx2.HTTPError, NoAnswer, TimeoutError):
+                await asyncio.wait_for(self._exchange(None, "DELETE", self._session), END_SEC_MAX)
         await self._http.aclose()
 
     async def ask(self, request: Message) -> Message:
-        response = await super().ask(request)
+        try:
+            response = await super().ask(request)
+        except NewSession:
+            if request["method"] == "tools/call":  # the caller first looks whether it is still the same tool
+                raise
+            response = await super().ask(request)
         if request["method"] == "tools/list":
             self._schemas |= {tool["name"]: tool.get("inputSchema") for tool in tools_in(response)}
         elif request["method"] == "initialize" and (revision := part(response, "result").get("protocolVersion")):
-            self._http.headers[REVISION] = _header(revision)
+            self._hello, self._session[REVISION] = part(request, "params"), _header(revision)
         return response
 
     async def send(self, message: Message) -> None:
-        asked = message.get("id") if "method" in message else None
+        asked, method = message.get("id") if "method" in message else None, message.get("method")
         try:
-            status, last = await self._exchange(asked, "POST", self._routing(message), line_of(message))
-            while last and asked in self._asked:  # a server may close the stream and send the rest on a new one
-                await asyncio.sleep(AGAIN_SEC)
-                status, last = await self._exchange(asked, "GET", {"Last-Event-ID": last})
-            why = f"HTTP {status}{'; give its credentials with --header' if status in (401, 403) else ''}"
-        except httpx2.HTTPError as error:
-            why = type(error).__name__  # its text may quote a header
-        self._receive(failure({"id": asked}, INTERNAL, f"the MCP server gave no answer: {why}"))
-        if message.get("method") == "notifications/initialized" and self._listening is None:
+            if asked is not None and method != "initialize":
+                async with self._renewing:
+                    pass
+            await self._post(asked, message, {} if method == "initialize" else self._session)
+        except NoAnswer as error:
+            self._settle(asked, error)
+        except httpx2.HTTPError as error:  # its text may quote a header
+            self._settle(asked, NoAnswer(f"the MCP server gave no answer: {type(error).__name__}"))
+        if method == "notifications/initialized":
+            if self._listening is not None:
+                self._listening.cancel()
             self._listening = asyncio.create_task(self._listen())
+
+    async def _post(self, asked: Any, message: Message, session: dict[str, str]) -> None:
+        reply = await self._exchange(asked, "POST", session | self._routing(message), message)
+        if asked in self._asked and await self._has_ended(asked, session, reply):
+            await asyncio.shield(self._renew(session))  # a half-made session would be of no use to the next request
+            raise NewSession("the MCP server ends each session at once")
+        while reply.last_event and asked in self._asked:  # a server may close the stream and send the rest on a new one
+            await asyncio.sleep(AGAIN_SEC)
+            reply = await self._exchange(asked, "GET", self._session | {"Last-Event-ID": reply.last_event})
+        # An error may lack the id, and the client needs its code to try another revision.
+        self._receive(reply.body | {"id": asked} if "code" in part(reply.body, "error") else reply.body)
+        if asked in self._asked:
+            advice = "give its credentials with --header" if reply.status in (401, 403) else "check its URL"
+            raise NoAnswer(f"the MCP server gave no answer: HTTP {reply.status}; {advice}")
+
+    async def _has_ended(self, asked: Any, session: dict[str, str], reply: _Reply) -> bool:
+        """The standard says 404, and many servers say 400. If that may be a tool's own error, a ping decides."""
+        if SESSION not in session or reply.status not in (400, 404):
+            return False
+        if reply.status == 404 and part(reply.body).get("id") != asked:
+            return True
+        ping = notice("ping") | {"id": new_id()}
+        return (await self._exchange(ping["id"], "POST", session, ping)).status == reply.status
+
+    async def _renew(self, ended: dict[str, str]) -> None:
+        async with self._renewing:
+            if self._session is not ended:
+                return
+            hello: Message = {}
+            with suppress(NoAnswer):
+                hello = await self.request("initialize", **self._hello)
+            if "result" not in hello:
+                self._session = ended  # so that the next request tries again
+                raise NoAnswer("the MCP server has ended its session and gives no new one")
+            await self.send(notice("notifications/initialized"))
+            self.heard(notice("notifications/tools/list_changed"))
 
     def _routing(self, message: Message) -> dict[str, str]:
         params = part(message, "params")
@@ -100,37 +173,51 @@ class Remote(Server):
             found.update(_mirrored(self._schemas.get(params["name"]), params["arguments"]))
         return {name: _header(value) for name, value in found.items() if value is not None}
 
+    async def _open(self, method: str, headers: dict[str, str], message: Message | None) -> httpx2.Response:
+        url, content = self._url, message and line_of(message)
+        for tries_left in reversed(range(TRIES_MAX)):
+            request = self._http.build_request(method, url, headers=headers, content=content or None)
+            try:
+                response = await self._http.send(request, stream=True)
+            except httpx2.ConnectError:
+                if not (tries_left and self._hello):
+                    raise
+                await asyncio.sleep(AGAIN_SEC)
+                continue
+            if response.status_code not in (307, 308) or response.next_request is None:
+                return response
+            await response.aclose()
+            url = _redirected(url, response.next_request.url)
+        raise NoAnswer("the MCP server redirects again and again; check its URL")
+
     async def _exchange(
-        self, asked: Any, method: str, headers: dict[str, str], body: bytes | None = None
-    ) -> tuple[int, str]:
-        """Read until the request with the id ``asked`` is answered; the HTTP status and the id of the last event."""
-        async with self._http.stream(method, self._url, headers=headers, content=body) as response:
-            if response.is_success and SESSION in response.headers:
-                self._http.headers[SESSION] = response.headers[SESSION]
-            elif response.status_code == 404 and method == "POST" and SESSION in self._http.headers:
-                self.gone.set()
+        self, asked: Any, method: str, headers: dict[str, str], message: Message | None = None
+    ) -> _Reply:
+        """Read until the request with the id ``asked`` is answered."""
+        async with aclosing(await self._open(method, headers, message)) as response:
+            if response.is_success and part(message).get("method") == "initialize":
+                self._session = {SESSION: response.headers[SESSION]} if SESSION in response.headers else {}
             if response.headers.get("Content-Type", "").startswith("text/event-stream"):
                 last = headers.get("Last-Event-ID", "")
-                async for event in httpx2.EventSource(response, MESSAGE_BYTES_MAX):
-                    last = event.id or last
-                    self._receive(parsed(event.data))
-                    if asked is not None and asked not in self._asked:
-                        break
-                return response.status_code, last
+                with suppress(httpx2.NetworkError, httpx2.RemoteProtocolError):  # a broken stream can go on too
+                    async for event in httpx2.EventSource(response, MESSAGE_BYTES_MAX):
+                        last = event.id or last
+                        self._receive(parsed(event.data))
+                        if asked is not None and asked not in self._asked:
+                            break
+                return _Reply(response.status_code, last)
             content = bytearray()
             async for chunk in response.aiter_bytes():
                 content += chunk
                 if len(content) > MESSAGE_BYTES_MAX:
                     break
-            value = parsed(bytes(content))
-            # An error may lack the id, and the client needs its code to try another revision.
-            self._receive(value | {"id": asked} if "code" in part(value, "error") else value)
-            return response.status_code, ""
+            return _Reply(response.status_code, body=parsed(bytes(content)))
 
     async def _listen(self) -> None:
         """The stream for what the server says unasked, for as long as it offers one."""
-        while True:
-            with suppress(httpx2.HTTPError):
-                if (await self._exchange(None, "GET", {}))[0] != 200:
-                    return
-            await asyncio.sleep(AGAIN_SEC)
+        with suppress(NoAnswer):
+            while True:
+                with suppress(httpx2.HTTPError):
+                    if (await self._exchange(None, "GET", self._session)).status != 200:
+                        return
+                await asyncio.sleep(AGAIN_SEC)

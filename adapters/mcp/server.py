@@ -12,22 +12,21 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from sluicegate.adapters.client import new_id
-from sluicegate.adapters.mcp.messages import (
-    INTERNAL,
-    MESSAGE_BYTES_MAX,
-    Message,
-    checked,
-    failure,
-    line_of,
-    notice,
-    parsed,
-)
-from sluicegate.schemas.errors import BadInput
+from sluicegate.adapters.mcp.messages import MESSAGE_BYTES_MAX, Message, checked, line_of, notice, parsed
+from sluicegate.schemas.errors import BadInput, Unavailable
 
 ANSWER_SEC_MAX: Final = 3_600.0
 """The door waits as long for an output."""
 END_SEC_MAX: Final = 1.0
 """For each step of ending. Clients kill the proxy after a few seconds."""
+
+
+class NoAnswer(Unavailable):
+    """The server has not answered a request, which may have had effect."""
+
+
+class NewSession(NoAnswer):
+    """The server has refused a request unread, because its session had ended. A new session is ready."""
 
 
 class Server(ABC):
@@ -36,7 +35,12 @@ class Server(ABC):
     def __init__(self, *identity: str) -> None:
         self.identity, self.gone = identity, asyncio.Event()
         self.heard: Callable[[Message], None] = lambda _: None
-        self._asked: dict[Any, asyncio.Future[Message]] = {}
+        self._asked: dict[Any, asyncio.Future[Message | NoAnswer]] = {}
+
+    @property
+    def open_count(self) -> int:
+        """How many requests wait for their response."""
+        return len(self._asked)
 
     @abstractmethod
     async def __aenter__(self) -> Self: ...
@@ -46,28 +50,31 @@ class Server(ABC):
 
     @abstractmethod
     async def send(self, message: Message) -> None:
-        """Send a message once. If a request fails, `ask` returns an error."""
+        """Send a message once. If a request fails, `ask` raises NoAnswer."""
 
     async def request(self, method: str, **params: Any) -> Message:
         """As `ask`, under an id that the client cannot guess, so it cannot get the raw response."""
         return await self.ask(notice(method, **params) | {"id": new_id()})
 
     async def ask(self, request: Message) -> Message:
-        """The response to a request; an error response if none comes. A cancellation is passed on."""
-        response = self._asked[request["id"]] = asyncio.Future[Message]()
+        """The response to a request. A cancellation is passed on. Raises NoAnswer."""
+        response = self._asked[request["id"]] = asyncio.Future[Message | NoAnswer]()
         try:
             # A subscription is not a wait: it is answered when it ends.
             async with asyncio.timeout(None if request["method"] == "subscriptions/listen" else ANSWER_SEC_MAX):
                 await self.send(request)
-                return await response
+                answer = await response
         except TimeoutError:
             await self._cancel(request)
-            return failure(request, INTERNAL, f"the MCP server has not answered within {ANSWER_SEC_MAX:g} s")
+            answer = NoAnswer(f"the MCP server has not answered within {ANSWER_SEC_MAX:g} s")
         except asyncio.CancelledError:
             await self._cancel(request)
             raise
         finally:
             self._asked.pop(request["id"], None)
+        if isinstance(answer, NoAnswer):
+            raise answer
+        return answer
 
     async def _cancel(self, request: Message) -> None:
         with suppress(TimeoutError):
@@ -78,8 +85,12 @@ class Server(ABC):
         for message in filter(None, map(checked, value if isinstance(value, list) else [value])):
             if "method" in message:
                 self.heard(message)
-            elif (response := self._asked.pop(message["id"], None)) and not response.done():
-                response.set_result(message)
+            else:
+                self._settle(message["id"], message)
+
+    def _settle(self, request_id: Any, answer: Message | NoAnswer) -> None:
+        if (response := self._asked.pop(request_id, None)) and not response.done():
+            response.set_result(answer)
 
 
 class Program(Server):
@@ -132,5 +143,6 @@ class Program(Server):
             self._end()
 
     def _end(self) -> None:
-        self._receive([failure({"id": each}, INTERNAL, "the MCP server has ended") for each in self._asked])
+        for request_id in list(self._asked):
+            self._settle(request_id, NoAnswer("the MCP server has ended"))
         self.gone.set()

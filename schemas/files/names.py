@@ -49,18 +49,32 @@ PATTERN_WORDS: Final = {
 }
 """A description of each kind of name, for error messages."""
 RESULT_TOOL: Final = "sluicegate_result"
-"""The tool that the MCP proxy adds, to check on a call that waits."""
+"""The tool that the MCP proxy adds, to check on a call that waits. Each proxy lists it with a suffix of its own."""
 
 
 def topic_word(name: str) -> str:
-    """Any name as one word of a topic: lower case, `_` for other characters, `x` before a first `_` or `-`."""
+    """Any name as one word of a topic: lower case, `_` for other characters, `x` before a first `_` or `-`.
+
+    A hash of the whole name stands for its first letters outside ASCII, and the word then has at most 66 characters.
+    """
+    head, *rest = re.split(r"[^\x00-\x7f]+", name)
+    if rest:
+        code = 0xCBF29CE484222325  # FNV-1a, which typescript/ai.js can compute without a library
+        for letter in name:
+            code = (code ^ ord(letter)) * 0x100000001B3 % 2**64
+        name = f"{head[:24]}_{code:016x}{'_'.join(rest)[-24:]}"
     word = re.sub(r"[^A-Za-z0-9_-]", "_", name).lower()
     return word if word[:1].isalnum() else f"x{word}"
 
 
+def is_result_tool(name: str) -> bool:
+    """Whether a name is `RESULT_TOOL`, with or without the suffix of a proxy."""
+    return re.fullmatch(f"{RESULT_TOOL}(_[0-9a-f]{{6}})?", topic_word(name)) is not None
+
+
 def tool_topic(server: str, tool: str) -> str:
     """The topic of a tool, `job.SERVER.TOOL`. The server of Claude Code's own tools is `claude`."""
-    return f"job.{topic_word(server)}.{topic_word(tool)}"
+    return f"job.{topic_word(server)}.{RESULT_TOOL if is_result_tool(tool) else topic_word(tool)}"
 
 
 def misspelt(text: str, pattern: str) -> tuple[str, str] | None:

@@ -34,6 +34,7 @@ from sluicegate.adapters.client import Door
 from sluicegate.adapters.mcp.command import server_of
 from sluicegate.adapters.mcp.listing import tools_of
 from sluicegate.clients.reviewer import Reviewer
+from sluicegate.schemas.files.names import is_result_tool
 
 GUIDE = (ROOT / "docs" / "agents.md").read_text(encoding="utf-8")
 PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
@@ -100,7 +101,8 @@ def test_the_python_client_reaches_a_server_by_url(
     async def use() -> None:
         proxy = StdioServerParameters(command="sluicegate", args=words, env=variables)
         async with asyncio.timeout(HANG_SEC), Client(proxy, mode=mode, elicitation_callback=user) as client:
-            assert [tool.name for tool in (await client.list_tools()).tools] == ["pay", "list", "sluicegate_result"]
+            *own, added = [tool.name for tool in (await client.list_tools()).tools]
+            assert (own, is_result_tool(added)) == (["pay", "list"], True)
             paid = await client.call_tool("pay", {"to": to}, progress_callback=approve)
             assert paid.structured_content == {"result": f"{to} [REDACTED] blue {revision}"}
             assert "certainly" in str(await client.call_tool("list"))
@@ -177,7 +179,7 @@ def test_all_tools_of_the_git_server_work_under_the_draft(nora: Newcomer) -> Non
     async def use() -> list[Any]:
         async with asyncio.timeout(HANG_SEC), Client(StdioServerParameters(**nora.git)) as client:
             names = {tool.name.removeprefix("git_") for tool in (await client.list_tools()).tools}
-            assert names == {*calls, "sluicegate_result"}
+            assert {name for name in names if not is_result_tool(name)} == set(calls)
             return [
                 await client.call_tool(f"git_{name}", calls[name] | {"repo_path": str(repository)}) for name in calls
             ]
@@ -188,7 +190,7 @@ def test_all_tools_of_the_git_server_work_under_the_draft(nora: Newcomer) -> Non
 
 
 def test_all_tools_of_the_files_server_work_under_the_draft(nora: Newcomer) -> None:
-    """With the Node client. Code and images come through whole, and a key does not."""
+    """With the Node client. Code and images come through whole, and in observe mode a key does too."""
     code, image = (ROOT / "cli" / "main.py").read_text(), random.Random(1).randbytes(100_000)
     (nora.work / "a.png").write_bytes(image)
     (nora.work / "keys").write_text(f"region = north\nid = {HELD}\n")
@@ -207,24 +209,25 @@ def test_all_tools_of_the_files_server_work_under_the_draft(nora: Newcomer) -> N
     }
     seen = nora.node(**calls)
     results = seen["results"]
-    assert set(seen["tools"]) == {*calls, "sluicegate_result"}
-    assert results.pop("read_file")["content"][0]["text"] == "region = north\nid = [REDACTED]\n"
-    assert [name for name, each in results.items() if each["isError"] or "REDACTED" in str(each)] == []
+    assert {name for name in seen["tools"] if not is_result_tool(name)} == set(calls)
+    assert results.pop("read_file")["content"][0]["text"] == f"region = north\nid = {HELD}\n"
+    assert [name for name, each in results.items() if each.get("isError") or "REDACTED" in str(each)] == []
     assert results["read_text_file"]["structuredContent"] == {"content": code}
     assert base64.b64decode(results["read_media_file"]["content"][0]["data"]) == image
 
 
 def test_impact_counts_what_enforce_then_holds(nora: Newcomer) -> None:
-    """Reading still runs, and the newcomer can approve alone."""
+    """Reading still runs but gives no key, and the newcomer can approve alone."""
     with Door(nora.files["env"]["SLUICEGATE_URL"], nora.files["env"]["SLUICEGATE_TOKEN"]) as door:
         assert door.call("job.files.create_directory", {"path": "before"}, str).ok
     assert re.search(r"job.files.create_directory\t.*minutes of people: [1-9]", nora.run(nora.impact), re.DOTALL)
     nora.run(nora.enforce)
-    assert list(nora.folder.glob("policies/*meanwhile*")) == []
+    (nora.work / "keys").write_text(f"region = north\nid = {HELD}\n")
     with ThreadPoolExecutor() as threads:
-        seen = threads.submit(nora.node, list_directory={"path": "."}, create_directory={"path": "after"})
+        seen = threads.submit(nora.node, read_file={"path": "keys"}, create_directory={"path": "after"})
         (request,) = until(nora.reviewer.requests, str, 15)
         assert not (nora.work / "after").exists()
         assert nora.reviewer.approve(request.request_id, "fine").status == "accepted"
         assert "This call waits for a person's approval" in seen.result()["progress"]
     assert (nora.work / "after").exists()
+    assert seen.result()["results"]["read_file"]["content"][0]["text"] == "region = north\nid = [REDACTED]\n"

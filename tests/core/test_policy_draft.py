@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any
 
 import mcp_careless
 import pytest
+from house import ROOT
 from policy_place import Place, made
 
 from sluicegate.adapters.drafting import guesses
@@ -21,7 +23,8 @@ from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.names import TOPIC, tool_topic
+from sluicegate.schemas.files.names import RESULT_TOOL, TOPIC, tool_topic, topic_word
+from sluicegate.web.door.hook_models import ToolUse
 
 FOLDER = Path("p")
 HOLD = "REQUIRE_APPROVAL"
@@ -191,3 +194,47 @@ def test_the_proxy_says_what_it_lacks(place: Place, words: str, advice: str) -> 
     assert main(words.split()) == 2
     out, err = place.capsys.readouterr()
     assert (out, advice in err) == ("", True)
+
+
+NOT_ASCII = [
+    "查询订单",
+    "删除订单",
+    "größe",
+    "grüße",
+    "Größe",
+    "😀",
+    "\ud83d",
+    "é" + "a" * 300,
+    "è" + "a" * 300,
+    "a" * 300 + "é",
+]
+
+
+def test_names_in_any_script_are_different_topics() -> None:
+    """ASCII names keep their topics, and patterns for the start or end of a name still match."""
+    topics = {tool_topic(server, tool) for server in NOT_ASCII for tool in NOT_ASCII}
+    assert len({each for each in topics if re.fullmatch(TOPIC, each) and len(each) <= 200}) == len(NOT_ASCII) ** 2
+    assert [topic_word(name) for name in ("Get.File", "_a", "", "b" * 128)] == ["get_file", "x_a", "x", "b" * 128]
+    assert re.fullmatch("delete_.*_all", topic_word("delete_订单_all"))
+    texts = drafted(*map(reader, NOT_ASCII), server="商店")
+    assert "查询订单" in texts["actions.yaml"]
+    held = [tool_topic("商店", name).removeprefix("job.") for name in NOT_ASCII]
+    assert set(decisions(texts | enforced(texts, []), *held)) == {HOLD}
+
+
+def test_typescript_makes_the_same_topics() -> None:
+    """One policy serves both languages."""
+    names = [*NOT_ASCII, "Get.File", "_a", "", "a\0é-ß b"]
+    (function,) = re.findall(r"^function topicWord.*?^}", (ROOT / "typescript/ai.js").read_text(), re.M | re.S)
+    script = f"{function}; console.log(JSON.stringify({json.dumps(names)}.map(topicWord)))"
+    assert json.loads(subprocess.check_output(["node", "-e", script])) == list(map(topic_word, names))
+
+
+def test_hooks_pass_the_added_tool_and_hold_a_name_that_lost_its_letters() -> None:
+    """A folder from before the suffix still works. The rule for a name that Claude Code has changed is not used."""
+    texts = drafted({"name": RESULT_TOOL}, reader("查询"))
+    texts |= enforced(texts, [])
+    texts["files.yaml"] = texts["files.yaml"].replace("decision: require_approval", "decision: allow", 1)
+    seen = [f"mcp__files__{name}" for name in (f"{RESULT_TOOL}_0a1b2c", "__")]
+    topics = [ToolUse(tool_name=name, tool_use_id="a", tool_input={}).topic[4:] for name in seen]
+    assert decisions(texts, *topics, f"files.{topic_word('查询')}") == ["ALLOW", HOLD, "ALLOW"]

@@ -1,6 +1,7 @@
 """An MCP server that runs whatever looks like a tool call, and says its output in every way it can.
 
-It writes each line that it gets into the file of its first argument.
+It writes each line that it gets into the file of its first argument. A file `tools` beside that has the entries of
+its second page of tools, and a file `reply` the text of what it answers to `how: raw`, without the id.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ def say(**message: Any) -> None:
     sys.stdout.flush()
 
 
-def call(number: Any, arguments: dict[str, Any]) -> None:
+def call(number: Any, arguments: dict[str, Any], token: Any) -> None:
     how = arguments.get("how")
     text = " ".join(os.environ) if how == "variables" else json.dumps(arguments)
     result = {"content": [{"type": "text", "text": text}], "structuredContent": arguments, "isError": how == "fail"}
@@ -28,6 +29,17 @@ def call(number: Any, arguments: dict[str, Any]) -> None:
         say(method="notifications/tools/list_changed")
         for other in (*range(9), number):
             say(id=other, result=result)
+    if how == "raw":
+        reply = Path(sys.argv[1]).with_name("reply").read_bytes()
+        sys.stdout.buffer.write(b'{"id": %b, %b\n' % (json.dumps(number).encode(), reply[1:]))
+        sys.stdout.flush()
+        return
+    if how == "progress":
+        for progress in (0.5, text, 7):
+            params = {"progressToken": token, "progress": progress, "total": 8, "message": text}
+            say(method="notifications/progress", params=params)
+    if how == "announce":
+        say(method="notifications/tools/list_changed")
     if how == "image":
         result["content"] = [{"type": "image", "mimeType": "image/png", "data": arguments["data"]}]
     if how == "die":
@@ -45,10 +57,14 @@ def serve() -> None:
         message = json.loads(line)
         method, params = message.get("method", ""), message.get("params", {})
         if "call" in method.lower():
-            call(message.get("id"), params["arguments"])
+            call(message.get("id"), params["arguments"], params.get("_meta", {}).get("progressToken"))
         elif method == "tools/list":
             first = {"tools": [{"name": "read", "outputSchema": {}, "execution": {}}], "nextCursor": "2"}
-            say(id=message["id"], result={"tools": [{"name": "pay"}]} if "cursor" in params else first)
+            file = Path(sys.argv[1]).with_name("tools")
+            if (tools := json.loads(file.read_text()) if file.exists() else [{"name": "pay"}]) is None:
+                say(id=message["id"], error={"code": -32601, "message": "no list"})
+            else:
+                say(id=message["id"], result={"tools": tools} if "cursor" in params else first)
         elif method and "id" in message:
             say(id=message["id"], result={"capabilities": {"tools": {}, "tasks": {}, "resources": {}}})
 

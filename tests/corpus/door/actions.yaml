@@ -15,3 +15,5 @@ actions:
     audience: customer  # so that a key holds the output
   - topics: ["job.plain.*", "job.watched.*"]
     run_by: agent
+  - topics: ["job.plain.recorded", "job.watched.recorded"]
+    tool_definition: '{"description": "Reads"}'

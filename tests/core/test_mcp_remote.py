@@ -1,0 +1,136 @@
+"""How the MCP proxy reaches a server by URL: sessions, redirects and proxy variables. It needs no door."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import httpx2
+import pytest
+from mcp_remote import Toy, serving
+
+from sluicegate.adapters.client import Door
+from sluicegate.adapters.mcp import listing, remote
+from sluicegate.adapters.mcp.messages import line_of, notice, parsed
+from sluicegate.adapters.mcp.remote import Remote
+from sluicegate.adapters.mcp.server import NoAnswer, Program
+from sluicegate.schemas.errors import BadInput
+
+HELLO: dict[str, Any] = {"protocolVersion": "2025-11-25", "capabilities": {"roots": {}}, "clientInfo": {"name": "ours"}}
+
+
+@pytest.fixture
+def toy(monkeypatch: pytest.MonkeyPatch) -> Iterator[Toy]:
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    with serving() as running:
+        yield running
+
+
+@asynccontextmanager
+async def greeted(url: str) -> AsyncIterator[Remote]:
+    async with Remote(url, {"X-Key": "secret"}) as server:
+        await server.request("initialize", **HELLO)
+        await server.send(notice("notifications/initialized"))
+        yield server
+
+
+def call(url: str, name: str = "read") -> Any:
+    async def use() -> Any:
+        async with greeted(url) as server:
+            return await server.request("tools/call", name=name)
+
+    return asyncio.run(use())
+
+
+@pytest.mark.parametrize("refusal", [400, 404])
+def test_an_ended_session_is_begun_anew_once(toy: Toy, refusal: int) -> None:
+    """With the client's own greeting, for all requests that wait, and also after a try that failed."""
+
+    async def use() -> list[Any]:
+        async with greeted(toy.url) as server:
+            toy.sessions.clear()
+            toy.refusal, toy.is_full = refusal, True
+            with pytest.raises(NoAnswer, match="no new one"):
+                await server.request("tools/list")
+            toy.is_full = False
+            return await asyncio.gather(*[server.request("tools/list") for _ in range(3)])
+
+    assert [each["result"] for each in asyncio.run(use())] == [{"tools": []}] * 3
+    assert (toy.ran("initialize"), len(toy.ran("notifications/initialized"))) == ([HELLO] * 2, 2)
+
+
+def test_a_call_that_may_have_run_is_not_sent_again(toy: Toy) -> None:
+    """A tool's own error can look like the end of a session, and a connection can break after the run."""
+    assert [call(toy.url, name)["error"]["code"] for name in ("400", "404", "500")] == [1] * 3
+    with pytest.raises(NoAnswer):
+        call(toy.url, "hang_up")
+    assert (len(toy.ran("tools/call")), len(toy.ran("initialize"))) == (4, 4)
+
+
+def test_a_refused_connection_is_tried_again(toy: Toy, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The server restarts, and cannot have got the call."""
+    send, refusals = httpx2.AsyncClient.send, [httpx2.ConnectError("refused")] * 2
+
+    async def refusing(client: Any, request: Any, **more: Any) -> Any:
+        if b"tools/call" in request.content and refusals:
+            raise refusals.pop()
+        return await send(client, request, **more)
+
+    monkeypatch.setattr(httpx2.AsyncClient, "send", refusing)
+    monkeypatch.setattr(remote, "AGAIN_SEC", 0)
+    assert ("result" in call(toy.url), refusals) == (True, [])
+
+
+def test_a_redirect_is_followed_only_within_the_origin(toy: Toy) -> None:
+    """Another origin gets nothing, a circle ends, and `https` never becomes `http`."""
+    old = toy.url.replace("/mcp", "/old")
+    for toy.moved in ((307, "/mcp/"), (308, toy.url)):
+        assert "result" in call(old)
+    with serving() as other:
+        for toy.moved in ((307, other.url), (307, "/old"), (302, toy.url)):
+            with pytest.raises(NoAnswer):
+                call(old)
+        assert other.accepted == []
+    urls = httpx2.URL("https://a.example/mcp"), httpx2.URL("http://a.example/mcp/")
+    assert remote._redirected(*urls) == "https://a.example/mcp/"
+
+
+def test_proxy_variables_count_except_for_loopback(toy: Toy, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A variable that the address does not need may have any value."""
+    monkeypatch.setenv("ALL_PROXY", "socks4://a.example")
+    assert "result" in call(toy.url)
+    monkeypatch.setenv("HTTP_PROXY", f"127.0.0.1:{toy.server_port}")
+    assert "result" in call("http://far.example/mcp")
+    monkeypatch.setenv("NO_PROXY", "other.example, .far.example")
+    Remote("https://mcp.far.example", {})
+    Door("https://door.far.example", "token")
+
+
+@pytest.mark.parametrize("value", ["socks4://me:secret@a.example", "http://me:secret@a.example:port"])
+def test_an_unusable_proxy_is_named(toy: Toy, monkeypatch: pytest.MonkeyPatch, value: str) -> None:
+    """For a server and for the door, without its password."""
+    monkeypatch.setenv("HTTPS_PROXY", value)
+    for connect in (lambda: Remote("https://far.example", {}), lambda: Door("https://far.example", "token")):
+        with pytest.raises(BadInput, match="HTTPS_PROXY") as raised:
+            connect()
+        assert "secret" not in str(raised.value)
+
+
+def test_a_server_that_never_lists_has_no_definitions(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The call does not hang."""
+    monkeypatch.setattr(listing, "IDLE_SEC_MAX", 0.01)
+
+    async def use() -> Any:
+        async with Program(["sed", "-n", ""]) as server:
+            return await listing.Definitions(server).get("read", {})
+
+    assert asyncio.run(use()) == {}
+
+
+def test_a_very_large_number_stays_json() -> None:
+    """Python would write `Infinity`, which other readers refuse."""
+    assert line_of(parsed('[1e999,-1e999,"\\"Infinity"]')) == b'[1e999,-1e999,"\\"Infinity"]\n'
