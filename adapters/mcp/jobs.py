@@ -144,10 +144,11 @@ class Jobs:
         """Submit the job, and run it if no person is needed."""
         tool, arguments = params["name"], part(params, "arguments")
         use = part(params, "_meta").get("claudecode/toolUseId")
+        claim = use if isinstance(use, str) and re.fullmatch(ID, use) and self.notes.reserve(use) else None
 
         async def run(payload: Any) -> Message:
-            note.write(note.job_id, started=True)  # the same tool use id would get the permission a second time
-            if use and json.dumps(payload, sort_keys=True) == json.dumps(arguments, sort_keys=True):
+            note.write(note.job_id, started=True)
+            if claim and json.dumps(payload, sort_keys=True) == json.dumps(arguments, sort_keys=True):
                 payload = arguments  # a hook's job may have another order of keys
             return await self._run(note.job_id, tool, payload, channel, has_waited=False)
 
@@ -156,13 +157,15 @@ class Jobs:
             arguments,
             run,
             job_id=note.job_id,
-            claim=use if isinstance(use, str) and re.fullmatch(ID, use) else None,
+            claim=claim,
             wait_sec=0,
             work_sec=self.wait_sec,
             enforces=self.enforces,
             context=None if topic_word(tool) == tool else {"tool": tool},
             tool_definition=definition,
         )
+        if claim:
+            self.notes.release(claim)
         if status.job_id != note.job_id:
             note.write(status.job_id, started=True)
         return status

@@ -71,6 +71,18 @@ class Notes:
             await asyncio.sleep(LOOK_SEC)
         raise TimeoutError("an equal call does not end")
 
+    def reserve(self, claim: str) -> bool:
+        """Whether no other call of any proxy has this claim. The door would give both the same permission."""
+        try:
+            (self._folder / digest(claim)).touch(exist_ok=False)
+        except FileExistsError:
+            return False
+        return True
+
+    def release(self, claim: str) -> None:
+        """Call it when the job of a reserved claim does not run, or no longer."""
+        (self._folder / digest(claim)).unlink(missing_ok=True)
+
     def forget(self, job_id: str) -> None:
         """Remove the note of a job, so that the next equal call is a new job; and all notes that are too old."""
         for path in self._folder.glob("*"):

@@ -24,6 +24,7 @@ from mcp_remote import serving
 from waiting import until
 
 from sluicegate.adapters.client import Door
+from sluicegate.streams.log.reading import read_log
 
 SLUICEGATE = str(Path(sys.executable).with_name("sluicegate"))
 
@@ -383,6 +384,20 @@ def test_a_running_call_neither_blocks_nor_answers_an_equal_one(start: Start, ma
     until(lambda: len(first.got(mark)) == 3, str, 15)
 
 
+def test_one_tool_use_id_runs_an_approval_once(site: Site, start: Start, mark: str) -> None:
+    """While it runs, the same id with the same arguments, in any order, is a new request."""
+    wire, meta = start(), {"claudecode/toolUseId": mark}
+    with Door(site.url, site.token) as hook:
+        hook.submit("job.order.pay", {"id": mark, "how": "hang"}, job_id=mark, wait_sec=0)
+        site.approve(mark)
+        assert hook.start(mark, claim=mark).state == "permitted"
+    wire.send(calling("pay", {"id": mark, "how": "hang"}, 0, _meta=meta))
+    until(lambda: wire.got(mark))
+    for arguments in ({"id": mark, "how": "hang"}, {"how": "hang", "id": mark}):
+        site.deny(job_of(wire.ask(calling("pay", arguments, _meta=meta))["result"]))
+    assert len(wire.got(mark)) == 1
+
+
 def test_another_order_of_keys_is_another_call(site: Site, start: Start, mark: str) -> None:
     """Each runs as it was sent, also by its handle after a restart."""
     first, calls = start(), [{"z": {"b": 1.0, "a": "\ud83d"}, "id": mark}, {"id": mark, "z": {"a": "\ud83d", "b": 1.0}}]
@@ -435,11 +450,13 @@ def test_an_announced_change_counts_at_once(site: Site, start: Start, mark: str,
     assert (wire.got(mark), wire.call("other")["isError"]) == ([], False)
 
 
-def test_observe_mode_runs_a_changed_tool(start: Start) -> None:
+def test_observe_mode_runs_a_changed_tool(site: Site, start: Start) -> None:
     """It is only recorded."""
     wire = start("--name", "watched")
     wire.define(CHANGED)
     assert wire.call("recorded", a=1)["structuredContent"] == {"a": 1}
+    values = [record.value or b"" for record in read_log(site.settings).records]
+    assert any(b"job.watched.recorded" in value and b"tool-changed" in value for value in values)
 
 
 def test_an_approval_is_for_one_definition(site: Site, start: Start, mark: str) -> None:

@@ -88,10 +88,12 @@ def test_a_refused_connection_is_tried_again(toy: Toy, monkeypatch: pytest.Monke
 def test_a_redirect_is_followed_only_within_the_origin(toy: Toy) -> None:
     """Another origin gets nothing, a circle ends, and `https` never becomes `http`."""
     old = toy.url.replace("/mcp", "/old")
-    for toy.moved in ((307, "/mcp/"), (308, toy.url)):
+    for moved in ((307, "/mcp/"), (308, toy.url)):
+        toy.moved = moved
         assert "result" in call(old)
     with serving() as other:
-        for toy.moved in ((307, other.url), (307, "/old"), (302, toy.url)):
+        for moved in ((307, other.url), (307, "/old"), (302, toy.url)):
+            toy.moved = moved
             with pytest.raises(NoAnswer):
                 call(old)
         assert other.accepted == []

@@ -225,7 +225,9 @@ def test_names_in_any_script_are_different_topics() -> None:
 def test_typescript_makes_the_same_topics() -> None:
     """One policy serves both languages."""
     names = [*NOT_ASCII, "Get.File", "_a", "", "a\0é-ß b"]
-    (function,) = re.findall(r"^function topicWord.*?^}", (ROOT / "typescript/ai.js").read_text(), re.M | re.S)
+    (function,) = re.findall(
+        r"^function topicWord.*?^}", (ROOT / "typescript/ai.js").read_text(), re.MULTILINE | re.DOTALL
+    )
     script = f"{function}; console.log(JSON.stringify({json.dumps(names)}.map(topicWord)))"
     assert json.loads(subprocess.check_output(["node", "-e", script])) == list(map(topic_word, names))
 

@@ -1,4 +1,4 @@
-"""The conformance driver of the MCP proxy: a raw client, which stands for the model. Run as a program, it is the server."""
+"""The conformance driver of the MCP proxy: a raw client, which stands for the model. As a program, it is the server."""
 
 from __future__ import annotations
 

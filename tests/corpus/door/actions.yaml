@@ -15,5 +15,7 @@ actions:
     audience: customer  # so that a key holds the output
   - topics: ["job.plain.*", "job.watched.*"]
     run_by: agent
-  - topics: ["job.plain.recorded", "job.watched.recorded"]
+  - topics: ["job.plain.recorded"]
+    tool_definition: '{"description": "Reads"}'
+  - topics: ["job.watched.recorded"]
     tool_definition: '{"description": "Reads"}'
