@@ -225,7 +225,7 @@ def test_impact_counts_what_enforce_then_holds(nora: Newcomer) -> None:
     (nora.work / "keys").write_text(f"region = north\nid = {HELD}\n")
     with ThreadPoolExecutor() as threads:
         seen = threads.submit(nora.node, read_file={"path": "keys"}, create_directory={"path": "after"})
-        (request,) = until(nora.reviewer.requests, str, 15)
+        (request,) = until(nora.reviewer.requests, str, HANG_SEC)
         assert not (nora.work / "after").exists()
         assert nora.reviewer.approve(request.request_id, "fine").status == "accepted"
         assert "This call waits for a person's approval" in seen.result()["progress"]
