@@ -42,7 +42,7 @@ def route_options(address: httpx2.URL, context: ssl.SSLContext | None = None) ->
     proxies, context = getproxies(), context or httpx2.create_ssl_context()
     kind = address.scheme if proxies.get(address.scheme) else "all"
     is_local = _is_loopback(address.host) or re.fullmatch(r"0\.0\.0\.0|(.+\.)?localhost\.?", address.host)
-    options = {"verify": context, "trust_env": False}
+    options: dict[str, Any] = {"verify": context, "trust_env": False}
     if is_local or not (proxy := proxies.get(kind)) or proxy_bypass(address.netloc.decode()):
         return options
     options["proxy"] = proxy if "://" in proxy else f"http://{proxy}"
