@@ -8,17 +8,18 @@ import secrets
 import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Coroutine, Iterator
-from contextlib import contextmanager
+from contextlib import aclosing, closing, contextmanager
 from contextvars import ContextVar
 from dataclasses import fields
 from typing import Any, Final, Generic, NoReturn, Self, TypeVar
 
 import anyio
-import httpx2
+import httpcore2
 
-from sluicegate.adapters.connection import Exchange, client_options
+from sluicegate.adapters.connection import Busy, Exchange, make_connection
 from sluicegate.adapters.life import RELAYED_TRACEPARENT, Life, Patience, Request, about, live, permit, watch
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported, message_of
+from sluicegate.adapters.transport import ERRORS
 from sluicegate.schemas.tracing.traceparent import TRACEPARENT, current_traceparent
 
 __all__ = ["AsyncDoor", "Door", "Failed", "Refused", "Status", "Unreported", "constraints", "message_of", "new_id"]
@@ -63,8 +64,8 @@ class _Operations(ABC, Generic[Answer, Output]):
     def __init__(
         self, url: str | None = None, token: str | None = None, *, ca_file: str | None = None, retry_sec: float = 10
     ) -> None:
-        self._options, self._retry_sec = client_options(url, token, ca_file), retry_sec
-        self.url = str(self._options["base_url"])
+        self._connection, self._retry_sec = make_connection(url, token, ca_file), retry_sec
+        self.url = self._connection.url
         self._clients: dict[object, Any] = {}
 
     @abstractmethod
@@ -74,10 +75,10 @@ class _Operations(ABC, Generic[Answer, Output]):
     def _live(self, life: Life, run: Callable[[Any], Output]) -> Answer: ...
 
     def _exchange(self, request: Request) -> Exchange:
-        exchange = Exchange(request.method, request.path, request.given, self.url, self._retry_sec * request.patience)
+        door = self._connection
         if TRACEPARENT.fullmatch(traceparent := RELAYED_TRACEPARENT.get() or current_traceparent()):
-            exchange.request["headers"] = {"traceparent": traceparent}
-        return exchange
+            door = door._replace(headers=door.headers | {"traceparent": traceparent})
+        return Exchange(request.method, request.path, request.given, door, self._retry_sec * request.patience)
 
     def call(
         self,
@@ -194,11 +195,15 @@ class Door(_Operations[Status, Any]):
 
     def _send(self, request: Request) -> dict[str, Any]:
         exchange, process = self._exchange(request), os.getpid()  # a forked child must not read its parent's answers
-        client = self._clients.get(process) or self._clients.setdefault(process, httpx2.Client(**self._options))
+        if process not in self._clients:
+            self._clients.setdefault(process, httpcore2.ConnectionPool(**self._connection.pool))
+        pool = self._clients[process]
         while True:
             try:
-                return exchange.body(client.request(**exchange.request))
-            except httpx2.HTTPError as error:
+                with closing(pool.handle_request(exchange.request)) as response:
+                    response.read()
+                return exchange.body(response)
+            except (*ERRORS, Busy) as error:
                 time.sleep(exchange.pause_after(error))
 
     def _ask(self, request: Request) -> Status:
@@ -241,9 +246,9 @@ class AsyncDoor(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
-    async def _holding(self, loop: object) -> AsyncGenerator[httpx2.AsyncClient]:
+    async def _holding(self, loop: object) -> AsyncGenerator[httpcore2.AsyncConnectionPool]:
         """Connections belong to one loop. A loop that ends closes its generators, and so this client."""
-        client = httpx2.AsyncClient(**self._options)
+        client = httpcore2.AsyncConnectionPool(**self._connection.pool)
         try:
             yield client
         finally:
@@ -257,8 +262,10 @@ class AsyncDoor(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
                 holder = self._holding(loop)
                 self._clients[loop] = await anext(holder), holder
             try:
-                return exchange.body(await self._clients[loop][0].request(**exchange.request))
-            except httpx2.HTTPError as error:
+                async with aclosing(await self._clients[loop][0].handle_async_request(exchange.request)) as response:
+                    await response.aread()
+                return exchange.body(response)
+            except (*ERRORS, Busy) as error:
                 await asyncio.sleep(exchange.pause_after(error))
 
     async def _ask(self, request: Request) -> Status:

@@ -16,8 +16,6 @@ from contextlib import suppress
 from string import Template
 from typing import Any, Final
 
-import httpx2
-
 from sluicegate.adapters.client import WAIT_SEC, AsyncDoor
 from sluicegate.adapters.life import LOGGER
 from sluicegate.adapters.mcp.jobs import Jobs
@@ -26,8 +24,10 @@ from sluicegate.adapters.mcp.notes import Notes, digest
 from sluicegate.adapters.mcp.proxy import Proxy
 from sluicegate.adapters.mcp.remote import Remote
 from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX, Program, Server
+from sluicegate.adapters.transport import parse_url
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.files.names import RESULT_TOOL, topic_word
+from sluicegate.schemas.text.urls import mask_url
 
 _COMMON: Final = frozenset("bin build cli dist index js main mcp mjs py server src ts venv".split())
 _PR_SET_DUMPABLE: Final = 4
@@ -37,10 +37,9 @@ def _host(words: Sequence[str]) -> str | None:
     """The host, if the words are a URL."""
     if not words[0].startswith(("http://", "https://")):
         return None
-    with suppress(httpx2.InvalidURL):
-        if len(words) == 1 and (host := httpx2.URL(words[0]).host):
-            return host
-    raise BadInput(f"`{words[0]}` must be one whole URL; put options before `--`")
+    if len(words) == 1 and (address := parse_url(words[0])):
+        return address.hostname
+    raise BadInput(f"`{mask_url(words[0])}` must be one whole URL; put options before `--`")
 
 
 def name_of(words: Sequence[str]) -> str:

@@ -8,11 +8,11 @@ import json
 from collections.abc import Iterator, Mapping
 from contextlib import aclosing, suppress
 from typing import Any, Final, NamedTuple, Self
+from urllib.parse import SplitResult, urljoin, urlsplit
 
-import httpx2
+import httpcore2
 
 from sluicegate.adapters.client import new_id
-from sluicegate.adapters.connection import route_options
 from sluicegate.adapters.mcp.messages import (
     MESSAGE_BYTES_MAX,
     VERSION,
@@ -24,6 +24,7 @@ from sluicegate.adapters.mcp.messages import (
     tools_in,
 )
 from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX, END_SEC_MAX, NewSession, NoAnswer, Server
+from sluicegate.adapters.transport import ERRORS, get_header, make_request, parse_url, pool_options, read_events
 
 CONNECT_SEC_MAX: Final = 10.0
 AGAIN_SEC: Final = 1.0
@@ -49,13 +50,15 @@ def _mirrored(schema: Any, arguments: Any) -> Iterator[tuple[str, Any]]:
             yield from _mirrored(inner, value)
 
 
-def _redirected(url: httpx2.URL, target: httpx2.URL) -> httpx2.URL:
+def _redirected(url: SplitResult, location: str) -> SplitResult:
     """Raises NoAnswer for another origin, which must get neither credentials nor session nor arguments."""
-    if target.host == url.host and (target.scheme, target.port) == (url.scheme, url.port):
-        return url.copy_with(raw_path=target.raw_path)
-    if target.host == url.host and target.port is url.port is None:  # behind a TLS proxy, servers say `http`
-        return url.copy_with(scheme="https", raw_path=target.raw_path)
-    where = f"{target.scheme}://{target.netloc.decode()}"
+    target = parse_url(urljoin(url.geturl(), location)) or urlsplit("")
+    moved = url._replace(path=target.path, query=target.query)
+    if target.hostname == url.hostname and (target.scheme, target.port) == (url.scheme, url.port):
+        return moved
+    if target.hostname == url.hostname and target.port is url.port is None:  # behind a TLS proxy, servers say `http`
+        return moved._replace(scheme="https")
+    where = f"{target.scheme}://{target.netloc.rpartition('@')[2]}"
     raise NoAnswer(f"the MCP server redirects to `{where}`; if you trust that, give the URL there")
 
 
@@ -72,14 +75,12 @@ class Remote(Server):
 
     def __init__(self, url: str, headers: Mapping[str, str]) -> None:
         super().__init__(url, *headers.values())  # they may choose the account
-        self._url = httpx2.URL(url)
-        self._http = httpx2.AsyncClient(
-            headers={**headers, "Accept": "application/json, text/event-stream", "Content-Type": "application/json"},
-            timeout=httpx2.Timeout(ANSWER_SEC_MAX, connect=CONNECT_SEC_MAX),
-            # If a connection that was kept breaks, nobody knows whether the server got the call.
-            limits=httpx2.Limits(max_connections=None, max_keepalive_connections=0),
-            **route_options(self._url),
-        )
+        self._url = urlsplit(url)
+        self._headers = {**headers, "Accept": "application/json, text/event-stream", "Content-Type": "application/json"}
+        # No connection is kept. If such a one breaks, nobody knows whether the server got the call.
+        self._http = httpcore2.AsyncConnectionPool(**pool_options(self._url, idle_max=0))
+        self._cookies: dict[str, str] = {}
+        """A load balancer may keep a session on one server by them. All requests go to one origin."""
         self._schemas: dict[str, Any] = {}
         self._listening: asyncio.Task[None] | None = None
         self._hello: Message = {}
@@ -94,7 +95,7 @@ class Remote(Server):
         if self._listening is not None:
             self._listening.cancel()
         if SESSION in self._session:
-            with suppress(httpx2.HTTPError, NoAnswer, TimeoutError):
+            with suppress(*ERRORS, NoAnswer, TimeoutError):
                 await asyncio.wait_for(self._exchange(None, "DELETE", self._session), END_SEC_MAX)
         await self._http.aclose()
 
@@ -120,7 +121,7 @@ class Remote(Server):
             await self._post(asked, message, {} if method == "initialize" else self._session)
         except NoAnswer as error:
             self._settle(asked, error)
-        except httpx2.HTTPError as error:  # its text may quote a header
+        except ERRORS as error:  # its text may quote a header
             self._settle(asked, NoAnswer(f"the MCP server gave no answer: {type(error).__name__}"))
         if method == "notifications/initialized":
             if self._listening is not None:
@@ -173,21 +174,27 @@ class Remote(Server):
             found.update(_mirrored(self._schemas.get(params["name"]), params["arguments"]))
         return {name: _header(value) for name, value in found.items() if value is not None}
 
-    async def _open(self, method: str, headers: dict[str, str], message: Message | None) -> httpx2.Response:
-        url, content = self._url, message and line_of(message)
+    async def _open(self, method: str, headers: dict[str, str], message: Message | None) -> httpcore2.Response:
+        url, content = self._url, None if message is None else line_of(message)
         for tries_left in reversed(range(TRIES_MAX)):
-            request = self._http.build_request(method, url, headers=headers, content=content or None)
+            cookies = {"Cookie": "; ".join(self._cookies.values())} if self._cookies else {}
+            sent = cookies | self._headers | headers
             try:
-                response = await self._http.send(request, stream=True)
-            except httpx2.ConnectError:
+                request = make_request(method, url, sent, content, CONNECT_SEC_MAX, ANSWER_SEC_MAX)
+                response = await self._http.handle_async_request(request)
+            except httpcore2.ConnectError:
                 if not (tries_left and self._hello):
                     raise
                 await asyncio.sleep(AGAIN_SEC)
                 continue
-            if response.status_code not in (307, 308) or response.next_request is None:
+            given = (
+                value.decode("ascii", "ignore") for name, value in response.headers if name.lower() == b"set-cookie"
+            )
+            self._cookies |= {cookie.partition("=")[0]: cookie.partition(";")[0] for cookie in given}
+            if response.status not in (307, 308) or not (location := get_header(response, "Location")):
                 return response
             await response.aclose()
-            url = _redirected(url, response.next_request.url)
+            url = _redirected(url, location)
         raise NoAnswer("the MCP server redirects again and again; check its URL")
 
     async def _exchange(
@@ -195,29 +202,30 @@ class Remote(Server):
     ) -> _Reply:
         """Read until the request with the id ``asked`` is answered."""
         async with aclosing(await self._open(method, headers, message)) as response:
-            if response.is_success and part(message).get("method") == "initialize":
-                self._session = {SESSION: response.headers[SESSION]} if SESSION in response.headers else {}
-            if response.headers.get("Content-Type", "").startswith("text/event-stream"):
+            if response.status < 300 and part(message).get("method") == "initialize":
+                session = get_header(response, SESSION)
+                self._session = {SESSION: session} if session else {}
+            if get_header(response, "Content-Type").startswith("text/event-stream"):
                 last = headers.get("Last-Event-ID", "")
-                with suppress(httpx2.NetworkError, httpx2.RemoteProtocolError):  # a broken stream can go on too
-                    async for event in httpx2.EventSource(response, MESSAGE_BYTES_MAX):
-                        last = event.id or last
-                        self._receive(parsed(event.data))
+                with suppress(httpcore2.NetworkError, httpcore2.RemoteProtocolError):  # a broken stream can go on too
+                    async for event_id, data in read_events(response, MESSAGE_BYTES_MAX):
+                        last = event_id or last
+                        self._receive(parsed(data))
                         if asked is not None and asked not in self._asked:
                             break
-                return _Reply(response.status_code, last)
+                return _Reply(response.status, last)
             content = bytearray()
-            async for chunk in response.aiter_bytes():
+            async for chunk in response.aiter_stream():
                 content += chunk
                 if len(content) > MESSAGE_BYTES_MAX:
                     break
-            return _Reply(response.status_code, body=parsed(bytes(content)))
+            return _Reply(response.status, body=parsed(bytes(content)))
 
     async def _listen(self) -> None:
         """The stream for what the server says unasked, for as long as it offers one."""
         with suppress(NoAnswer):
             while True:
-                with suppress(httpx2.HTTPError):
+                with suppress(*ERRORS):
                     if (await self._exchange(None, "GET", self._session)).status != 200:
                         return
                 await asyncio.sleep(AGAIN_SEC)

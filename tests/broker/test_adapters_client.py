@@ -15,7 +15,7 @@ from typing import Any
 from uuid import UUID
 
 import anyio
-import httpx2
+import httpcore2
 import pytest
 from conformance import make_png
 from fixtures_door import HELD, Site
@@ -36,9 +36,9 @@ def door(site: Site) -> Iterator[Door]:
 
 def spoil(monkeypatch: pytest.MonkeyPatch, faults: list[Any]) -> None:
     """Each request reaches the door. Its answer is replaced by the next fault, unless that is None."""
-    send = httpx2.HTTPTransport.handle_request
+    send = httpcore2.ConnectionPool.handle_request
 
-    def handle(transport: httpx2.HTTPTransport, request: httpx2.Request) -> httpx2.Response:
+    def handle(transport: httpcore2.ConnectionPool, request: httpcore2.Request) -> httpcore2.Response:
         answer, fault = send(transport, request), faults.pop(0) if faults else None
         if fault is not None:
             answer.close()
@@ -46,19 +46,22 @@ def spoil(monkeypatch: pytest.MonkeyPatch, faults: list[Any]) -> None:
             raise fault
         return fault or answer
 
-    monkeypatch.setattr(httpx2.HTTPTransport, "handle_request", handle)
+    monkeypatch.setattr(httpcore2.ConnectionPool, "handle_request", handle)
 
 
 def test_lost_answers_are_asked_for_again_and_it_runs_once(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each retry has the same job id and claim."""
     ran: list[Any] = []
-    spoil(monkeypatch, [httpx2.ReadError(""), httpx2.Response(503), httpx2.Response(429), None, httpx2.ReadError("")])
+    spoil(
+        monkeypatch,
+        [httpcore2.ReadError(""), httpcore2.Response(503), httpcore2.Response(429), None, httpcore2.ReadError("")],
+    )
     assert (door.call(READ, 1, ran.append, wait_sec=0).ok, ran) == (True, [1])
 
 
 def test_a_lost_report_says_that_the_job_has_run(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
     """A `Retry-After` beyond the client's limit is not waited for."""
-    spoil(monkeypatch, [None, httpx2.Response(429, headers={"Retry-After": "3600"})])
+    spoil(monkeypatch, [None, httpcore2.Response(429, headers={"Retry-After": "3600"})])
     with pytest.raises(Unreported, match="has run"):
         door.call(READ, {}, str)
 
@@ -255,7 +258,7 @@ def test_a_second_report_gets_nothing_past_review(door: Door) -> None:
 
 def test_a_binary_part_counts_against_the_limit_of_a_grant(door: Door) -> None:
     """Its summary is smaller."""
-    limit = {"job_id": new_id(), "wait_sec": 0, "enforces": ["max_affected_rows"]}
+    limit: dict[str, Any] = {"wait_sec": 0, "enforces": ["max_affected_rows"]}
     assert door.call("job.refund.export", {}, lambda _: make_png(9_000), **limit).state == "output_held"
 
 

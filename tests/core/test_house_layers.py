@@ -94,7 +94,7 @@ SHARED: Final = (
     "sluicegate.streams.settings",
     "sluicegate.infra.acls",
     "sluicegate.infra.admin",
-    *(f"sluicegate.adapters.{name}" for name in ("client", "connection", "life", "tools")),
+    *(f"sluicegate.adapters.{name}" for name in ("client", "transport", "life", "tools")),
 )
 ENGINES: Final = frozenset({"quixstreams", "rocksdict", "faust", "mode", "aiokafka"})
 STORES: Final = frozenset({"clickhouse_connect", "chdb"})

@@ -7,8 +7,9 @@ import os
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from typing import Any
+from urllib.parse import urlsplit
 
-import httpx2
+import httpcore2
 import pytest
 from mcp_remote import Toy, serving
 
@@ -17,6 +18,7 @@ from sluicegate.adapters.mcp import listing, remote
 from sluicegate.adapters.mcp.messages import line_of, notice, parsed
 from sluicegate.adapters.mcp.remote import Remote
 from sluicegate.adapters.mcp.server import NoAnswer, Program
+from sluicegate.adapters.transport import read_events
 from sluicegate.schemas.errors import BadInput
 
 HELLO: dict[str, Any] = {"protocolVersion": "2025-11-25", "capabilities": {"roots": {}}, "clientInfo": {"name": "ours"}}
@@ -73,14 +75,14 @@ def test_a_call_that_may_have_run_is_not_sent_again(toy: Toy) -> None:
 
 def test_a_refused_connection_is_tried_again(toy: Toy, monkeypatch: pytest.MonkeyPatch) -> None:
     """The server restarts, and cannot have got the call."""
-    send, refusals = httpx2.AsyncClient.send, [httpx2.ConnectError("refused")] * 2
+    send, refusals = httpcore2.AsyncConnectionPool.handle_async_request, [httpcore2.ConnectError("refused")] * 2
 
     async def refusing(client: Any, request: Any, **more: Any) -> Any:
-        if b"tools/call" in request.content and refusals:
+        if b"tools/call" in b"".join(request.stream) and refusals:
             raise refusals.pop()
         return await send(client, request, **more)
 
-    monkeypatch.setattr(httpx2.AsyncClient, "send", refusing)
+    monkeypatch.setattr(httpcore2.AsyncConnectionPool, "handle_async_request", refusing)
     monkeypatch.setattr(remote, "AGAIN_SEC", 0)
     assert ("result" in call(toy.url), refusals) == (True, [])
 
@@ -97,8 +99,32 @@ def test_a_redirect_is_followed_only_within_the_origin(toy: Toy) -> None:
             with pytest.raises(NoAnswer):
                 call(old)
         assert other.accepted == []
-    urls = httpx2.URL("https://a.example/mcp"), httpx2.URL("http://a.example/mcp/")
-    assert remote._redirected(*urls) == "https://a.example/mcp/"
+    target = remote._redirected(urlsplit("https://a.example/mcp"), "http://a.example/mcp/")
+    assert target.geturl() == "https://a.example/mcp/"
+
+
+def test_a_login_in_the_url_and_a_cookie_of_the_server_are_sent(toy: Toy) -> None:
+    """A load balancer keeps a session on its server by the cookie. The path may have any letters."""
+    assert "result" in call(toy.url.replace("//", "//me:p%40ss@") + "/büro?a=1")
+    assert (toy.last_headers["Authorization"], toy.last_headers["Cookie"]) == ("Basic bWU6cEBzcw==", "node=7")
+    assert toy.last_path == "/mcp/b%C3%BCro?a=1"
+
+
+@pytest.mark.parametrize("end", [b"\n", b"\r\n", b"\r"])
+@pytest.mark.parametrize("chunk_bytes", [1, 2, 3, 1_000])
+def test_events_are_read_however_the_stream_is_cut(end: bytes, chunk_bytes: int) -> None:
+    """With comments, several lines of data and a last event that never ends. One above the limit ends the stream."""
+    stream = b"\xef\xbb\xbfid: 7\n: ping\ndata:a\ndata: \xc3\xa4\n\nevent: m\ndata: b\n\ndata: cut".replace(b"\n", end)
+
+    async def read(content: bytes, bytes_max: int) -> list[tuple[str, bytes]]:
+        async def chunks() -> AsyncIterator[bytes]:
+            for start in range(0, len(content), chunk_bytes):
+                yield content[start : start + chunk_bytes]
+
+        return [event async for event in read_events(httpcore2.Response(200, content=chunks()), bytes_max)]
+
+    assert asyncio.run(read(stream, 1_000)) == [("7", "a\nä".encode()), ("", b"b")]
+    assert asyncio.run(read(b"data: " + b"x" * 3_000 + end * 2, 1_000)) == []
 
 
 def test_proxy_variables_count_except_for_loopback(toy: Toy, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -38,7 +38,7 @@ def decide(world: World, payload: bytes = b"{}", topic: str = "job.shop.list", *
     world.submit(world.number("job"), topic, payload, **fields)
     decision = world.last("job.decisions", Decision)
     assert world.verified().faults == []
-    return decision.decision, decision.observed and decision.observed.decision
+    return decision.decision, None if decision.observed is None else decision.observed.decision
 
 
 def review(world: World, content: bytes) -> Result:

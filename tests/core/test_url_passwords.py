@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from sluicegate.adapters.connection import client_options
+from sluicegate.adapters.connection import make_connection
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.contract.registry import ServerRegistry
 from sluicegate.streams.log.clickhouse import ReadingRoom
@@ -33,7 +33,7 @@ def setting(name: str) -> Callable[[str], object]:
 USES: dict[str, Callable[[str], Any]] = {
     "registry": lambda url: ServerRegistry(url).id_of("Intent"),
     "clickhouse": lambda url: ReadingRoom(url, "default"),
-    "door": lambda url: client_options(url, "token", None),
+    "door": lambda url: make_connection(url, "token", None),
     "a list": lambda url: Settings(registry_url=[url]),
     **{name: setting(name) for name in Settings.model_fields if name.endswith(("_url", "_dsn", "bootstrap"))},
 }

@@ -7,6 +7,7 @@ import secrets
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from email.message import Message
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -18,7 +19,7 @@ class Toy(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.url, self.refusal, self.moved = f"http://127.0.0.1:{self.server_port}/mcp", 404, (307, "/mcp")
         self.sessions, self.tools, self.accepted = set[str](), list[Any](), list[Any]()
-        self.is_full = False
+        self.is_full, self.last_path, self.last_headers = False, "", Message()
 
     def ran(self, method: str) -> list[Any]:
         """The params of the accepted messages with this method."""
@@ -40,6 +41,7 @@ class _Handler(BaseHTTPRequestHandler):
         if session not in toy.sessions:
             return self._reply(toy.refusal, {"id": None, "error": {"code": -32000, "message": "No valid session ID"}})
         toy.accepted.append(message)
+        toy.last_path, toy.last_headers = self.path, self.headers
         name = message.get("params", {}).get("name", "")
         if name.isdigit():
             return self._reply(int(name), head | {"error": {"code": 1, "message": "the browser's session is invalid"}})
@@ -47,7 +49,9 @@ class _Handler(BaseHTTPRequestHandler):
             return None
         results = {"initialize": {"protocolVersion": "2025-11-25"}, "tools/list": {"tools": toy.tools}}
         result = results.get(message["method"], {"content": []})
-        return self._reply(200, head | {"result": result}, **{"Mcp-Session-Id": session})
+        return self._reply(
+            200, head | {"result": result}, **{"Mcp-Session-Id": session, "Set-Cookie": "node=7; Path=/"}
+        )
 
     def _reply(self, status: int, body: Any, **headers: str) -> None:
         self.send_response(status)
