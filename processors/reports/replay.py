@@ -19,7 +19,7 @@ from sluicegate.policies.authoring.recorded import RecordedIntent
 from sluicegate.policies.rules.evaluate import Judgement
 from sluicegate.policies.rules.facts import DONE_BEFORE
 from sluicegate.policies.snapshot.compile import CompiledPolicy
-from sluicegate.processors.gate.facts import Past, facts_of, learn
+from sluicegate.processors.gate.facts import Past, facts_of, learn, remember_marks
 from sluicegate.processors.gate.judge import with_ask
 from sluicegate.processors.gate.state import Counted, GateCard
 from sluicegate.processors.gate.step import CLEAN
@@ -130,6 +130,7 @@ class Replay:
             clean = result.output_safety_decision in CLEAN
             past = agent.past(self.policy, at_ms)
             learn(past, result.topic, job, clean=clean, succeeded=result.succeeded)
+            remember_marks(past, result.mark_contexts)
 
     def forget(self, agent_id: str, job_id: str) -> None:
         """A job has ended; its id may be used again."""

@@ -26,7 +26,7 @@ from sluicegate.schemas.sealing import LeafKeyring
 from sluicegate.streams.keys.identity import Ed25519Verifier
 from sluicegate.streams.settings import Settings
 from sluicegate.testing.tenant import SIGNERS
-from sluicegate.web.door import app
+from sluicegate.web.door import app, large_review
 from sluicegate.web.door.callers import BODY_BYTES_MAX, Caller
 
 
@@ -169,7 +169,7 @@ def test_a_withdrawal_follows_a_job_that_goes_back_on_hold(place: Place) -> None
 
 def test_calls_that_begin_together_share_the_limit_of_bytes(place: Place) -> None:
     """Their bodies come after all of them were let in."""
-    caller = Caller(place.door, "deployer")
+    caller = Caller(place.door, "deployer", asyncio.Lock())
     caller.sent(100 * BODY_BYTES_MAX)
     with pytest.raises(Declined, match="bytes a second"):
         caller.sent(1)
@@ -226,6 +226,24 @@ def test_a_call_whose_output_does_not_fit_into_the_log_has_not_failed(place: Pla
     assert (found["state"], found["output"] == "x" * 1_500_000) == ("succeeded", True)
     assert place.last("job.outputs", Output).output_size_bytes < 200
     assert place.verified().faults == []
+
+
+def test_agents_take_turns_with_their_large_outputs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One that reports many holds another back by one review. A repeated report is reviewed once."""
+    reviewed = []
+
+    async def note(request: bytes) -> None:
+        await asyncio.sleep(0)
+        reviewed.append(request[-2:])
+
+    async def report_all() -> None:
+        lock = asyncio.Lock()
+        agents = {name: large_review.LargeReviews(lock) for name in b"ab"}
+        await asyncio.gather(*(agents[each[0]].review("", "", "", each) for each in b"a1 a2 a2 a3 b1".split()))
+
+    monkeypatch.setattr(large_review, "_in_own_process", note)
+    asyncio.run(report_all())
+    assert reviewed == b"a1 b1 a2 a3".split()
 
 
 def test_a_workers_review_of_its_own_output_counts_for_nothing() -> None:

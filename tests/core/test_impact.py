@@ -417,3 +417,13 @@ def test_a_sealed_payload_is_judged_again_and_an_erased_one_counted_apart(tmp_pa
     assert (report.intents, report.skipped) == (2, {ERASED: 1})
     without = impact_of_log(world.records(), CODEC, policy(ASK))
     assert (without.intents, without.skipped) == (0, {SEALED: 3})
+
+
+def test_a_redaction_mark_is_known_under_any_bundle() -> None:
+    """Else each such denial would show as a decision that becomes less strict."""
+    world = World(files(PASS))
+    refund(world, "read")
+    done(world, "read", content=b'"card 4111 1111 1111 1111"')
+    refund(world, "write", order="card [REDACTED]")
+    report = impact(world, PASS)
+    assert (report.before.denied, report.after.denied) == (1, 1)

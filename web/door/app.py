@@ -83,7 +83,9 @@ async def _handle(callers: Callers, methods: Mapping[str, Operation], request: R
                 given = check() if len(body) <= SMALL_BYTES_MAX else await caller.jobs.in_thread(check)
                 traced = traceparent if TRACEPARENT.fullmatch(traceparent) else ""
                 job_id = request.path_params.get("job_id", "")
-                call = Call(caller.jobs, catalogue, confirm, job_id, traced, began, request.headers)
+                call = Call(
+                    caller.jobs, caller.large_reviews, catalogue, confirm, job_id, traced, began, request.headers
+                )
                 await caller.jobs.caught_up()
                 work = operation.run(call, given)
                 # A report and a withdrawal count even if nobody waits for the answer.

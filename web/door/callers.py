@@ -13,6 +13,7 @@ from sluicegate.clients.door.delegate import Declined, Delegate
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import token_sha256
 from sluicegate.web.door.catalogue import Catalogue, catalogue_of
+from sluicegate.web.door.large_review import LargeReviews
 
 OPEN_CALLS_MAX: Final = 2_000
 BODY_BYTES_MAX: Final = 64 << 20
@@ -43,10 +44,10 @@ class Allowance:
 class Caller:
     """One agent at this door."""
 
-    def __init__(self, backend: Backend, agent_id: str) -> None:
+    def __init__(self, backend: Backend, agent_id: str, review_lock: asyncio.Lock) -> None:
         self.jobs, self._settings = Delegate(backend, agent_id), backend.settings
         self._calls, self._bytes, self._open = Allowance(), Allowance(), 0
-        self.large_bodies = asyncio.Semaphore(LARGE_BODIES_MAX)
+        self.large_bodies, self.large_reviews = asyncio.Semaphore(LARGE_BODIES_MAX), LargeReviews(review_lock)
 
     @contextmanager
     def calling(self, *, reports: bool) -> Iterator[None]:
@@ -86,7 +87,7 @@ class Callers:
     """All agents that have called."""
 
     def __init__(self, backend: Backend) -> None:
-        self._backend = backend
+        self._backend, self._review_lock = backend, asyncio.Lock()
         self._known: dict[str, Caller] = {}
 
     async def identify(self, authorization: str) -> tuple[Caller, Catalogue]:
@@ -104,7 +105,7 @@ class Callers:
             raise Declined("unknown_agent", f"agent `{agent_id}` is not in the active policy; {advice}")
         if agent_id not in self._known:
             try:
-                self._known[agent_id] = Caller(self._backend, agent_id)
+                self._known[agent_id] = Caller(self._backend, agent_id, self._review_lock)
             except BadInput:
                 advice = f"run `sluicegate agents add {agent_id}` on its machine"
                 raise Declined("unknown_agent", f"the door has no usable key of `{agent_id}`; {advice}") from None

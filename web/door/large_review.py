@@ -9,7 +9,6 @@ import asyncio
 import hashlib
 import json
 import sys
-from functools import cache
 from typing import Final
 
 import msgspec
@@ -23,33 +22,42 @@ REVIEW_SEC_MAX: Final = 300.0
 KEPT_SEC: Final = 15.0
 """How long a finished review is kept, for a caller whose request ran out of time and is repeated."""
 REVIEWS_MAX: Final = 8
-_REVIEWS: Final[dict[bytes, asyncio.Task[Review]]] = {}
-_turn: Final = cache(lambda _loop: asyncio.Lock())
+"""How many reviews of one agent may wait."""
 
 
-async def review_large(documents: str, topic: str, tenant: str, content: bytes) -> Review:
-    """Review JSON by the policy with these ``documents``. Raises Unavailable if too many wait, or the process fails."""
-    request, loop = msgspec.msgpack.encode((documents, topic, tenant, content)), asyncio.get_running_loop()
-    key = hashlib.sha256(request).digest()
-    if key not in _REVIEWS:
-        if sum(not task.done() for task in _REVIEWS.values()) >= REVIEWS_MAX:
-            raise Unavailable(f"{REVIEWS_MAX} large outputs wait for their review")
-        _REVIEWS[key] = loop.create_task(_in_own_process(request))
-        _REVIEWS[key].add_done_callback(lambda _: loop.call_later(KEPT_SEC, _REVIEWS.pop, key))
-    return await asyncio.shield(_REVIEWS[key])
+class LargeReviews:
+    """Those of one agent. Only one at a time asks for the ``process_lock`` of all agents, so agents take turns."""
+
+    def __init__(self, process_lock: asyncio.Lock) -> None:
+        self._own_lock, self._process_lock = asyncio.Lock(), process_lock
+        self._reviews: dict[bytes, asyncio.Task[Review]] = {}
+
+    async def review(self, documents: str, topic: str, tenant: str, content: bytes) -> Review:
+        """Review JSON by the policy of ``documents``. Raises Unavailable if too many wait, or the process fails."""
+        request, loop = msgspec.msgpack.encode((documents, topic, tenant, content)), asyncio.get_running_loop()
+        key, reviews = hashlib.sha256(request).digest(), self._reviews
+        if key not in reviews:
+            if sum(not task.done() for task in reviews.values()) >= REVIEWS_MAX:
+                raise Unavailable(f"{REVIEWS_MAX} large outputs of one agent wait for their review")
+            reviews[key] = loop.create_task(self._in_turn(request))
+            reviews[key].add_done_callback(lambda _: loop.call_later(KEPT_SEC, reviews.pop, key))
+        return await asyncio.shield(reviews[key])
+
+    async def _in_turn(self, request: bytes) -> Review:
+        async with self._own_lock, self._process_lock:
+            return await _in_own_process(request)
 
 
 async def _in_own_process(request: bytes) -> Review:
     pipe = asyncio.subprocess.PIPE
-    async with _turn(asyncio.get_running_loop()):
-        # -P: the door's working folder may be one that an agent writes to.
-        process = await asyncio.create_subprocess_exec(sys.executable, "-P", "-m", __name__, stdin=pipe, stdout=pipe)
-        try:
-            async with asyncio.timeout(REVIEW_SEC_MAX):
-                answer, _ = await process.communicate(request)
-        finally:
-            if process.returncode is None:
-                process.kill()
+    # -P: the door's working folder may be one that an agent writes to.
+    process = await asyncio.create_subprocess_exec(sys.executable, "-P", "-m", __name__, stdin=pipe, stdout=pipe)
+    try:
+        async with asyncio.timeout(REVIEW_SEC_MAX):
+            answer, _ = await process.communicate(request)
+    finally:
+        if process.returncode is None:
+            process.kill()
     if process.returncode:
         raise Unavailable(f"the review of a large output ended with code {process.returncode}")
     return msgspec.msgpack.decode(answer, type=Review)

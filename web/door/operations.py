@@ -30,7 +30,7 @@ from sluicegate.web.door.contents import (
     make_loggable,
     restore,
 )
-from sluicegate.web.door.large_review import review_large
+from sluicegate.web.door.large_review import LargeReviews
 from sluicegate.web.door.models import JobStatus, Model, Reply, Report, Start, Submission, Tools, Wait
 from sluicegate.web.door.status import status_of
 
@@ -47,6 +47,7 @@ class Call:
     """
 
     jobs: Delegate
+    large_reviews: LargeReviews
     catalogue: Catalogue
     confirm: Callable[[], Awaitable[None]]
     job_id: str
@@ -179,7 +180,7 @@ async def report_output(call: Call, given: Report) -> JobStatus:
     content, review = loggable.content, None
     size_bytes = len(content) + sum(len(part) - len(summary) for summary, part in loggable.parts.items())
     if len(content) > OUTPUT_BYTES_MAX:
-        review = await review_large(call.catalogue.documents, grant.topic, jobs.tenant, content)
+        review = await call.large_reviews.review(call.catalogue.documents, grant.topic, jobs.tenant, content)
         content = json_bytes(summarize(content, "application/json"))
     call.logged_bytes = len(content)
     outcome = {"succeeded": given.succeeded and not given.interrupted, "interrupted": given.interrupted}
