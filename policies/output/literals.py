@@ -76,10 +76,12 @@ def is_literal(text: bytes, start: int, end: int) -> bool:
         return False  # lines in a string are judged once they are decoded
     if b"\n" in sign and sign.lstrip(b" ")[:1] == b"=" and sign.endswith((b"\n", b"\n+")):
         return False  # an empty setting, and the next one
-    if sign.endswith(b"(`") or (sign.startswith(b"(") and _LOOKUP.match(name.rpartition(b".")[2])):
-        return is_random(value)  # a remark in prose, or what a secret is looked up by
-    if sign.strip(b" \n\"'") == b"," and _CLASS_NAME.fullmatch(name) and _CLASS_NAME.fullmatch(value):
-        return is_random(value)  # the next name in a list of exports
+    if sign.endswith(b"(`"):
+        return is_random(value)  # a remark in prose
+    is_looked_up_by = sign.startswith(b"(") and _LOOKUP.match(name.rpartition(b".")[2]) and b":" not in value
+    is_export = sign.strip(b" \n\"'") == b"," and _CLASS_NAME.fullmatch(name) and _CLASS_NAME.fullmatch(value)
+    if (is_looked_up_by or is_export) and not is_random(value):
+        return False  # `get_password("mail1")`; `["TokenAuth", "OAuth2Client"]`
     if sign.endswith(QUOTES) or sign.strip() in (b">", b'">'):
         return is_random(value) or not (_JOINED_STRINGS.fullmatch(value) or _repeats_name(name, value))
     if sign.strip() in (b",", b"(", b"::") and (value.isalpha() or not is_random(value)):

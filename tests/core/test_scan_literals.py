@@ -28,6 +28,7 @@ HONEST: Final = (
     "handler := s.getSessionsBranchEntries",
     's = "\\\\n"  # —\n' + "x = 1\n" * 2_000,
     "password: str",
+    "protected Object getPreAuthenticatedCredentials(HttpServletRequest request) {",
     "__all__ = ['OAuth2Error', 'TokenAuth', 'OAuth2Client']",
     "cred = keyring.get_credential('service1', None)",
     "- [Default Credentials](#choosing-the-credential-type)",
