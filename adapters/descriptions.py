@@ -24,15 +24,6 @@ def describe_items(container: Any, describe: Callable[[Any], Any]) -> Described:
     return Described(container, [describe(item) for item in container])
 
 
-def rebuild_object(kind: Any, fields: Any, describe: Callable[[Any], Any]) -> Any:
-    """A model or data class from its reviewed ``fields``, if it then shows exactly these; else the fields."""
-    with suppress(Exception):  # the class's own code runs
-        rebuilt = kind.model_validate(fields, by_name=True) if hasattr(kind, "model_validate") else kind(**fields)
-        if to_json(describe(rebuilt)) == to_json(fields):
-            return rebuilt
-    return fields
-
-
 def describe_error(error: BaseException) -> Described:
     """An error with the other texts that its traceback shows. A redacted one keeps only its class and message."""
     description: dict[str, Any] = {"type": type(error).__name__, "message": str(error)}

@@ -29,8 +29,11 @@ _ALSO_NOUNS: Final = frozenset("commit merge patch post refund run transfer".spl
 """They count unless the name begins as `get_commit` does."""
 _READS: Final = frozenset("describe find get list read search show view".split())
 _PROGRAMS: Final = frozenset("cmd command script sql".split())
-_SHELLS: Final = frozenset("bash cmd command exec powershell sh shell terminal zsh".split())
-_SHELL_ARGUMENTS: Final = frozenset("argv cmd command commands script".split())
+_LOOKS_UP: Final = frozenset("browse cat fetch glob grep lookup ls query stat".split())
+_SHELLS: Final = frozenset(
+    "bash build cmd command compile eval exec lint powershell pytest python sh shell terminal test tests zsh".split()
+)
+_SHELL_ARGUMENTS: Final = frozenset("argv cmd code command commands script".split())
 _HINTS: Final = ("readOnlyHint", "destructiveHint", "idempotentHint", "openWorldHint")
 _TAGS: Final = {"read": "[read]", "write": "[write]", "delete": "[delete, write]"}
 
@@ -92,10 +95,13 @@ def _effect(tool: Mapping[str, Any]) -> tuple[Effect, str]:
     return "read", "The server says that it only reads"
 
 
-def _is_shell(guess: Guess) -> bool:
-    words = {word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", guess.tool.get("name", ""))}
+def _fails_by_its_input(guess: Guess) -> bool:
+    """Whether a tool runs code or seems to read. A wrong guess here allows no call, so its name is enough."""
+    words = [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", guess.tool.get("name", ""))]
     arguments = _part(_part(guess.tool, "inputSchema"), "properties")
-    return guess.why == RUNS_COMMAND or bool(_SHELLS & words or _SHELL_ARGUMENTS.intersection(arguments))
+    runs_code = guess.why == RUNS_COMMAND or _SHELLS.intersection(words) or _SHELL_ARGUMENTS.intersection(arguments)
+    looks_up = _hints(guess.tool).get("readOnlyHint") or (_READS | _LOOKS_UP).intersection(words)
+    return bool(runs_code or (looks_up and guess.effect == "write" and _WRITES.isdisjoint(words)))
 
 
 def action_text(guess: Guess, schema: Mapping[str, Any]) -> str:
@@ -111,8 +117,8 @@ def action_text(guess: Guess, schema: Mapping[str, Any]) -> str:
         quoted = f'The server says: "{plain[:QUOTED_CHARS_MAX]}{"..." * (len(plain) > QUOTED_CHARS_MAX)}"'
         lines.append(f"  description: {json.dumps(quoted, ensure_ascii=False)}")
     lines.append(f"  risk_tags: {_TAGS[guess.effect]}")
-    if _is_shell(guess):
-        lines.append("  failures_count: false  # a red test is no error of the agent")
+    if _fails_by_its_input(guess):
+        lines.append("  failures_count: false  # a red test or a missing file is no error of the agent")
     if guess.effect == "delete":
         lines.append("  reversible: false")
     if guess.tool and not is_result_tool(guess.tool["name"]):

@@ -19,6 +19,8 @@ from langchain_core.tools import BaseTool, base
 from langgraph.errors import GraphBubbleUp
 from langgraph.prebuilt import ToolRuntime
 
+from sluicegate.adapters.threads import make_inherited_variable
+
 _SCOPE_KEY: Final = "__pregel_sluicegate_scope"  # LangGraph keeps keys with this prefix out of streams and checkpoints
 _RUNTIME_KEY: Final = "__pregel_runtime"
 _ENDS: Final = ("on_tool_end", "on_chain_end", "on_retriever_end")
@@ -115,7 +117,7 @@ class Scope(ABC):
         return bound
 
 
-SCOPE: Final[ContextVar[Scope | None]] = ContextVar("sluicegate_scope", default=None)
+SCOPE: Final[ContextVar[Scope | None]] = make_inherited_variable("sluicegate_scope")
 
 
 def _wrap_run(original: Any, *, is_async: bool) -> Any:

@@ -73,6 +73,8 @@ class _Output(NamedTuple):
     value: Any
     report: Request
     error: Exception | None
+    is_lost: bool = False
+    """Whether the value could not be described, so that the report has only a note."""
 
 
 _WAITING_CALLS: Final = _OpenCalls(1_000)
@@ -160,6 +162,8 @@ def live(permitting: Life, waits: Patience, enforces: Collection[str]) -> Life:
             status = yield output.report  # only the answer to a report has the parts that are not in the log
     if not status.done:
         _HELD_OUTPUTS.put(status.job_id, output)
+    if output.is_lost and status.ok:  # it has succeeded, but no program may take the note for its output
+        status = dataclasses.replace(status, review="withheld", message=str(status.output), output=None)
     sent = output.report.given["output"] if is_permitted else to_json(output.value)  # it may have changed since
     value = restore(status.output, sent, output.value, is_output=True)
     return dataclasses.replace(status, output=value, error=output.error, permitted_here=is_permitted)
@@ -179,12 +183,13 @@ def _give_up(job_id: str, claim: str) -> Generator[Request, Any, None]:
 
 def _output(job_id: str, value: Any, error: Exception | None = None, *, interrupted: bool = False) -> _Output:
     try:
-        plain = to_json(value)
+        plain, is_lost = to_json(value), False
     except Exception as fault:  # noqa: BLE001  # the value's own methods ran; the job must be reported all the same
         value = plain = _instead(f"cannot be reviewed: {fault}" if isinstance(fault, BadPayload) else "is not JSON")
+        is_lost = True
     outcome = {"succeeded": error is None and not interrupted, "interrupted": interrupted}
     # With patience for a door that restarts: an output that is given up is lost.
-    return _Output(value, about(job_id, "POST", "/output", 6, output=plain, wait_sec=0, **outcome), error)
+    return _Output(value, about(job_id, "POST", "/output", 6, output=plain, wait_sec=0, **outcome), error, is_lost)
 
 
 def _interruption(job_id: str, kind: str, message: str) -> _Output:

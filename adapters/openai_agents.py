@@ -21,15 +21,16 @@ from agents.util import _approvals
 from pydantic import BaseModel
 
 from sluicegate.adapters.client import Failed, Status, message_of, new_id
-from sluicegate.adapters.descriptions import describe_error, describe_items, rebuild_object, to_text
+from sluicegate.adapters.descriptions import describe_error, describe_items, to_text
 from sluicegate.adapters.life import LOGGER
+from sluicegate.adapters.threads import make_inherited_variable
 from sluicegate.adapters.tools import ToolGate, job_id_of
-from sluicegate.adapters.values import Described, fields_of
+from sluicegate.adapters.values import Described, fields_of, rebuild_object
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
 
 State = RunState[Any, Any]
 Gateable = TypeVar("Gateable", FunctionTool, Agent[Any])
-_ENCLOSING_CALL: Final[ContextVar[_Calls | None]] = ContextVar("enclosing_call", default=None)
+_ENCLOSING_CALL: Final[ContextVar[_Calls | None]] = make_inherited_variable("enclosing_call")
 _TEXT: Final = "__str__"
 """The key under which review sees the text of an object, if that may show more than its fields."""
 _Invoker = sdk._FailureHandlingFunctionToolInvoker
@@ -177,9 +178,11 @@ def _gate_agent_of_run(agent: Agent[Any], given: Any) -> Agent[Any]:
 
 
 def _hook_into_sdk() -> None:
-    """The SDK has no extension points for these two. For other agents and tools than ours nothing changes."""
+    """The SDK has no extension points for these. For other agents and tools than ours nothing changes."""
     runner: Any = AgentRunner
     approvals: Any = _approvals
+    invoker_class: Any = _Invoker
+    invoke = invoker_class.__call__
     run, run_streamed, make_approval = runner.run, runner.run_streamed, approvals.FunctionToolApproval
 
     @wraps(run)
@@ -195,7 +198,16 @@ def _hook_into_sdk() -> None:
         is_ours = isinstance(invoker, _Calls) and tool.needs_approval == invoker.must_wait
         return make_approval("invoke" if is_ours else outcome, tool, invoker, arguments)
 
-    runner.run, runner.run_streamed = run_gated, stream_gated
+    async def invoke_gated(invoker: Any, context: ToolContext[Any], arguments: str) -> Any:
+        """A gated tool may call `on_invoke_tool` of another one."""
+        outer, tool = _ENCLOSING_CALL.get(), invoker._function_tool
+        if outer is None or tool is None or tool.qualified_name == outer.name:
+            return await invoke(invoker, context, arguments)
+        context = copy.copy(context)
+        context.tool_call_id, context.tool_call = new_id(), None
+        return await _Calls(outer.copier._replace(parks=False), tool)(context, arguments)
+
+    runner.run, runner.run_streamed, invoker_class.__call__ = run_gated, stream_gated, invoke_gated
     approvals.FunctionToolApproval = make_default_approval
 
 

@@ -8,16 +8,18 @@ from __future__ import annotations
 
 import base64
 import dataclasses
+import io
 import json
 import sys
 from collections import deque
-from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
+from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, KeysView, Mapping, Sequence, ValuesView
+from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import reduce
 from pathlib import Path, PurePath
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 from typing import Any, Final, cast
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -26,6 +28,7 @@ from sluicegate.schemas.errors import BadPayload
 
 DEPTH_MAX: Final = 60
 """The door's limit, less the levels of a request."""
+OBJECT_DEPTH_MAX: Final = 4
 INT_BITS_MAX: Final = 2_000
 OPAQUE: Final = {"type": "opaque"}
 """The types of a value that cannot be made again from its JSON."""
@@ -68,6 +71,8 @@ _SCALARS: Final[dict[str, tuple[type, Callable[[Any], Any], Callable[[Any], Any]
     "bytearray": (bytearray, _bytes_to_text, lambda text: bytearray(_text_to_bytes(text))),
     "memoryview": (memoryview, _bytes_to_text, lambda text: memoryview(_text_to_bytes(text))),
 }
+_SIMPLE: Final = (str, int, float, Decimal, *(kind for kind, _, _ in _SCALARS.values()))
+_KNOWN: Final = (*_SIMPLE, Enum, Mapping, list, tuple, set, frozenset, deque, range, Iterator, AsyncIterator)
 _COLLECTIONS: Final[dict[str, Any]] = {kind.__name__: kind for kind in (list, tuple, set, frozenset, deque)}
 
 
@@ -80,7 +85,7 @@ def encode_arguments(value: Any) -> tuple[Any, Any]:
 
 
 def to_json(output: Any) -> Any:
-    """The JSON of an output. An object of an unknown class is its text; the rest of the document keeps its structure.
+    """The JSON of an output. An object of an unknown class is its text and its public attributes.
 
     Raises BadPayload, with the place, for an iterator, a cycle or very deep nesting.
     """
@@ -130,6 +135,8 @@ def _encode(value: Any, place: str, depth: int, *, is_output: bool) -> tuple[Any
         return plain, named | {"of": types}
     if isinstance(value, Mapping):
         return _encode_mapping(value, place, encode_part)
+    if is_output and (content := _content_of(value)) is not None:
+        return encode_part(content, "")[0], OPAQUE
     if isinstance(value, list | tuple | set | frozenset | deque | KeysView | ValuesView | ItemsView | range):
         parts = [encode_part(part, f"[{index}]") for index, part in enumerate(value)]
         if isinstance(value, set | frozenset):  # in the same order in every process
@@ -140,6 +147,34 @@ def _encode(value: Any, place: str, depth: int, *, is_output: bool) -> tuple[Any
             "of": items,
         } if items or kind is not list else None
     return _encode_scalar(value, place, is_output=is_output)
+
+
+def _content_of(value: Any, levels_left: int = OBJECT_DEPTH_MAX) -> Any:
+    """What a caller can read of an output of an unknown class, if that is more than its text; else None."""
+    if isinstance(value, io.BytesIO | io.StringIO):
+        return value.getvalue()
+    if isinstance(value, _KNOWN) or fields_of(value) is not None:
+        return None
+    if hasattr(value, "keys") and isinstance(value, Sequence):  # a row of a database
+        return {str(key): part for key, part in zip(value.keys(), value, strict=True)}
+    names = [*getattr(value, "__dict__", ()), *getattr(value, "__slots__", ())]
+    parts = {name: getattr(value, name) for name in names if not name.startswith("_") and hasattr(value, name)}
+    if not parts or isinstance(value, type | ModuleType):
+        return list(value) if isinstance(value, Sequence) else None
+    # Objects refer to each other in circles, so only a few levels are followed.
+    return {"text": str(value)} | {name: _limit(part, levels_left - 1) for name, part in parts.items()}
+
+
+def _limit(value: Any, levels_left: int) -> Any:
+    if isinstance(value, _SIMPLE) or value is None:
+        return value
+    if levels_left <= 0:
+        return str(value)
+    if isinstance(mapping := fields_of(value) or value, Mapping):
+        return {str(key): _limit(part, levels_left - 1) for key, part in mapping.items()}
+    if isinstance(value, list | tuple | set):
+        return [_limit(part, levels_left - 1) for part in value]
+    return _content_of(value, levels_left) or str(value)
 
 
 def _encode_mapping(
@@ -221,7 +256,7 @@ def restore(changed: Any, sent: Any, original: Any, *, is_output: bool) -> Any:
     """``changed`` with the objects of ``original`` wherever it equals ``sent``, which is the JSON of ``original``.
 
     An edited argument gets the type that it had; raises BadPayload if it cannot. A part of an output that review has
-    changed is plain JSON, or bytes if it was.
+    changed keeps its class if that can show exactly the reviewed fields, and is plain JSON otherwise.
     """
     if json.dumps(changed) == json.dumps(sent):
         return original.value if isinstance(original, Described) else original
@@ -233,13 +268,23 @@ def restore(changed: Any, sent: Any, original: Any, *, is_output: bool) -> Any:
     mapping = original if isinstance(original, Mapping) else fields
     if mapping is not None and isinstance(changed, dict):
         own = dict(zip(sent, mapping.items(), strict=True))
-        return dict(
+        restored = dict(
             (own[key][0], restore(part, sent[key], own[key][1], is_output=is_output)) if key in own else (key, part)
             for key, part in changed.items()
         )
+        return restored if fields is None else rebuild_object(type(original), restored, lambda rebuilt: rebuilt)
     if type(original) in (list, tuple) and isinstance(changed, list) and len(changed) == len(sent):
         parts = zip(changed, sent, original, strict=True)
         return type(original)(restore(*part, is_output=is_output) for part in parts)
     if is_output and not (isinstance(original, bytes) and isinstance(changed, str)):
         return changed
     return decode(changed, encode_arguments(original)[1])
+
+
+def rebuild_object(kind: Any, fields: Any, describe: Callable[[Any], Any]) -> Any:
+    """A model or data class from its reviewed ``fields``, if it then shows exactly these; else the fields."""
+    with suppress(Exception):  # the class's own code runs
+        rebuilt = kind.model_validate(fields, by_name=True) if hasattr(kind, "model_validate") else kind(**fields)
+        if to_json(describe(rebuilt)) == to_json(fields):
+            return rebuilt
+    return fields

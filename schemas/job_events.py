@@ -61,7 +61,7 @@ Classes = Annotated[list[str], "kinds of sensitive data found in the output, sor
 Code = Annotated[str, "why, one word for machines"]
 Detail = Annotated[str, "more, for people; never payload or output"]
 Interrupted = Annotated[bool, "whether the call was cancelled, refused or deferred: no success, and no failure either"]
-MarkContexts = Annotated[list[int], "short hashes of the words before the redaction marks of the redacted output"]
+MarkContexts = Annotated[list[int], "short hashes of the text around redaction marks; negative if not made by review"]
 ReviewRule = Annotated[str, "the output review rule that determined it"]
 
 

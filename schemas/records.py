@@ -262,4 +262,4 @@ class DoorReview(msgspec.Struct, kw_only=True):
     redacted_details: Annotated[list[RedactionDetail] | None, "of the redacted output; null if there is none"] = None
     classes: Annotated[list[str], "kinds of sensitive data found in the output, sorted"] = []
     reason: Annotated[str, "why, without content of the output"] = ""
-    mark_contexts: Annotated[list[int], "short hashes of the words before the redaction marks"] = []
+    mark_contexts: Annotated[list[int], "short hashes of the text around redaction marks"] = []

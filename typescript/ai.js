@@ -33,17 +33,21 @@ const originals = new WeakMap();
 (globalThis.AI_SDK_TELEMETRY_INTEGRATIONS ??= []).push({
   onStart({ tools }) {
     const outer = delegation.getStore();
-    for (const [name, tool] of Object.entries((outer && tools) || {})) {
-      if (originals.has(tool.execute) || !(tool.execute || isProviders(tool))) continue;
-      const original = tool.execute?.bind(tool);
-      const execute = (input, call) => (delegation.getStore()?.gate(name, original) ?? original)(input, call);
-      originals.set(execute, original);
-      const gatedTool = { execute, ...withoutBrokenMedia(tool) };
-      const isGated = Object.entries(gatedTool).every(([key, value]) => original && Reflect.set(tool, key, value));
-      if (!isGated && !(original && Reflect.set(tools, name, { ...tool, ...gatedTool }))) outer.escaped(name);
-    }
+    for (const name of Object.keys((outer && tools) || {})) gateInPlace(tools, name) || outer.escaped(name);
   },
 });
+
+// Whether the tool now passes the gate whenever it runs inside a gated tool, or needs none.
+function gateInPlace(tools, name) {
+  const tool = tools[name];
+  if (originals.has(tool.execute) || !tool.execute) return !!tool.execute || !isProviders(tool);
+  const original = tool.execute.bind(tool);
+  const execute = (input, call) => (delegation.getStore()?.gate(name, original) ?? original)(input, call);
+  originals.set(execute, original);
+  const changes = { execute, ...withoutBrokenMedia(tool) };
+  const isChanged = Object.entries(changes).every(([key, value]) => Reflect.set(tool, key, value));
+  return isChanged || Reflect.set(tools, name, { ...tool, ...changes });
+}
 
 export function gated(group, tools, options = {}) {
   const { runId, topics = {}, ungated = [], enforces = {}, waitSec = Infinity, signal } = options;
@@ -105,9 +109,9 @@ export function gated(group, tools, options = {}) {
 
   // A sub-agent begins anew in each run of its tool, so its calls have a `nestedId` that is new each time.
   function gate(name, execute, nestedId) {
-    return async (input, call) => {
+    return async (input, call = {}) => {
       // Some providers number the calls of each answer from 0, so their id alone is not enough.
-      const firstId = (await prefixOf(name)) + (await digest(nestedId ?? call.toolCallId, call.messages.length, input));
+      const firstId = (await prefixOf(name)) + (await digest(nestedId ?? call.toolCallId, call.messages?.length, input));
       async function ask(run, more) {
         for (let number = 1; ; number++) {
           const jobId = number > 1 ? `${firstId}.${number}` : firstId;
@@ -121,6 +125,7 @@ export function gated(group, tools, options = {}) {
   }
 
   function wrap([name, tool]) {
+    if (tool.execute) gateInPlace(tools, name); // for a tool that calls another one's `execute` itself
     const original = functionOf(name);
     if (!names.includes(name) && !original) return [name, tool];
     if (isProviders(tool) && !original) {

@@ -38,12 +38,27 @@ export function toJson(value, types = [], path = []) {
   if (value instanceof Date || value instanceof URL) return typed(value.constructor.name, value.toJSON());
   if (value.toJSON) return typed("opaque", toJson(value.toJSON(), [], path));
   if (Array.isArray(value)) return Array.from(value, part);
-  if (value instanceof Set) return typed("Set", Array.from(value, part));
-  const isMap = value instanceof Map;
+  if (value instanceof Set && !Object.keys(value).length) return typed("Set", Array.from(value, part));
+  const isMap = value instanceof Map && !Object.keys(value).length;
   if (isMap && [...value.keys()].some((key) => typeof key !== "string")) return typed("Map", Array.from(value, part));
-  const entries = (isMap ? [...value] : Object.entries(value)).filter(([, each]) => each !== undefined);
+  const entries = (isMap ? [...value] : readable(value)).filter(([, each]) => each !== undefined);
   const json = Object.fromEntries(entries.map(([key, each]) => [key, part(each, key)]));
   return isMap ? typed("Map", json) : json;
+}
+
+// All that a function such as `toModelOutput` can read of an object: also hidden properties, getters and entries.
+function readable(value) {
+  const names = Object.getOwnPropertyNames(value);
+  for (let at = Object.getPrototypeOf(value); at && at !== Object.prototype; at = Object.getPrototypeOf(at)) {
+    names.push(...Object.entries(Object.getOwnPropertyDescriptors(at)).flatMap(([name, { get }]) => (get ? [name] : [])));
+  }
+  const read = (name) => {
+    try {
+      return value[name];
+    } catch {} // nobody else can read it either
+  };
+  const entries = value instanceof Map || value instanceof Set ? [["entries", [...value]]] : [];
+  return [...names.map((name) => [name, read(name)]), ...entries];
 }
 
 // Make a value again from its JSON and the types of its parts, inner ones first. Throws if that cannot be done.

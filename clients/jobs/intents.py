@@ -76,7 +76,7 @@ def build_intent(
     content = json_bytes(payload)
     if len(content) + SALT_BYTES > payload_bytes_max:
         text = f"the payload has {len(content) + SALT_BYTES} bytes, more than `payload_bytes_max` ({payload_bytes_max})"
-        raise RecordTooLarge(f"{text}; store large data elsewhere and submit a link to it")
+        raise RecordTooLarge(f"{text}; send it in several smaller calls, or store it elsewhere and submit a link")
     case = None if context is None else json_bytes(context)
     if case is not None and len(case) > CONTEXT_BYTES_MAX:
         raise RecordTooLarge(

@@ -173,5 +173,12 @@ detectors:
     validator: in_query
     keywords: ['key=', 'sig=', 'signature=', 'code=', 'auth=', 'ticket=', 'session=', 'sessionid=', 'sid=', 'jwt=', 'appid=']
     pattern: '(?i)[?&#;](?:key|sig|(?:x-amz-|x-goog-)?signature|code|auth|ticket|j?session(?:id)?|sid|jwt|appid)=([\w%+/.~-]{16,}=*)'
+  # Files that have no sign between name and value: .netrc, a Dockerfile, redis.conf, .pgpass.
+  - {id: netrc_password, class: credential, confidence: medium, validator: password, keywords: [login],
+    pattern: '(?:machine +\S+|default)(?:[ \t]+|\r?\n[ \t]*(?:[\w./:-]*[0-9]+[\t:→]|\+)?[ \t]*)login +\S+(?:[ \t]+|\r?\n[ \t]*(?:[\w./:-]*[0-9]+[\t:→]|\+)?[ \t]*)password[ \t]+([^\s\x00\x01"]{4,})'}
+  - {id: password_after_space, class: credential, confidence: medium, validator: password_in_text, keywords: ['env ', requirepass, masterauth],
+    pattern: '(?:\bENV [A-Z0-9_]*(?:PASSWORD|PASS|SECRET|TOKEN|API_KEY)|\brequirepass|\bmasterauth) +"?([^\s\x00\x01"]{7,})'}
+  - {id: pgpass_password, class: credential, confidence: medium, validator: password_in_text, keywords: [':5432:', ':6432:'],
+    pattern: '[\w*]:[56]432:[\w*.-]+:[\w*.@-]+:([^\s\x00\x01"]{7,})'}
   - {id: token_as_user, class: credential, confidence: medium, validator: in_query, keywords: ['://'], pattern: 'https?://([\w-]{20,})@'}
   - {id: telegram_address, class: credential, confidence: high, keywords: [/bot], pattern: '/bot([0-9]{6,12}:[\w-]{30,})'}

@@ -16,6 +16,8 @@ from sluicegate.policies.output.scan import CREDENTIAL, scan
 UNKNOWN: Final = "application/octet-stream"
 UNKNOWN_BYTES_MIN: Final = 16_384
 """Shorter content of no known type may be a key. It stays in the document, where review looks at it."""
+UNKNOWN_LETTERS_MIN: Final = 48
+"""With fewer different letters, a long text such as hex is base64 only by chance."""
 SUMMARY: Final = re.compile(r"\[([a-z]+/[\w.+-]+), \d+ bytes, sha256 [0-9a-f]{64}\]")
 _SIGNATURES: Final = {
     "image/png": rb"\x89PNG\r\n\x1a\n",
@@ -65,6 +67,8 @@ def summarize_binary(text: str, detectors: Detectors) -> str | None:
     start = _START.match(text)
     media_type = start and media_type_of(text)
     if start is None or (media_type is None and len(text) < UNKNOWN_BYTES_MIN * 4 // 3):
+        return None
+    if media_type is None and start.start(1) == 0 and len(set(text[:4_096])) < UNKNOWN_LETTERS_MIN:
         return None
     try:
         content = base64.b64decode(text[start.start(1) :], validate=True)

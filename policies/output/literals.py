@@ -50,6 +50,8 @@ _PROGRAM: Final = re2.compile(
 _JOINED_STRINGS: Final = re.compile(rb"\s*[+,;)\]}.%].*[+,(:=.\[]\s*|[,;)\]}]+(?:\s.*|\\n.*)?", re.DOTALL)
 _TEST_RESULT: Final = re.compile(rb"(?:(?<![\w.-])PASS|[a-z] pass): [`\"]?\Z")
 _LOOKUP: Final = re.compile(rb"(?i)get|find|load|fetch|read|delete|remove|has")
+_REFLECTION: Final = re.compile(rb"\b(?:has|get|del)attr\([\w.]+, [\"']\Z")
+_QUALIFIED_CLASS: Final = re.compile(rb"(?:[a-z_]+[0-9]?\.)+(?:[A-Z][a-z]{2,})+")
 _CLASS_NAME: Final = re.compile(rb"(?:[A-Z]+[a-z]{2,}[0-9]?){2,}")
 _NAME_IN_QUOTES: Final = re.compile(rb"[A-Z]+(?:_[A-Z0-9]+)+|[A-Za-z_-]+(?:[.:/][A-Za-z_-]*)+|[-_]+[A-Za-z_-]+=?")
 
@@ -78,10 +80,8 @@ def is_literal(text: bytes, start: int, end: int) -> bool:
         return False  # an empty setting, and the next one
     if sign.endswith(b"(`"):
         return is_random(value)  # a remark in prose
-    is_looked_up_by = sign.startswith(b"(") and _LOOKUP.match(name.rpartition(b".")[2]) and b":" not in value
-    is_export = sign.strip(b" \n\"'") == b"," and _CLASS_NAME.fullmatch(name) and _CLASS_NAME.fullmatch(value)
-    if (is_looked_up_by or is_export) and not is_random(value):
-        return False  # `get_password("mail1")`; `["TokenAuth", "OAuth2Client"]`
+    if _is_name_in_quotes(before, name, sign, value):
+        return False
     if sign.endswith(QUOTES) or sign.strip() in (b">", b'">'):
         return is_random(value) or not (_JOINED_STRINGS.fullmatch(value) or _repeats_name(name, value))
     if sign.strip() in (b",", b"(", b"::") and (value.isalpha() or not is_random(value)):
@@ -89,6 +89,15 @@ def is_literal(text: bytes, start: int, end: int) -> bool:
     # `DB_PASS=x`, `;Password=x`, `?token=x` and `--password=x` have no quotes, also inside a program.
     setting = sign == b"=" and (name.isupper() or lead in (b";", b"?", b"&") or name.startswith(b"-"))
     return _is_bare_literal(text, start, sign, setting)
+
+
+def _is_name_in_quotes(before: bytes, name: bytes, sign: bytes, value: bytes) -> bool:
+    """An attribute, a type, what a secret is looked up by (`get_password("mail1")`), or the next of some exports."""
+    if _REFLECTION.search(before) or (sign.strip() == b": '" and _QUALIFIED_CLASS.fullmatch(value)):
+        return True
+    is_looked_up_by = sign.startswith(b"(") and _LOOKUP.match(name.rpartition(b".")[2]) and b":" not in value
+    is_export = sign.strip(b" \n\"'") == b"," and _CLASS_NAME.fullmatch(name) and _CLASS_NAME.fullmatch(value)
+    return bool(is_looked_up_by or is_export) and not is_random(value)
 
 
 def _repeats_name(name: bytes, value: bytes) -> bool:

@@ -1,45 +1,82 @@
 """Tell a redaction mark that review has made from the same letters in somebody's own text. Pure.
 
-A mark is known by its *context*: the word before it, such as `password` in `DB_PASSWORD=[REDACTED]`. A context is
-stored as a hash that is too short to give the word away.
+A mark is known by its *contexts*: short hashes of its own line, of the words beside it and of the lines around it. An
+edit changes some of them and leaves others. A mark that an output had by itself gives its line as a negative number.
 """
 
 from __future__ import annotations
 
 import re
 import zlib
-from collections import Counter
 from collections.abc import Callable, Collection, Iterator
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
+from sluicegate.policies.output.naming import mentions_secret
 from sluicegate.policies.output.redaction import REDACTED
 from sluicegate.policies.parsing.places import strings_in
 
-CONTEXTS_MAX: Final = 256
-HASH_BITS: Final = 20
-NEAR_CHARS: Final = 100
-UNNAMED: Final = -1
-"""The context of a mark with no word before it, as in a file with only a key. It can be written back anywhere."""
-_GENERAL_KEYS: Final = frozenset(("", "content", "data", "output", "result", "stdout", "text", "value"))
+CONTEXTS_MAX: Final = 1_024
+HASH_BITS: Final = 24
+NEAR_CHARS: Final = 400
+NEAR_WORDS: Final = 3
+NEAR_LINES: Final = 3
+_ALONE: Final = "mark alone"
+"""The context of a mark with no words before it, as in a file with only a key. It fits under any name of a secret."""
+_GENERAL_WORDS: Final = frozenset(
+    "redacted content data output result stdout text value the and for with was are this that from".split()
+)
 _WORD: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|[^\W\d_]+")
 
 
-def new_contexts(original: Any, redacted: Any) -> tuple[int, ...]:
-    """The contexts of the marks that review has added to a parsed document; at most `CONTEXTS_MAX`."""
-    return tuple(Counter(_contexts(redacted)) - Counter(_contexts(original)))[:CONTEXTS_MAX]
+class _Mark(NamedTuple):
+    """The hash of a mark's line, those of what is near it, and whether a word before it names a secret."""
+
+    line: int
+    near: list[int]
+    has_secret_name: bool
+
+
+def list_contexts(original: Any, redacted: Any) -> tuple[int, ...]:
+    """What the gate remembers of the marks in a parsed output and its redacted form; at most `CONTEXTS_MAX`."""
+    own = [mark.line for mark in _find_marks(original)]
+    added = [] if redacted is original else list(_find_marks(redacted))
+    for line in set(own):  # a line that has the same words as one of ours counts as ours
+        if own.count(line) >= sum(mark.line == line for mark in added):
+            added = [mark for mark in added if mark.line != line]
+    contexts = [context for mark in added for context in (mark.line, *mark.near)]
+    return tuple(dict.fromkeys([*contexts, *(-line for line in own)]))[:CONTEXTS_MAX]
 
 
 def has_mark(payload: Any, known_contexts: Callable[[], Collection[int]]) -> bool:
     """Whether a payload has a mark in a known context. They are asked for only if it has any mark."""
-    contexts = set(_contexts(payload))
-    return bool(contexts) and not contexts.union([UNNAMED]).isdisjoint(known_contexts())
+    marks = list(_find_marks(payload))
+    known = set(known_contexts() if marks else ())
+
+    def is_near_ours(mark: _Mark) -> bool:
+        return not known.isdisjoint(mark.near) or (mark.has_secret_name and _hash(_ALONE) in known)
+
+    return any(mark.line in known or (-mark.line not in known and is_near_ours(mark)) for mark in marks)
 
 
-def _contexts(document: Any) -> Iterator[int]:
-    for place, text in strings_in(document):
-        for mark in re.finditer(re.escape(REDACTED), text) if REDACTED in text else ():
-            words = _WORD.findall(text[max(0, mark.start() - NEAR_CHARS) : mark.start()])
-            key = next((step for step in reversed(place) if isinstance(step, str)), "")
-            if not words and key not in _GENERAL_KEYS:
-                words = _WORD.findall(key)
-            yield zlib.crc32(words[-1].lower().encode()) % 2**HASH_BITS if words else UNNAMED
+def _hash(text: str) -> int:
+    return zlib.crc32(text.encode()) % 2**HASH_BITS + 1
+
+
+def _words(text: str) -> list[str]:
+    """Without numbers and signs, so that line numbers and quotes make no difference."""
+    return [word for word in map(str.lower, _WORD.findall(text)) if len(word) > 1 and word not in _GENERAL_WORDS]
+
+
+def _find_marks(document: Any) -> Iterator[_Mark]:
+    """The first `CONTEXTS_MAX` of them."""
+    found = ((place, mark) for place, text in strings_in(document) for mark in re.finditer(re.escape(REDACTED), text))
+    for _, (place, mark) in zip(range(CONTEXTS_MAX), found, strict=False):
+        *above, before = map(_words, mark.string[max(0, mark.start() - NEAR_CHARS) : mark.start()].split("\n"))
+        after, *below = map(_words, mark.string[mark.end() : mark.end() + NEAR_CHARS].split("\n"))
+        above, below = [line for line in above if line][-NEAR_LINES:], [line for line in below if line][:NEAR_LINES]
+        key = next((step for step in reversed(place) if isinstance(step, str)), "")
+        name = before or (above[-1] if above else _words(key))
+        lines = ["line " + " ".join(line) for line in (*above, *below)]
+        near = [*(name[-NEAR_WORDS:] or [_ALONE]), *after[:1], *lines]
+        own_line = " ".join([*name, REDACTED, *after])
+        yield _Mark(_hash(own_line), [*map(_hash, near)], mentions_secret(" ".join(name[-NEAR_WORDS:])))

@@ -77,7 +77,9 @@ _NOT_INHERITING: Final = _ABOUT | frozenset(
 
 HINT: Final = "|".join(sorted(_MENTIONS | {"mot.de.passe", "securevalue"}))
 """A pattern that every name of a secret contains."""
-NAME_FIELDS: Final = tuple("name key header field variable env label parameterkey parametername optionname".split())
+NAME_FIELDS: Final = tuple(
+    "name key header field variable env label parameterkey parametername optionname option_name".split()
+)
 VALUE_FIELDS: Final = tuple("value values val content default defaultvalue currentvalue parametervalue".split())
 MARK_FIELDS: Final = tuple("sensitive secret secured masked concealed confidential noecho".split())
 """Fields that mark the value beside them when they are true, also after `is`: Terraform, Azure, GitLab, Bitbucket."""

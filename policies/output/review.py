@@ -13,7 +13,7 @@ import msgspec
 
 from sluicegate.policies.documents.output import FOREIGN_TENANT, AudienceWord
 from sluicegate.policies.output.binary import media_type_of
-from sluicegate.policies.output.marks import new_contexts
+from sluicegate.policies.output.marks import list_contexts
 from sluicegate.policies.output.policy import CompiledRule, OutputPolicy
 from sluicegate.policies.output.redaction import HELD, REDACTED, REMOVED, REPLACED, Span, Working
 from sluicegate.policies.output.scan import Finding, scan
@@ -49,7 +49,7 @@ class Review(msgspec.Struct, frozen=True):
     ``document`` is the JSON that may be returned: the original bytes for ALLOW, None for QUARANTINE. ``redacted`` is
     the document that a person may release after a quarantine, with ``redacted_details``; None when no clean document
     could be made. ``classes`` lists all findings, including allowed ones. ``reason`` has no content of the output.
-    ``mark_contexts`` are those of the marks in the redacted document; see `marks`. In observe mode the decision is
+    ``mark_contexts`` say which marks in the document are ours; see `marks`. In observe mode the decision is
     ALLOW, and ``observed`` is the review that would have applied.
     """
 
@@ -159,7 +159,8 @@ class _Reviewing:
         else:
             raise _Held(NOT_CLEAN)
         if working is None:
-            return self._outcome((), self.content)
+            contexts = list_contexts(original, original) if REDACTED.encode() in self.content else ()
+            return msgspec.structs.replace(self._outcome((), self.content), mark_contexts=contexts)
         written = working.written()
         # A removed list entry was scanned as an empty one. Scan the document once more as it will be returned.
         again = self._parsed(written)
@@ -167,7 +168,7 @@ class _Reviewing:
         if walked.removals or self._acting(again, walked.foreign):
             raise _Held(NOT_CLEAN)
         outcome = self._outcome(self._in_order(original), written)
-        return msgspec.structs.replace(outcome, mark_contexts=new_contexts(original, again))
+        return msgspec.structs.replace(outcome, mark_contexts=list_contexts(original, again))
 
     def _parsed(self, content: bytes) -> Any:
         limits = self.rule.limits

@@ -41,7 +41,7 @@ _SHORT_WORDS: Final = frozenset(
 _TOKEN: Final = re.compile(rb"[\w+/.~=-]+")
 _ALPHABET: Final = b"abcdefghijklmnopqrstuvwxyz"
 _EXAMPLE_LOGIN: Final = re.compile(
-    rb"(?i)user(?:name)?:pass(?:word)?@|\w*:+(?:password|pass|pwd|secret)@"
+    rb"(?i)username:password@|user:pass@|\w*:+(?:password|pass|pwd|secret)@"
     rb"(?:localhost|127\.0\.0\.1|host|hostname(?:\.com)?)(?![\w.-])"
 )
 """How manuals show the form of an address. At a real host, `admin:password` may be true."""
@@ -52,7 +52,7 @@ NO_SECRET: Final = frozenset(
     b"none null nil true false required optional changed expired hidden masked invalid missing unknown empty unset "
     b"reset disabled enabled string password passwd secret token bearer basic digest default active inactive revoked "
     b"rotated valid incorrect wrong forgotten protected encrypted sealed private public admin internal yes no and is "
-    b"was has will must for the with not are".split()
+    b"was has will must for the with not are passed passwort kennwort senha wachtwoord".split()
 )
 
 

@@ -119,14 +119,14 @@ class Actions:
         target = _first(fitting, "target")
         pool = _first(fitting, "runs_in") or DEFAULT_POOL
         tags = {tag for entry in fitting for tag in entry.risk_tags}
-        failures_count = _first(fitting, "failures_count")
+        failures_count, is_observed = _first(fitting, "failures_count"), self._are_observed(topic)
         only_reads = "read" in tags and tags.isdisjoint(("write", "delete", "destructive"))
         return Action(
             risk_tags=tuple(sorted(tags)),
-            failures_count=not only_reads if failures_count is None else failures_count,
+            failures_count=not (only_reads or is_observed) if failures_count is None else failures_count,
             only_reads=only_reads,
             tool_definition=_first(fitting, "tool_definition"),
-            is_observed=self._are_observed(topic),
+            is_observed=is_observed,
             observed_fields=self._observed_fields(topic, fitting),
             pool=pool,
             retry_safe=_first(fitting, "retry") == "safe",

@@ -196,7 +196,9 @@ def remember_marks(past: Past, contexts: Iterable[int]) -> None:
     """Remember the redaction marks of a result, so that the agent does not write them back."""
     until_ms = past.at_ms + MARKS_REMEMBERED_MS
     if given := dict.fromkeys(contexts, until_ms):
-        latest = sorted((past.mark_contexts() | given).items(), key=lambda pair: (pair[1], pair[0]))[-CONTEXTS_MAX:]
+        # Our own marks stay longest: an output full of the same letters must not push them out.
+        remembered = (past.mark_contexts() | given).items()
+        latest = sorted(remembered, key=lambda pair: (pair[0] > 0, pair[1], pair[0]))[-2 * CONTEXTS_MAX :]
         is_new = past.memory.get(MARKS, Marks) is None
         past.memory.keep(MARKS, Marks(dict(latest), until_ms), queue=MARKS, new=is_new)
 

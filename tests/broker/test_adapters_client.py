@@ -120,7 +120,7 @@ def test_no_proxy_gets_the_token_of_a_local_door(site: Site, monkeypatch: pytest
 def test_any_output_is_reported_as_a_job_that_ran(door: Door, output: Callable[[Any], Any], read: str) -> None:
     """A failure would invite a second try."""
     status = door.call(READ, {}, output)
-    assert (status.ok, read in status.text) == (True, True), status
+    assert (status.state, read in status.text, status.ok) == ("succeeded", True, "cannot" not in read), status
 
 
 @pytest.mark.parametrize(

@@ -154,8 +154,9 @@ def test_a_tool_that_a_tool_invokes_is_gated(site: Site) -> None:
     assert ([name for name, _ in chat.ran], [each is value for each in got]) == (["outer", "look", "look"], [True] * 2)
 
 
-def test_a_sub_agent_in_another_thread_is_gated_through_its_config(site: Site) -> None:
-    """A plain thread has no context variables."""
+@pytest.mark.parametrize("passes_config", [True, False])
+def test_a_sub_agent_in_another_thread_is_gated(site: Site, passes_config: bool) -> None:
+    """Python gives a plain thread no context variables."""
     chat = Chat(site)
     inner = make_agent(chat.make_tool("wipe"))
 
@@ -163,7 +164,8 @@ def test_a_sub_agent_in_another_thread_is_gated_through_its_config(site: Site) -
     def task(amount: int, runtime: ToolRuntime) -> Any:
         """Delegate."""
         with ThreadPoolExecutor() as pool:
-            return pool.submit(inner.invoke, {"messages": "go"}, runtime.config).result()["messages"][-1].text
+            config = runtime.config if passes_config else None
+            return pool.submit(inner.invoke, {"messages": "go"}, config).result()["messages"][-1].text
 
     assert (chat.build(task).go(), chat.ran) == (MESSAGES["denied"], [])
 

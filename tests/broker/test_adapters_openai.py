@@ -26,6 +26,7 @@ from agents import (
     tool_namespace,
 )
 from agents.mcp import MCPServer
+from agents.tool_context import ToolContext
 from agents.tracing import get_trace_provider, set_trace_provider
 from agents.tracing.provider import DefaultTraceProvider
 from fixtures_door import REDACTED, Site
@@ -315,3 +316,19 @@ def test_streams_hooks_traces_and_sessions_get_only_reviewed_text(gate: Sluicega
     finally:
         set_trace_provider(before)
     assert [name for name, items in seen.items() if REDACTED in str(items) or "card " not in str(items)] == []
+
+
+@pytest.mark.parametrize("way", ["invoke", "executor"])
+def test_a_tool_that_a_tool_invokes_or_runs_in_a_thread_is_gated(gate: Sluicegate, way: str) -> None:
+    """The allowed one runs each time, and the denied one never."""
+    ran: list[str] = []
+    tools = [function_tool(lambda: ran.append("read"), name_override="read")] * 2
+    tools.append(function_tool(lambda: ran.append("delete"), name_override="delete"))
+
+    async def outer(context: ToolContext[Any]) -> Any:
+        if way == "invoke":
+            return [await tool.on_invoke_tool(context, "{}") for tool in tools][-1]
+        loop = asyncio.get_running_loop()
+        return [await loop.run_in_executor(None, run, make_agent(tool)) for tool in tools][-1].final_output
+
+    assert (run(gate.gated(make_agent(outer, "list"))).final_output, ran) == (DENIED, ["read", "read"])

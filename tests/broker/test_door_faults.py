@@ -22,6 +22,7 @@ from waiting import until
 from sluicegate.cli.operate.tokens import door_socket
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.settings import Settings
+from sluicegate.web.door.callers import BODY_BYTES_MAX
 
 READ = {"topic": "job.order.read", "payload": {"id": "o-1"}}
 
@@ -47,13 +48,14 @@ def head(line: str, token: str, more: str = "") -> str:
         ({**READ, "confidence": "high"}, 422, "`confidence`"),
         ({**READ, "job_id": "a/b"}, 422, "`job_id`"),
         ({**READ, "payload": {"id": "x" * 300_000}}, 413, "link"),
-        ({**READ, "context": "x" * 2_100_000}, 413, "link"),
+        ({**READ, "context": "x" * 2_100_000}, 413, "shorter"),
+        ({**READ, "context": "x" * BODY_BYTES_MAX}, 413, "link"),
         ({}, 422, "`topic`"),
         ([], 422, "JSON object"),
         (b"topic=job.order.read", 400, "not JSON"),
         (b'{"topic": "job.order.read", "topic": "job.order.delete"}', 400, "occurs twice"),
-        (b'{"topic": "job.order.list", "payload": NaN}', 400, "NaN"),
-        (b'{"topic": "job.order.list", "payload": "\\ud800"}', 400, "surrogate"),
+        (b'{"topic": "job.worker.list", "payload": {"a": [NaN]}}', 400, "`$.a[0]`"),
+        (b'{"topic": "job.worker.list", "payload": "\\ud800"}', 400, "surrogate"),
         (b"[" * 500, 400, "nested"),
     ],
     ids=lambda value: str(value)[:30],

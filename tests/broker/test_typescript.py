@@ -96,10 +96,10 @@ def test_what_is_denied_does_not_run(chat: Chat) -> None:
 
 
 def test_the_model_reads_only_what_review_lets_out(chat: Chat) -> None:
-    """Of an output, an exception and a stream."""
-    calls = [("read", {"effect": effect, "text": REDACTED}) for effect in ("echo", "fail", "stream")]
+    """Of an output, an exception, a stream, and a getter."""
+    calls = [("read", {"effect": effect, "text": REDACTED}) for effect in ("echo", "fail", "stream", "hidden")]
     *redacted, held = chat.run(*calls, ("read", {"text": HELD}), waitSec=0)
-    assert ["REDACTED" in str(each) and REDACTED not in str(each) for each in redacted] == [True] * 3
+    assert ["REDACTED" in str(each) and REDACTED not in str(each) for each in redacted] == [True] * 4
     assert held.startswith(MESSAGES["output_held"])
 
 
@@ -110,7 +110,7 @@ def test_any_output_is_reported(chat: Chat) -> None:
     assert circle.startswith("This call has run, but its output cannot be reviewed: `$.input.input")
 
 
-@pytest.mark.parametrize("options", [{}, {"streams": True}, {"streams": True, "ungated": ["list"]}])
+@pytest.mark.parametrize("options", [{}, {"direct": True}, {"streams": True}, {"streams": True, "ungated": ["list"]}])
 def test_the_tools_of_a_sub_agent_are_gated(chat: Chat, options: dict[str, Any]) -> None:
     """Also behind an ungated tool. A tool that both agents have runs once a call, and elsewhere as before."""
     with chat.node("delegation.js", json.dumps({"runId": chat.id, **options})) as process:

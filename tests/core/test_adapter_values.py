@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import io
 import json
+import sqlite3
 from collections import deque
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from pathlib import Path
+from threading import Thread
 from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -18,6 +23,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import BaseModel, SecretStr
 
+from sluicegate.adapters.threads import make_inherited_variable
 from sluicegate.adapters.values import decode, encode_arguments, restore, to_json
 from sluicegate.clients.jobs.strict_json import json_bytes
 from sluicegate.schemas.errors import BadPayload
@@ -118,3 +124,38 @@ def test_no_value_turns_an_output_into_a_text() -> None:
 def test_a_worker_gets_keys_in_their_order() -> None:
     """A sort or an index of a database depends on it."""
     assert json_bytes({"year": -1, "name": 1}) == b'{"year":-1,"name":1}'
+
+
+def test_review_sees_what_a_caller_can_read_of_any_object() -> None:
+    """A row of a database, attributes, also in a circle, and a buffer. Their texts show none of it."""
+
+    class Account:
+        def __init__(self) -> None:
+            self.token, self.owner = "the secret", self
+
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.row_factory = sqlite3.Row
+        row = database.execute("SELECT 'the secret' AS token").fetchone()
+    described = to_json([row, Account(), io.BytesIO(b"the secret")])
+    assert [described[0]["token"], described[1]["token"], described[2]] == ["the secret"] * 3
+
+
+def test_a_redacted_output_keeps_its_class() -> None:
+    """Unless the class would bring a removed field back."""
+    line = Line(Decimal("1.50"), "key 123")
+    sent = to_json(line)
+    assert restore(sent | {"internal_notes": "key"}, sent, line, is_output=True) == Line(Decimal("1.50"), "key")
+
+
+def test_only_the_threads_of_a_tool_inherit_its_gate() -> None:
+    """A pool's worker that starts for it does not keep the gate for later tasks."""
+    variable, seen = make_inherited_variable("test"), []
+    thread = Thread(target=lambda: seen.append(variable.get()))
+    with ThreadPoolExecutor(1) as pool:
+        token = variable.set("gate")
+        thread.start()
+        thread.join()
+        seen.append(pool.submit(variable.get).result())
+        variable.reset(token)
+        seen.append(pool.submit(variable.get).result())
+    assert seen == ["gate", "gate", None]

@@ -268,3 +268,12 @@ def test_hooks_pass_the_added_tool_and_hold_a_name_that_lost_its_letters() -> No
     seen = [f"mcp__files__{name}" for name in (f"{RESULT_TOOL}_0a1b2c", "__")]
     topics = [ToolUse(tool_name=name, tool_use_id="a", tool_input={}).topic[4:] for name in seen]
     assert decisions(texts, *topics, f"files.{topic_word('查询')}") == ["ALLOW", HOLD, "ALLOW"]
+
+
+def test_failures_of_drafted_reads_and_tests_do_not_count(place: Place) -> None:
+    """Also without hints. While the draft observes, no failure does."""
+    names = "read_file get_user fetch run_tests execute_python send_mail get_and_update delete_list".split()
+    texts = drafted(*[{"name": name} for name in names])
+    for files, expected in (texts, []), (texts | enforced(texts, []), names[5:]):
+        policy = compile_bundle(parse_bundle(files))
+        assert [name for name in names if policy.action(f"job.files.{name}").failures_count] == expected

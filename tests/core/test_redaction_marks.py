@@ -39,11 +39,17 @@ def write(world: World, payload: Any, topic: str = "job.write", agent: str = "de
         (ENV, {"command": "cat > app.yaml <<EOF\ndbPassword: '[REDACTED]'\nEOF"}),
         (ENV, {"edits": [{"new": {"db_password": "[REDACTED]"}}]}),
         ({"user": "a", "password": "Tr4mway-Depot9"}, {"content": '{"user": "b", "password": "[REDACTED]"}'}),
-        ({"stdout": f"{KEY}\n"}, {"content": "ID=[REDACTED]"}),
+        ({"stdout": f"{KEY}\n"}, {"content": "API_TOKEN=[REDACTED]"}),
+        ({"stdout": f"{KEY}\n"}, {"content": "[REDACTED]\n"}),
+        (f"names:\n- alpha\n- {KEY}\n", {"content": "names:\n- alpha\n- beta\n- [REDACTED]\n"}),
+        (f"# deploy\n{KEY}\n", {"content": "# deploy, rotated yearly\n[REDACTED]\n"}),
+        ("postgres://ann:Tr4mway-Depot9@db/shop", {"content": "postgresql+psycopg://[REDACTED]@db/shop"}),
+        (f"STRIPE_SECRET={KEY}", {"content": "STRIPE_SECRET_LIVE=[REDACTED]"}),
+        (f"{ENV}DB_PASSWORD=[REDACTED]", {"content": "DB_PASSWORD=[REDACTED]"}),
     ],
 )
 def test_a_mark_is_not_written_back(output: Any, payload: Any) -> None:
-    """In the same file, in another format, as a field, and from an output that was nothing but the key."""
+    """In the same file, in another format, as a field, from an output that was only the key, and after edits nearby."""
     world = World(policy_files(**RULES))
     assert write(world, payload) != "redaction-mark"
     read(world, output)
@@ -60,6 +66,15 @@ def test_the_same_letters_pass_where_they_are_not_our_mark() -> None:
     assert ("redaction-mark" in others, write(world, written)) == (False, "redaction-mark")
     world.log.advance(7 * 86_400_000)
     assert write(world, written) != "redaction-mark"
+
+
+def test_a_file_with_the_same_letters_can_be_edited_after_any_redaction() -> None:
+    """Also where it speaks of passwords, and after a key that had no name."""
+    world, guide = World(policy_files(**RULES)), "A password becomes [REDACTED] in the log.\n"
+    for output in (ENV, KEY, guide):
+        read(world, output)
+    texts = f"# Guide\n{guide}", 'MASK = "[REDACTED]"'
+    assert "redaction-mark" not in [write(world, {"content": text}) for text in texts]
 
 
 def test_such_a_denial_verifies_after_an_erasure(tmp_path: Path) -> None:

@@ -28,6 +28,10 @@ HONEST: Final = (
     "handler := s.getSessionsBranchEntries",
     's = "\\\\n"  # —\n' + "x = 1\n" * 2_000,
     "password: str",
+    'if hasattr(self._source_credentials, "_create_self_signed_jwt"):',
+    "def connect(credentials: 'google_oauth2.Credentials'): ...",
+    '{"password": "Passwort"} <option value="PASS">Passed</option>',
+    "ENV DB_PASSWORD ${GIVEN}\n# requirepass foobared",
     "protected Object getPreAuthenticatedCredentials(HttpServletRequest request) {",
     "__all__ = ['OAuth2Error', 'TokenAuth', 'OAuth2Client']",
     "cred = keyring.get_credential('service1', None)",
@@ -126,6 +130,9 @@ SETTINGS: Final = (
     'variable "db_password" {\n  type    = string\n  default = "@@"\n}',
     '[[env]]\nname = "DB_PASSWORD"\nvalue = "@@"',
     "ParameterKey=DbPassword,ParameterValue=@@",
+    "- option_name: DB_PASSWORD\n  value: @@\n",
+    "machine a.example\n  login me\n  password @@\n",
+    "machine a.example login me password @@",
 )
 RECORDS: Final[tuple[Any, ...]] = (
     {"db": {"sensitive": True, "type": "string", "value": "@@"}},
@@ -224,3 +231,11 @@ def test_the_accounts_of_every_country_are_found() -> None:
         check = 98 - int(f"{account}{int(country[0], 36)}{int(country[1], 36)}00") % 97
         iban = f"{country}{check:02}{account}"
         assert leaves([iban, " ".join(textwrap.wrap(iban, 4))], "customer") == ["[REDACTED]"] * 2
+
+
+@pytest.mark.parametrize("form", ["ENV DB_PASSWORD @@", "requirepass @@", "db.example:5432:shop:app:@@"])
+def test_a_password_is_found_where_no_sign_follows_its_name(form: str) -> None:
+    """In a Dockerfile, the settings of Redis, and .pgpass."""
+    content = json.dumps(form.replace("@@", PASSWORDS[0])).encode()
+    result = review(content, topic="job.read", audience="agent", tenant=None, policy=POLICY)
+    assert result.document == json.dumps(form.replace("@@", "[REDACTED]")).encode()

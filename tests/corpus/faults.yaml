@@ -1483,7 +1483,7 @@ cases:
             decision: allow
     faults:
       - 'output-policy.yaml:3:29: error: unknown key `risk_tags`; use one of `audience`, `topics`'
-      - 'output-policy.yaml:4:5: error: unknown key `decision`; use one of `detect`, `id`, `limits`, `match`, `quarantine`, `remove`'
+      - 'output-policy.yaml:4:5: error: unknown key `decision`; use one of `detect`, `id`, `limits`, `match`, `quarantine`, `quarantine_types`, `remove`'
   - name: triggers of a demotion
     files:
       levels.yaml: |

@@ -16,6 +16,7 @@ const effects = {
   large: () => "x".repeat(3_000_000),
   circle: (input) => Object.assign(input, { input }),
   typed: ({ due, amount, data }) => format(due, amount, data),
+  hidden: ({ text }) => new (class { get text() { return text; } })(),
   half: () => "\ud800",
   async *stream(input) {
     yield "early";

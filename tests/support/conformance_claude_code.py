@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 import json
 import os
 import pickle
@@ -39,7 +40,7 @@ def _describe(result: Any, folder: Path, group: str) -> str:
     """Claude Code saves what is large or no picture, and tells the model the file."""
 
     def describe_file(path: re.Match[str]) -> str:
-        return describe_content(Path(path[0]).read_bytes())
+        return f"a file with the hash {hashlib.sha256(Path(path[0]).read_bytes()).hexdigest()}"
 
     for block in result["content"] if isinstance(result["content"], list) else ():
         if "source" in block:

@@ -1,0 +1,57 @@
+"""Context variables that follow a tool into the threads that it starts, so that a sub-agent there is gated too.
+
+Python gives a new thread an empty context. So, as tracing libraries do, the first use wraps `Thread.start` and
+`ThreadPoolExecutor.submit`. Outside a gated tool they do what they did.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import Context, ContextVar, copy_context
+from functools import wraps
+from typing import Any, Final
+
+_VARIABLES: Final[list[ContextVar[Any]]] = []
+
+
+def make_inherited_variable(name: str) -> ContextVar[Any]:
+    """A context variable, None by default, that threads and the tasks of a thread pool inherit."""
+    if not _VARIABLES:
+        _wrap_threads()
+    _VARIABLES.append(ContextVar(name, default=None))
+    return _VARIABLES[-1]
+
+
+def _bind(function: Callable[..., Any]) -> Callable[..., Any] | None:
+    """The function with the values that these variables have now; None if they have none."""
+    values = {variable: value for variable in _VARIABLES if (value := variable.get()) is not None}
+
+    def run_with_values(*args: Any, **kwargs: Any) -> Any:
+        context = copy_context()
+        for variable, value in values.items():
+            context.run(variable.set, value)
+        return context.run(function, *args, **kwargs)
+
+    return run_with_values if values else None
+
+
+def _wrap_threads() -> None:
+    start, submit = threading.Thread.start, ThreadPoolExecutor.submit
+
+    @wraps(start)
+    def start_thread(thread: Any) -> None:
+        if (run := _bind(thread.run)) is not None:
+            thread.run = run
+        start(thread)
+
+    @wraps(submit)
+    def submit_task(pool: Any, function: Any, /, *args: Any, **kwargs: Any) -> Any:
+        if (bound := _bind(function)) is None:
+            return submit(pool, function, *args, **kwargs)
+        # In an empty context: a worker that starts now also runs the later tasks of others.
+        return Context().run(submit, pool, bound, *args, **kwargs)
+
+    for kind, name, wrapper in (threading.Thread, "start", start_thread), (ThreadPoolExecutor, "submit", submit_task):
+        setattr(kind, name, wrapper)
