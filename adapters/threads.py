@@ -38,7 +38,8 @@ def _bind(function: Callable[..., Any]) -> Callable[..., Any] | None:
 
 
 def _wrap_threads() -> None:
-    start, submit = threading.Thread.start, ThreadPoolExecutor.submit
+    start = threading.Thread.start
+    submit: Any = ThreadPoolExecutor.submit
 
     @wraps(start)
     def start_thread(thread: Any) -> None:

@@ -155,7 +155,7 @@ def _content_of(value: Any, levels_left: int = OBJECT_DEPTH_MAX) -> Any:
         return value.getvalue()
     if isinstance(value, _KNOWN) or fields_of(value) is not None:
         return None
-    if hasattr(value, "keys") and isinstance(value, Sequence):  # a row of a database
+    if isinstance(value, Sequence) and hasattr(value, "keys"):  # a row of a database
         return {str(key): part for key, part in zip(value.keys(), value, strict=True)}
     names = [*getattr(value, "__dict__", ()), *getattr(value, "__slots__", ())]
     parts = {name: getattr(value, name) for name in names if not name.startswith("_") and hasattr(value, name)}

@@ -426,5 +426,6 @@ def test_a_redaction_mark_is_known_under_any_bundle() -> None:
     done(world, "read", content=b'"card 4111 1111 1111 1111"')
     refund(world, "write", order="card [REDACTED]")
     report = impact(world, PASS)
+    assert report.before is not None
     assert report.before.decisions == report.after.decisions
     assert report.after.decisions["DENY"] == 1
