@@ -102,7 +102,9 @@ def test_a_policy_is_published_and_signed_off_on_kafka(play: Settings, enter: En
     sign_off("four eyes")
     assert control_state(play).active != before.active
     expect(mei.locator('[id="change-control/hold-production-changes"]')).to_contain_text("Last fired")
-    run("policy", "publish", "--rollback", "--as", "rosa", "--reason", "as before")
+    assert before.active is not None
+    # By its name, because it is the built-in policy, which replaces a user's only if they say so.
+    run("policy", "publish", "--rollback", before.active.name, "--as", "rosa", "--reason", "as before")
     sign_off("as before")
     after = control_state(play)
     assert (after.active, after.settings, after.proposed) == (before.active, before.settings, None)
