@@ -107,7 +107,7 @@ def test_code_tables_and_images_are_shown_as_such(world: World, shown: Enter, tm
     expect(page.locator(".excerpt .new")).to_contain_text("held = 2 WHERE id = 12")
     expect(page.locator("dd > .numbered li:not(.gone):visible")).to_have_count(20)
     expect(page.locator("tr.new td")).to_have_text(['"CHAIR-7"', "2", "310"])
-    assert page.locator(".fields img").evaluate_all("all => all.map(each => each.naturalWidth)") == [200, 240]
+    assert page.locator(".fields img").evaluate_all("all => all.map(each => each.naturalWidth)") == [240, 200]
     keys(page, "t")
     expect(page.get_by_text("data:image/png;base64")).to_be_visible()
 
