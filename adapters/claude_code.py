@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sluicegate.adapters.client import WAIT_SEC, Door
-from sluicegate.adapters.drafting import RUNS_COMMAND, Effect, Guess
+from sluicegate.adapters.drafting import READS_WEB, RUNS_COMMAND, Effect, Guess
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.files.names import tool_topic
 
@@ -29,7 +29,7 @@ _EFFECTS: Final[tuple[tuple[Effect, str, str], ...]] = (
     ("read", "It only talks to the user", "AskUserQuestion EnterPlanMode ExitPlanMode ReportFindings"),
     ("write", "It changes a file", "Edit Write NotebookEdit"),
     ("write", RUNS_COMMAND, "Bash PowerShell Monitor"),
-    ("write", "Its arguments go to the outside", "WebFetch WebSearch"),
+    ("write", READS_WEB, "WebFetch WebSearch"),
     ("write", "It can start work that the hooks do not see", "Agent Skill Workflow"),
 )
 TOOLS: Final = tuple(

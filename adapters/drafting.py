@@ -15,6 +15,7 @@ from sluicegate.schemas.files.names import is_result_tool, tool_topic
 from sluicegate.schemas.files.tool_definitions import definition_text
 
 QUOTED_CHARS_MAX: Final = 300
+READS_WEB: Final = "Its arguments go to the outside"
 RUNS_COMMAND: Final = "It runs a command, which could do anything"
 _DELETES: Final = frozenset(
     "clean clear del delete destroy drop erase kill prune purge remove reset revoke rm rmdir terminate truncate unlink "
@@ -97,6 +98,8 @@ def _effect(tool: Mapping[str, Any]) -> tuple[Effect, str]:
 
 def _fails_by_its_input(guess: Guess) -> bool:
     """Whether a tool runs code or seems to read. A wrong guess here allows no call, so its name is enough."""
+    if guess.why == READS_WEB:
+        return True
     words = [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", guess.tool.get("name", ""))]
     arguments = _part(_part(guess.tool, "inputSchema"), "properties")
     runs_code = guess.why == RUNS_COMMAND or _SHELLS.intersection(words) or _SHELL_ARGUMENTS.intersection(arguments)

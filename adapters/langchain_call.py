@@ -67,9 +67,16 @@ class Call(Scope):
         self._job_id = self._first_job_id = job_id_of(*place, self._id, self._name, self._args)
         # A retry and a tool's loop make the same call again. Each is a job, with the same number after a resume.
         self.counters: Any = outer.counters if outer else self._values.setdefault(_COUNTERS_KEY, defaultdict(count))
+        # LangGraph resumes a node from its start. A sub-agent's step is a node; a tool that a tool invokes is not.
+        self._waits_in_place = outer is not None and outer.is_running_in(self._values.get("checkpoint_ns"))
+        self._is_running: bool = False
         self._permitted: list[Any] = []
         self._outcome: Any = None  # what the tool has returned or raised; after review, what the framework gets
         self._document: Any = object()
+
+    def is_running_in(self, namespace: str | None) -> bool:
+        """Whether the tool runs now, in the node with this checkpoint namespace. None stands for any node."""
+        return self._is_running and namespace in (None, self._values.get("checkpoint_ns"))
 
     def execute(self, run: Callable[[Any], Any]) -> Any:
         """Call ``run(args)`` if that is permitted. Returns or raises what it did, after review."""
@@ -83,7 +90,8 @@ class Call(Scope):
             if self._name in self._gate.ungated:
                 run_and_report(self._args)
             else:
-                while not self._conclude(self._gate.call(self._name, self._next_job_id(), self._args, run_and_report)):
+                call = self._gate.call_in_place if self._waits_in_place else self._gate.call
+                while not self._conclude(call(self._name, self._next_job_id(), self._args, run_and_report)):
                     pass
         except BaseException as error:  # noqa: BLE001  # it is raised below, after the held runs have ended
             self._replace_outcome(error)
@@ -103,7 +111,7 @@ class Call(Scope):
             if self._name in self._gate.ungated:
                 await run_and_report(self._args)
             else:
-                acall = self._gate.acall
+                acall = self._gate.acall_in_place if self._waits_in_place else self._gate.acall
                 while not self._conclude(await acall(self._name, self._next_job_id(), self._args, run_and_report)):
                     pass
         except BaseException as error:  # noqa: BLE001
@@ -150,6 +158,7 @@ class Call(Scope):
     @contextmanager
     def _running(self, args: Any) -> Iterator[None]:
         self._permitted, self.is_holding = [args], self._name not in self._gate.ungated
+        self._is_running = True
         self._restore_answers()
         try:
             with self.enclose() as refusals:
@@ -159,7 +168,7 @@ class Call(Scope):
         except Exception as error:  # noqa: BLE001  # it is raised after review
             self._outcome = error
         finally:
-            self._permitted, self.is_holding = [], False
+            self._permitted, self.is_holding, self._is_running = [], False, False
 
     def _report(self) -> Any:
         """The document for review: the tool's own value, if nothing else can be seen of the call."""
@@ -209,7 +218,7 @@ class Call(Scope):
             return False
         if _is_signal(self._outcome) and status.state != "unknown":
             outcome = self._rebuild_signal(document if is_reviewed else None, status.message)
-        elif status.pending:
+        elif status.pending and not self._waits_in_place:
             outcome = self._park(status)
         elif is_reviewed and not status.interrupted and isinstance(status.error, Failed | None):
             outcome = self._rebuild_outcome(document, status)

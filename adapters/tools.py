@@ -119,11 +119,11 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
     def _options(self, tool: str) -> dict[str, Any]:
         return {"wait_sec": self.wait_sec, "enforces": self._enforces.get(tool, ())}
 
-    def call(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any]) -> Status:
+    def call(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any], **more: Any) -> Status:
         """`Door.call` for a tool. An error is a status too. A call that was interrupted before is a new job."""
         try:
             for try_id in try_ids(job_id):
-                status = self.door.call(self.topic(tool), payload, run, job_id=try_id, **self._options(tool))
+                status = self.door.call(self.topic(tool), payload, run, job_id=try_id, **self._options(tool) | more)
                 if not was_interrupted_before(status):
                     break
         except SluicegateError as error:
@@ -146,10 +146,18 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
             return _without_result(job_id, tool, error)
         return status
 
+    def call_in_place(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any]) -> Status:
+        """`call` where the run cannot be parked. Nobody comes back for the job, so it is withdrawn after the wait."""
+        status = self.call(tool, job_id, payload, run, wait_sec=self.wait_sec or WAIT_SEC)
+        if status.pending:
+            with suppress(SluicegateError):
+                return self.door.withdraw(status.job_id)
+        return status
+
     async def acall_in_place(
         self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Awaitable[Any]], **more: Any
     ) -> Status:
-        """`acall` where the run cannot be parked. Nobody comes back for the job, so it is withdrawn after the wait."""
+        """`call_in_place` for asyncio."""
         status = await self.acall(tool, job_id, payload, run, wait_sec=self.wait_sec or WAIT_SEC, **more)
         if status.pending:
             with suppress(SluicegateError):

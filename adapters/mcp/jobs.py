@@ -122,6 +122,9 @@ class Jobs:
                 before, status = (note.job_id, note.started), None
                 if note.started:
                     status = await self.door.get(note.job_id, wait_sec=0)
+                    if status.done and status.review in ("passed", "redacted"):
+                        # As by its handle: this process may have parts of the output that are not in the log.
+                        status = await self._wait(note.job_id, tool, channel, 0)
                 elif note.job_id.startswith(self._prefix(tool, definition)):
                     status = await self._submit(note, params, definition, channel)
                 elif note.job_id:

@@ -21,10 +21,13 @@ NEAR_CHARS: Final = 400
 NEAR_WORDS: Final = 3
 NEAR_LINES: Final = 3
 _ALONE: Final = "mark alone"
-"""The context of a mark with no words before it, as in a file with only a key. It fits under any name of a secret."""
+"""The context of a mark with no name or on a line of its own, as in a key file. It fits under any secret's name."""
 _GENERAL_WORDS: Final = frozenset(
     "redacted content data output result stdout text value the and for with was are this that from".split()
 )
+_LABEL_KEYS: Final = frozenset("field key name variable".split())
+"""Keys that name the value beside them, as in `{"name": "API_TOKEN", "value": …}`."""
+_WHOLE_LINE: Final = re.compile(rf"^{re.escape(REDACTED)}\r?$", re.MULTILINE)
 _WORD: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|[^\W\d_]+")
 
 
@@ -69,7 +72,9 @@ def _words(text: str) -> list[str]:
 
 def _find_marks(document: Any) -> Iterator[_Mark]:
     """The first `CONTEXTS_MAX` of them."""
-    found = ((place, mark) for place, text in strings_in(document) for mark in re.finditer(re.escape(REDACTED), text))
+    strings = list(strings_in(document))
+    labels = {tuple(place[:-1]): text for place, text in strings if place and str(place[-1]).lower() in _LABEL_KEYS}
+    found = ((place, mark) for place, text in strings for mark in re.finditer(re.escape(REDACTED), text))
     for _, (place, mark) in zip(range(CONTEXTS_MAX), found, strict=False):
         *above, before = map(_words, mark.string[max(0, mark.start() - NEAR_CHARS) : mark.start()].split("\n"))
         after, *below = map(_words, mark.string[mark.end() : mark.end() + NEAR_CHARS].split("\n"))
@@ -77,6 +82,9 @@ def _find_marks(document: Any) -> Iterator[_Mark]:
         key = next((step for step in reversed(place) if isinstance(step, str)), "")
         name = before or (above[-1] if above else _words(key))
         lines = ["line " + " ".join(line) for line in (*above, *below)]
-        near = [*(name[-NEAR_WORDS:] or [_ALONE]), *after[:1], *lines]
+        label = _words(labels.get(tuple(place[:-1]), "")[:NEAR_CHARS]) if "value" in key.lower() else []
+        names = [*name[-NEAR_WORDS:], *label[-NEAR_WORDS:]]
+        is_alone = not name or _WHOLE_LINE.match(mark.string, mark.start()) is not None
+        near = [*names, *[_ALONE] * is_alone, *after[:1], *lines]
         own_line = " ".join([*name, REDACTED, *after])
-        yield _Mark(_hash(own_line), [*map(_hash, near)], mentions_secret(" ".join(name[-NEAR_WORDS:])))
+        yield _Mark(_hash(own_line), [*map(_hash, near)], mentions_secret(" ".join(names)))

@@ -28,8 +28,9 @@ from langgraph.graph import MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, interrupt
 
-from sluicegate.adapters import life
+from sluicegate.adapters import langchain_call, life
 from sluicegate.adapters.langchain import Sluicegate
+from sluicegate.adapters.tools import job_id_of
 from sluicegate.schemas.errors import BadInput
 from sluicegate.web.door.status import MESSAGES
 
@@ -102,9 +103,9 @@ def fail(error: Exception, cause: Exception | None = None) -> Any:
 def count_jobs(chat: Chat, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     names, call = list[str](), chat.gate.call
 
-    def count(name: str, *rest: Any) -> Any:
+    def count(name: str, *rest: Any, **more: Any) -> Any:
         names.append(name)
-        return call(name, *rest)
+        return call(name, *rest, **more)
 
     monkeypatch.setattr(chat.gate, "call", count)
     return names
@@ -152,6 +153,24 @@ def test_a_tool_that_a_tool_invokes_is_gated(site: Site) -> None:
     outer = chat.make_tool("outer", lambda: (got.extend([look.invoke({}), look.run({})]), wipe.invoke("3")))  # type: ignore[func-returns-value]
     assert chat.build(outer).go() == MESSAGES["denied"]
     assert ([name for name, _ in chat.ran], [each is value for each in got]) == (["outer", "look", "look"], [True] * 2)
+
+
+@sync_and_async
+def test_a_held_tool_does_not_make_the_tool_that_invokes_it_run_again(
+    site: Site, is_async: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It waits in place: parking would repeat what the outer tool has done. After the wait it is withdrawn."""
+    chat, hasty = Chat(site, is_async), Chat(site, is_async, wait_sec=0.1)
+    mark = secrets.token_hex(4)
+    for each in (chat, hasty):
+        pay = each.make_tool("pay")
+        each.build(each.make_tool("checkout", lambda pay=pay: pay.invoke({"amount": 900})))
+    assert (hasty.go(), hasty.ran) == (MESSAGES["withdrawn"], [("checkout", 900)])
+    monkeypatch.setattr(langchain_call, "job_id_of", lambda *parts: mark if "pay" in parts else job_id_of(*parts))
+    with ThreadPoolExecutor() as pool:
+        going = pool.submit(chat.go)
+        site.approve(mark)
+        assert (going.result(), chat.ran) == ("done", [("checkout", 900), ("pay", 900)])
 
 
 @pytest.mark.parametrize("passes_config", [True, False])

@@ -206,6 +206,16 @@ def test_a_held_output_waits_and_its_call_does_not_run_again(site: Site, wire: W
     assert (HELD in str(wire.seen), len(wire.got(mark))) == (False, 1)
 
 
+def test_an_equal_call_gets_a_released_output_with_its_picture(site: Site, wire: Wire, mark: str) -> None:
+    """The log has only the picture's hash."""
+    data = base64.b64encode(make_png(2_000)).decode()
+    arguments = {"id": mark, "key": HELD, "how": "image", "data": data}
+    job_id = handle(wire.call("list", **arguments)).partition("/")[0]
+    site.ken.release(site.request(job_id).request_id, "a test key", redacted=False)
+    Door(url=site.url, token=site.token).wait(job_id)
+    assert wire.call("list", **arguments)["content"][0].get("data") == data
+
+
 def test_the_server_does_not_get_the_token(wire: Wire) -> None:
     """It keeps its other variables."""
     names = text(wire.call("list", how="variables"))

@@ -156,13 +156,13 @@ def test_our_outages_never_add_up(world: World) -> None:
     assert next_level(world, door_fault_at_ms=world.log.clock_ms - 1) == 2
 
 
-def test_drafts_excuse_the_failures_of_shells_only() -> None:
+def test_drafts_excuse_the_failures_of_shells_and_lookups_only() -> None:
     """Of Claude Code and of MCP servers."""
     tools: list[dict[str, Any]] = [{"name": name} for name in ("run_shell", "execute_payment", "write_file")]
     tools.append({"name": "start_process", "inputSchema": {"properties": {"command": {}}}})
     entries = [yaml.safe_load(action_text(guess, {}))[0] for guess in (*TOOLS, *guesses("s", tools))]
     excused = {entry["topics"][0].split(".")[-1].lower() for entry in entries if entry.get("failures_count") is False}
-    assert excused == {"bash", "powershell", "monitor", "run_shell", "start_process"}
+    assert excused == {"bash", "powershell", "monitor", "webfetch", "websearch", "run_shell", "start_process"}
 
 
 @pytest.mark.parametrize(("keys", "wider"), [({"failures_count": False}, True), ({"failures_count": True}, False)])
