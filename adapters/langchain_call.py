@@ -74,6 +74,9 @@ class Call(Scope):
         self._outcome: Any = None  # what the tool has returned or raised; after review, what the framework gets
         self._document: Any = object()
 
+    def is_in_tool(self) -> bool:
+        return self._is_running and not self._permitted
+
     def is_running_in(self, namespace: str | None) -> bool:
         """Whether the tool runs now, in the node with this checkpoint namespace. None stands for any node."""
         return self._is_running and namespace in (None, self._values.get("checkpoint_ns"))

@@ -1,6 +1,6 @@
 """What middleware cannot reach in LangChain: tools that start inside a tool, and the events that show an output.
 
-LangChain has no extension point for either, so `install` wraps five of its functions. Outside a tool call of a gated
+LangChain has no extension point for either, so `install` wraps seven of its functions. Outside a tool call of a gated
 agent they do what they did.
 """
 
@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from langchain_core.callbacks import manager
 from langchain_core.runnables import ensure_config
-from langchain_core.tools import BaseTool, base
+from langchain_core.tools import BaseTool, StructuredTool, Tool, base
 from langgraph.errors import GraphBubbleUp
 from langgraph.prebuilt import ToolRuntime
 
@@ -75,6 +75,10 @@ class Scope(ABC):
     @abstractmethod
     def run_tool(self, tool: BaseTool, tool_input: Any, options: dict[str, Any], run: Any, *, is_async: bool) -> Any:
         """A tool starts in this scope. ``run(scope, tool_input)`` runs it."""
+
+    @abstractmethod
+    def is_in_tool(self) -> bool:
+        """Whether the permitted tool has started, so that any tool that starts now is a call of its own."""
 
     def _is_own(self, metadata: Any) -> bool:
         key = "langgraph_checkpoint_ns"
@@ -140,6 +144,17 @@ def _wrap_run(original: Any, *, is_async: bool) -> Any:
     return wraps(original)(arun if is_async else run)
 
 
+def _wrap_ainvoke(original: Any) -> Any:
+    """LangChain moves all of a sync tool's call into a thread. There, no cancellation would end its wait."""
+
+    @wraps(original)
+    async def ainvoke(tool: BaseTool, *args: Any, **options: Any) -> Any:
+        is_nested = (scope := SCOPE.get()) is not None and scope.is_in_tool()
+        return await (BaseTool.ainvoke if is_nested else original)(tool, *args, **options)
+
+    return ainvoke
+
+
 @cache
 def install() -> None:
     """Wrap LangChain's functions, once."""
@@ -163,3 +178,5 @@ def install() -> None:
     vars(manager).update(handle_event=handle_event, ahandle_event=ahandle_event)
     for name in ("run", "arun"):
         setattr(BaseTool, name, _wrap_run(getattr(BaseTool, name), is_async=name == "arun"))
+    for kind in (StructuredTool, Tool):
+        setattr(kind, "ainvoke", _wrap_ainvoke(kind.ainvoke))  # noqa: B010

@@ -60,6 +60,7 @@ export function gated(group, tools, options = {}) {
   // An id says whose job it is: the model must not run one tool with the permission of another.
   const prefixOf = async (name) => `ai-${await digest(runId, name, topicOf(name))}-`;
   const waiting = new Set();
+  const inputs = new Map(); // by handle, for `toModelOutput`
   const withdraw = (jobId) => door.withdraw(jobId).catch((error) => error.code === "too_late" || onError(error));
   signal?.addEventListener("abort", () => waiting.forEach(withdraw));
 
@@ -116,6 +117,7 @@ export function gated(group, tools, options = {}) {
         for (let number = 1; ; number++) {
           const jobId = number > 1 ? `${firstId}.${number}` : firstId;
           const status = await door.call(topicOf(name), input, run, { ...more, jobId, fields });
+          if (!status.done) inputs.set(jobId, input);
           // A call that an earlier run has given up is a new job.
           if (!status.interrupted || status.permittedHere || number === TRIES_MAX) return status;
         }
@@ -136,18 +138,28 @@ export function gated(group, tools, options = {}) {
     return [name, { ...tool, execute, ...withoutBrokenMedia(tool) }];
   }
 
-  async function check({ job_id }, call) {
-    for (const name of names) {
-      if (job_id.startsWith(await prefixOf(name))) {
-        return outputOf(name, functionOf(name), call, (run, more) => door.resume(job_id, run, more));
-      }
-    }
+  async function nameOf(jobId) {
+    for (const name of names) if (jobId.startsWith(await prefixOf(name))) return name;
     throw new Error("This conversation has no call with this job_id.");
+  }
+
+  async function check({ job_id }, call) {
+    const name = await nameOf(job_id);
+    const remembering = (run) => (input, more) => (inputs.set(job_id, input), run(input, more));
+    return outputOf(name, functionOf(name), call, (run, more) => door.resume(job_id, run && remembering(run), more));
+  }
+
+  // What the model reads of a check is what it would have read of the tool itself.
+  async function toModelOutput({ input: { job_id }, output, ...more }) {
+    const tool = tools[await nameOf(job_id).catch(() => undefined)];
+    if (!tool?.toModelOutput) return { type: typeof output === "string" ? "text" : "json", value: output ?? null };
+    return withoutBrokenMedia(tool).toModelOutput.call(tool, { ...more, input: inputs.get(job_id) ?? {}, output });
   }
 
   originals.set(check, null);
   const description = "Go on with a call that had to wait, and get its result. It never runs a call twice.";
-  const added = waitSec === Infinity ? {} : { [CHECK]: { description, inputSchema: HANDLE_SCHEMA, execute: check } };
+  const formats = names.some((name) => tools[name].toModelOutput) && { toModelOutput };
+  const added = waitSec === Infinity ? {} : { [CHECK]: { description, inputSchema: HANDLE_SCHEMA, execute: check, ...formats } };
   return { ...Object.fromEntries(Object.entries(tools).map(wrap)), ...added };
 }
 

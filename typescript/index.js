@@ -111,6 +111,8 @@ export class Door {
     if (!status.done) this.#open.set(jobId, own);
     if (this.#open.size > OPEN_CALLS_MAX) this.#open.delete(this.#open.keys().next().value);
     if (!own.outcome || !status.review || status.review === "withheld") return status;
+    // It has succeeded, but no program may take the note for its output.
+    if (own.outcome.isLost && ok(status)) return { ...status, review: "withheld", message: status.output, output: null, permittedHere };
     const output = restore(status.output, toJson(own.outcome.value), own.outcome.value, { isOutput: true });
     const isRawError = "error" in own.outcome && output === own.outcome.value;
     return { ...status, output, permittedHere, ...(isRawError && { error: own.outcome.error }) };
@@ -260,7 +262,7 @@ function outcome(value, more) {
     return { ...more, value, output: toJson(value) };
   } catch (error) {
     const { succeeded, interrupted } = more;
-    return { succeeded, interrupted, value: unreviewable(error), output: unreviewable(error) };
+    return { succeeded, interrupted, value: unreviewable(error), output: unreviewable(error), isLost: true };
   }
 }
 

@@ -82,7 +82,11 @@ export function restore(changed, sent, original, { isOutput }) {
   if (!types.some(([path]) => !path.length) && [changed, sent].every((each) => each && typeof each === "object")) {
     const part = (each, key) => (Object.hasOwn(sent, key) ? restore(each, sent[key], original[key], { isOutput }) : each);
     if (Array.isArray(changed)) return changed.length === sent.length ? changed.map(part) : changed;
-    return Object.fromEntries(Object.entries(changed).map(([key, each]) => [key, part(each, key)]));
+    const fields = Object.fromEntries(Object.entries(changed).map(([key, each]) => [key, part(each, key)]));
+    // It keeps its methods, unless one of them could give the old value, or a getter a field that was removed.
+    const isInstance = Object.prototype.toString.call(original) === "[object Object]" && !original.toJSON;
+    const keepsClass = isInstance && Object.keys(sent).every((key) => Object.hasOwn(changed, key));
+    return keepsClass ? Object.setPrototypeOf(fields, Object.getPrototypeOf(original)) : fields;
   }
   const isBytes = typeof changed === "string" && (original instanceof Uint8Array || original instanceof ArrayBuffer);
   return isOutput && !isBytes ? changed : fromJson(changed, types);

@@ -21,13 +21,13 @@ NEAR_CHARS: Final = 400
 NEAR_WORDS: Final = 3
 NEAR_LINES: Final = 3
 _ALONE: Final = "mark alone"
-"""The context of a mark with no name or on a line of its own, as in a key file. It fits under any secret's name."""
+"""The context of a mark with nothing but comments before it, as in a key file. It fits under any secret's name."""
 _GENERAL_WORDS: Final = frozenset(
     "redacted content data output result stdout text value the and for with was are this that from".split()
 )
 _LABEL_KEYS: Final = frozenset("field key name variable".split())
 """Keys that name the value beside them, as in `{"name": "API_TOKEN", "value": …}`."""
-_WHOLE_LINE: Final = re.compile(rf"^{re.escape(REDACTED)}\r?$", re.MULTILINE)
+_BELOW_COMMENTS: Final = re.compile(rf"(?:#[^\n]*\n)+{re.escape(REDACTED)}\s*")
 _WORD: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|[^\W\d_]+")
 
 
@@ -84,7 +84,7 @@ def _find_marks(document: Any) -> Iterator[_Mark]:
         lines = ["line " + " ".join(line) for line in (*above, *below)]
         label = _words(labels.get(tuple(place[:-1]), "")[:NEAR_CHARS]) if "value" in key.lower() else []
         names = [*name[-NEAR_WORDS:], *label[-NEAR_WORDS:]]
-        is_alone = not name or _WHOLE_LINE.match(mark.string, mark.start()) is not None
+        is_alone = not name or (len(mark.string) < NEAR_CHARS and bool(_BELOW_COMMENTS.fullmatch(mark.string)))
         near = [*names, *[_ALONE] * is_alone, *after[:1], *lines]
         own_line = " ".join([*name, REDACTED, *after])
         yield _Mark(_hash(own_line), [*map(_hash, near)], mentions_secret(" ".join(names)))

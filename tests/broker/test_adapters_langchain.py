@@ -173,6 +173,22 @@ def test_a_held_tool_does_not_make_the_tool_that_invokes_it_run_again(
         assert (going.result(), chat.ran) == ("done", [("checkout", 900), ("pay", 900)])
 
 
+def test_a_cancelled_wait_withdraws_the_call_of_a_sync_tool(site: Site) -> None:
+    """LangChain would run it in a thread, where it would go on waiting and run after its approval."""
+    chat, amount = Chat(site, is_async=True), 10**9 + secrets.randbelow(10**9)
+    pay = chat.make_tool("pay")
+
+    async def checkout() -> Any:
+        """Pay, and give up."""
+        paying = asyncio.create_task(pay.ainvoke({"amount": amount}))
+        request = await asyncio.to_thread(site.request, str(amount))
+        paying.cancel()
+        await asyncio.wait([paying])
+        return (await chat.gate.async_door.get(request.job_id, wait_sec=0)).state
+
+    assert (chat.build(tool(checkout)).go(), chat.ran) == ("withdrawn", [])
+
+
 @pytest.mark.parametrize("passes_config", [True, False])
 def test_a_sub_agent_in_another_thread_is_gated(site: Site, passes_config: bool) -> None:
     """Python gives a plain thread no context variables."""

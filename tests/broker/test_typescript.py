@@ -87,6 +87,15 @@ def test_a_handle_is_taken_up_in_another_process(chat: Chat) -> None:
     assert chat.ran == [chat.pay[1]]
 
 
+def test_a_tool_formats_its_own_output_on_every_way(chat: Chat) -> None:
+    """`toModelOutput` gets a result by handle, and a redacted object with its methods; never our note of a failure."""
+    job_id = chat.run(("pay", {"effect": "row", "text": "a", "id": chat.id}), waitSec=0)[0].split()[-1]
+    chat.site.approve(job_id)
+    assert chat.run(("sluicegate_check", {"job_id": job_id}), waitSec=10, renders=True) == ["row: row a"]
+    row, circle = chat.run(*[("read", {"effect": each, "text": REDACTED}) for each in ("row", "circle")], renders=True)
+    assert (row, "cannot be reviewed" in circle) == ("row: row [REDACTED]", True)
+
+
 def test_what_is_denied_does_not_run(chat: Chat) -> None:
     """The model reads a person's reason, and never that of a rule."""
     chat.run(chat.pay, waitSec=0)

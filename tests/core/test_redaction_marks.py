@@ -80,6 +80,15 @@ def test_a_file_with_the_same_letters_can_be_edited_after_any_redaction() -> Non
     assert "redaction-mark" not in [write(world, {"content": text}) for text in texts]
 
 
+@pytest.mark.parametrize("output", [KEY, {"smtp": {"user": "bob", "secret": "Xk29-fjq8Lm-77aZ"}}])
+def test_a_mark_that_stands_alone_does_not_stop_every_other(output: Any) -> None:
+    """Neither as the whole value of another field nor on a line of its own in other text."""
+    world = World(policy_files(**RULES))
+    read(world, output)
+    payloads = {"find": "Jane Doe", "replace": "[REDACTED]"}, {"content": "Statement\n\n[REDACTED]\n\nSigned\n"}
+    assert "redaction-mark" not in [write(world, payload) for payload in payloads]
+
+
 def test_such_a_denial_verifies_after_an_erasure(tmp_path: Path) -> None:
     """Neither the output nor the payload can be read then."""
     world = erasing(tmp_path)

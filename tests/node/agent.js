@@ -8,7 +8,16 @@ import { gated } from "sluicegate/ai";
 import { z } from "zod";
 import { scripted } from "./yours.js";
 
-const { calls, group = "refund", door, closes, ...options } = JSON.parse(process.argv[2]);
+const { calls, group = "refund", door, closes, renders, ...options } = JSON.parse(process.argv[2]);
+class Row {
+  constructor(text) {
+    this.text = text;
+  }
+
+  render() {
+    return `row ${this.text}`;
+  }
+}
 const effects = {
   echo: (input) => input,
   die: () => process.kill(process.pid, "SIGKILL"),
@@ -17,6 +26,7 @@ const effects = {
   circle: (input) => Object.assign(input, { input }),
   typed: ({ due, amount, data }) => format(due, amount, data),
   hidden: ({ text }) => new (class { get text() { return text; } })(),
+  row: ({ text }) => new Row(text),
   half: () => "\ud800",
   async *stream(input) {
     yield "early";
@@ -26,6 +36,7 @@ const effects = {
 const typed = (input) => ({ ...input, due: new Date(input.due), amount: BigInt(input.amount), data: Buffer.from(input.data, "hex") });
 const any = tool({
   inputSchema: z.looseObject({}).transform((input) => (input.effect === "typed" ? typed(input) : input)),
+  ...(renders && { toModelOutput: ({ input, output }) => ({ type: "text", value: `${input.effect}: ${output.render()}` }) }),
   execute(input) {
     writeSync(1, `${JSON.stringify(input, (_, value) => (typeof value === "bigint" ? String(value) : value))}\n`);
     return effects[input.effect ?? "echo"](input);
