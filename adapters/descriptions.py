@@ -2,19 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from sluicegate.adapters.values import Described, to_json
-
-
-def to_text(value: Any) -> str:
-    """A text as it is, and another value as JSON."""
-    plain = to_json(value)
-    return plain if isinstance(plain, str) else json.dumps(plain, ensure_ascii=False)
+from sluicegate.adapters.values import Described, to_text
 
 
 def describe_items(container: Any, describe: Callable[[Any], Any]) -> Described:

@@ -72,9 +72,13 @@ def _hints(tool: Mapping[str, Any]) -> dict[str, bool]:
     return {name: said[name] for name in _HINTS if isinstance(said.get(name), bool)}
 
 
+def _split_name(name: str) -> list[str]:
+    return [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name)]
+
+
 def _effect(tool: Mapping[str, Any]) -> tuple[Effect, str]:
     hints, name = _hints(tool), tool["name"]
-    words = [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name)]
+    words = _split_name(name)
     writes = _WRITES if _READS.intersection(words[:2]) and "and" not in words else _WRITES | _ALSO_NOUNS
     its = "The server calls it read-only, but its" if hints.get("readOnlyHint") else "Its"
     if found := _DELETES.intersection(words):
@@ -100,7 +104,7 @@ def _fails_by_its_input(guess: Guess) -> bool:
     """Whether a tool runs code or seems to read. A wrong guess here allows no call, so its name is enough."""
     if guess.why == READS_WEB:
         return True
-    words = [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", guess.tool.get("name", ""))]
+    words = _split_name(guess.tool.get("name", ""))
     arguments = _part(_part(guess.tool, "inputSchema"), "properties")
     runs_code = guess.why == RUNS_COMMAND or _SHELLS.intersection(words) or _SHELL_ARGUMENTS.intersection(arguments)
     looks_up = _hints(guess.tool).get("readOnlyHint") or (_READS | _LOOKS_UP).intersection(words)

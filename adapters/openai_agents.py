@@ -21,11 +21,11 @@ from agents.util import _approvals
 from pydantic import BaseModel
 
 from sluicegate.adapters.client import Failed, Status, message_of, new_id
-from sluicegate.adapters.descriptions import describe_error, describe_items, to_text
+from sluicegate.adapters.descriptions import describe_error, describe_items
 from sluicegate.adapters.life import LOGGER
 from sluicegate.adapters.threads import make_inherited_variable
 from sluicegate.adapters.tools import ToolGate, job_id_of
-from sluicegate.adapters.values import Described, fields_of, rebuild_object
+from sluicegate.adapters.values import Described, fields_of, rebuild_object, to_text
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
 
 State = RunState[Any, Any]

@@ -20,11 +20,11 @@ from pydantic_ai.messages import BinaryContent, is_multi_modal_content, tool_ret
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
 from sluicegate.adapters.client import new_id
-from sluicegate.adapters.descriptions import describe_error, describe_items, to_text
+from sluicegate.adapters.descriptions import describe_error, describe_items
 from sluicegate.adapters.status import Failed, Status, message_of
 from sluicegate.adapters.threads import make_inherited_variable
 from sluicegate.adapters.tools import JOB, ToolGate, job_id_of, was_interrupted_before
-from sluicegate.adapters.values import Described, encode_arguments, rebuild_object, restore
+from sluicegate.adapters.values import Described, encode_arguments, rebuild_object, restore, to_text
 from sluicegate.schemas.errors import BadInput, BadPayload
 
 _ENCLOSING_GATE: Final[ContextVar[Sluicegate | None]] = make_inherited_variable("enclosing_gate")

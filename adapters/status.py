@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from sluicegate.adapters.values import to_json
+from sluicegate.adapters.values import to_text
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError, Unavailable
 
 NO_ANSWER: Final = "The approval service does not answer, so this call has no result. Do not repeat it. Tell the user."
@@ -55,8 +54,7 @@ class Status:
     @property
     def text(self) -> str:
         """For the model: the reviewed output, or else the message with the reviewed error."""
-        plain = to_json(self.output)
-        output = plain if isinstance(plain, str) else json.dumps(plain, ensure_ascii=False)
+        output = to_text(self.output)
         if self.output is None:
             return self.message
         return output if self.ok else f"{self.message}\n{output}"

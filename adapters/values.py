@@ -92,6 +92,12 @@ def to_json(output: Any) -> Any:
     return _encode(output, "$", 0, is_output=True)[0]
 
 
+def to_text(value: Any) -> str:
+    """A text as it is, and another value as JSON."""
+    plain = to_json(value)
+    return plain if isinstance(plain, str) else json.dumps(plain, ensure_ascii=False)
+
+
 def fields_of(value: Any) -> dict[str, Any] | None:
     """The fields of a model, a data class, a named tuple or the like; None for another value."""
     if isinstance(value, type):
@@ -142,10 +148,8 @@ def _encode(value: Any, place: str, depth: int, *, is_output: bool) -> tuple[Any
         if isinstance(value, set | frozenset):  # in the same order in every process
             parts.sort(key=json.dumps)
         items = {str(index): types for index, (_, types) in enumerate(parts) if types}
-        return [plain for plain, _ in parts], {
-            "type": kind.__name__,
-            "of": items,
-        } if items or kind is not list else None
+        types = {"type": kind.__name__, "of": items} if items or kind is not list else None
+        return [plain for plain, _ in parts], types
     return _encode_scalar(value, place, is_output=is_output)
 
 

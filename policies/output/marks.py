@@ -73,6 +73,8 @@ def _words(text: str) -> list[str]:
 def _find_marks(document: Any) -> Iterator[_Mark]:
     """The first `CONTEXTS_MAX` of them."""
     strings = list(strings_in(document))
+    if not any(REDACTED in text for _, text in strings):  # as in nearly every payload that the gate judges
+        return
     labels = {tuple(place[:-1]): text for place, text in strings if place and str(place[-1]).lower() in _LABEL_KEYS}
     found = ((place, mark) for place, text in strings for mark in re.finditer(re.escape(REDACTED), text))
     for _, (place, mark) in zip(range(CONTEXTS_MAX), found, strict=False):
