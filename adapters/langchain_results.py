@@ -20,7 +20,7 @@ KIND: Final = "langchain_type"
 """The key by which a document names the class that it describes."""
 _MODELS: Final = (ToolMessage, AIMessage, HumanMessage, SystemMessage, ChatMessage, RemoveMessage, Document)
 _CLASSES: Final[dict[str, Any]] = {kind.__name__: kind for kind in (*_MODELS, Command, Send, Overwrite, ParentCommand)}
-_LEFT_OUT: Final = re.compile(r"\[REDACTED[^\]]*\]|\[\S+, \d+ bytes, sha256 [^\]]*\]")
+_MARK: Final = re.compile(r"\[REDACTED[^\]]*\]")
 _SOURCES: Final = ("base64", "data", "url", "image_url", "source", "file", "file_data")
 
 
@@ -100,5 +100,5 @@ def format_content(content: Any) -> Any:
 def _find_gap(block: dict[str, Any]) -> str | None:
     if block.get("type") not in ("image", "image_url", "file", "document", "audio", "video"):
         return None
-    gap = _LEFT_OUT.search(str([block.get(key) for key in _SOURCES]))
+    gap = _MARK.search(str([block.get(key) for key in _SOURCES]))
     return gap and gap[0]

@@ -158,7 +158,7 @@ def live(permitting: Life, waits: Patience, enforces: Collection[str]) -> Life:
     with suppress(SluicegateError):  # the last status says that it has run, which an error would hide
         while left := waits.left(status):
             status = yield about(status.job_id, "GET", wait_sec=left)
-        if status is not answer and status.review in ("passed", "redacted"):
+        if status is not answer and status.is_released:
             status = yield output.report  # only the answer to a report has the parts that are not in the log
     if not status.done:
         _HELD_OUTPUTS.put(status.job_id, output)

@@ -42,8 +42,13 @@ class Status:
 
     @property
     def ok(self) -> bool:
-        """Whether it has succeeded and ``output`` is its reviewed output."""
-        return self.state == "succeeded" and self.review != "withheld"
+        """Whether it has succeeded and ``output`` is all of its reviewed output."""
+        return self.state == "succeeded" and self.review not in ("withheld", "incomplete")
+
+    @property
+    def is_released(self) -> bool:
+        """Whether review has let its output out, as it is or redacted."""
+        return self.review not in (None, "withheld")
 
     @property
     def pending(self) -> bool:

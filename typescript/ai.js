@@ -5,7 +5,7 @@ import { Door, DoorError, messageOf, ok, textOf } from "./index.js";
 
 const CHECK = "sluicegate_check";
 const TRIES_MAX = 100;
-// What stands for a binary part that review has removed, or that only another process has.
+// What stands for a binary part that review has removed.
 const NO_CONTENT = /^(\[|W1JFREFDVEVEXQ==$)/;
 const HANDLE = {
   type: "object",

@@ -18,7 +18,8 @@ export interface Status {
   constraints: Record<string, unknown> | null;
   /** After review. It has your function's own objects wherever review has changed nothing. */
   output: unknown;
-  review: "passed" | "redacted" | "withheld" | null;
+  /** `incomplete`: a binary part or a long text is missing, because only the process that ran the call had it. */
+  review: "passed" | "redacted" | "withheld" | "incomplete" | null;
   /** Whether the call was cancelled, or could not keep a constraint. To try it again, submit a new job. */
   interrupted: boolean;
   reviewer_question: string | null;

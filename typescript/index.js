@@ -13,6 +13,9 @@ const KEPT_BY_THE_DOOR = ["max_runtime_sec", "max_output_bytes"];
 const UNFIT = ["unfit_payload", "not_json", "too_large", "payload_bytes_max", "intent_bytes_max"];
 const unreviewable = (error) => `This call has run, but its output cannot be reviewed: ${error.message}.`;
 
+// The objects of this process's calls that have not ended. A server may make a new client for each request.
+const openCalls = new Map();
+
 export class DoorError extends Error {
   name = "DoorError";
 
@@ -27,7 +30,6 @@ export class Door {
   #headers;
   #retrySec;
   #traceparent;
-  #open = new Map();
 
   constructor({
     url = process.env.SLUICEGATE_URL,
@@ -78,7 +80,8 @@ export class Door {
     const claim = crypto.randomUUID();
     const deadline = nowSec() + waitSec;
     const left = () => Math.max(0, Math.min(POLL_SEC_MAX, deadline - nowSec()));
-    const own = { ...this.#open.get(jobId), ...(submission && { submission }) };
+    const key = JSON.stringify([this.#url, this.#headers.Authorization, jobId]);
+    const own = { ...openCalls.get(key), ...(submission && { submission }) };
     // The log may hold only the hash of a large argument, so each request has the payload.
     const types = [];
     const payload = own.submission && described(own.submission.payload ?? {}, types);
@@ -102,14 +105,14 @@ export class Door {
       const get = () => this.#send("GET", pathOf(jobId), { wait_sec: left() }, { signal });
       while (own.outcome && !status.done && left()) status = await get();
       // Only the answer to a report has the parts that are not in the log.
-      const isReleased = status !== answer && ["passed", "redacted"].includes(status.review);
+      const isReleased = status !== answer && ["passed", "redacted", "incomplete"].includes(status.review);
       if (own.outcome && isReleased) status = await this.#report(jobId, own.outcome);
     } catch {
       // The last status says that it has run, which an error would hide.
     }
-    this.#open.delete(jobId);
-    if (!status.done) this.#open.set(jobId, own);
-    if (this.#open.size > OPEN_CALLS_MAX) this.#open.delete(this.#open.keys().next().value);
+    openCalls.delete(key);
+    if (!status.done) openCalls.set(key, own);
+    if (openCalls.size > OPEN_CALLS_MAX) openCalls.delete(openCalls.keys().next().value);
     if (!own.outcome || !status.review || status.review === "withheld") return status;
     // It has succeeded, but no program may take the note for its output.
     if (own.outcome.isLost && ok(status)) return { ...status, review: "withheld", message: status.output, output: null, permittedHere };
@@ -163,7 +166,7 @@ export class Door {
 }
 
 export function ok(status) {
-  return status.state === "succeeded" && status.review !== "withheld";
+  return status.state === "succeeded" && !["withheld", "incomplete"].includes(status.review);
 }
 
 export function textOf(status) {

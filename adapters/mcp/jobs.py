@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 import time
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 from typing import Any, Final, NamedTuple
 
 from sluicegate.adapters.client import AsyncDoor, Failed, Refused, Status, message_of, new_id
 from sluicegate.adapters.life import LOGGER
+from sluicegate.adapters.mcp.listing import ServerDown
 from sluicegate.adapters.mcp.messages import Message, part
 from sluicegate.adapters.mcp.notes import Note, Notes, digest
 from sluicegate.adapters.mcp.results import no_result, to_answer, to_output
@@ -26,6 +29,8 @@ RESULT_DEFINITION: Final[Message] = {
     "description": "Check on a call that gave a handle. An approved call runs now, once, and gives its result.",
     "inputSchema": {"type": "object", "properties": {"handle": {"type": "string"}}, "required": ["handle"]},
 }
+TOOLS_SEC_MAX: Final = 5.0
+"""How long a list of tools waits for the door. Clients give a server little time to start."""
 NO_HANDLE: Final = "This server has no call with this handle. Give the handle exactly as you got it."
 EARLIER: Final = "This is the result of an equal call that was made earlier. Nothing new has run."
 LOST: Final = "An equal call has started before, and its result is lost. Do not repeat it. Ask the user to check."
@@ -73,12 +78,28 @@ class Jobs:
             return await self._call(params, channel, deadline)  # to be judged with the new definition
         except _ToolChanged:
             return no_result(CHANGED)
+        except ServerDown as error:
+            return no_result(f"This call has not run: {error}")
         except SluicegateError as error:
             LOGGER.warning("%s", error)
             code = getattr(error, "code", "")
             if code == "unknown_topic":
                 LOGGER.warning("an operator adds this server with `sluicegate policy draft --name %s`", self.name)
             return no_result(LOST if code == "unknown_job" else message_of(error))
+
+    async def list_observed(self, tools: Collection[str]) -> set[str]:
+        """Those of these tools whose results reach the client unchanged; none if the door does not say."""
+        try:
+            async with asyncio.timeout(TOOLS_SEC_MAX):
+                listed = await self.door.tools()
+        except (SluicegateError, TimeoutError):
+            return set()
+
+        def is_observed(topic: str) -> bool:
+            fitting = (each for each in (*listed["tools"], *listed["patterns"]) if fnmatchcase(topic, each["topic"]))
+            return next((each["observed"] and each["run_by"] == "agent" for each in fitting), False)
+
+        return {tool for tool in tools if is_observed(tool_topic(self.name, tool))}
 
     def _prefix(self, tool: str, definition: Message | None = None) -> str:
         """How job ids begin. A handle thus cannot spend an approval on another server, tool or definition."""
@@ -122,7 +143,7 @@ class Jobs:
                 before, status = (note.job_id, note.started), None
                 if note.started:
                     status = await self.door.get(note.job_id, wait_sec=0)
-                    if status.done and status.review in ("passed", "redacted"):
+                    if status.done and status.is_released:
                         # As by its handle: this process may have parts of the output that are not in the log.
                         status = await self._wait(note.job_id, tool, channel, 0)
                 elif note.job_id.startswith(self._prefix(tool, definition)):

@@ -22,6 +22,10 @@ PAGES_MAX: Final = 100
 _CLIENT: Final = {"name": "sluicegate", "version": "1"}
 
 
+class ServerDown(NoAnswer):
+    """The server does not answer a request for its tools, so no call was sent to it."""
+
+
 class Definitions:
     """The tools as a server lists them now. It need not announce a change, so a list counts for `FRESH_SEC` only."""
 
@@ -34,7 +38,7 @@ class Definitions:
         self._fresh_until = 0
 
     async def get(self, tool: str, params: Message) -> Message:
-        """A tool's entry; empty if the server has none, several that differ, or no list."""
+        """A tool's entry; empty if the server has none, several that differ, or no list. Raises ServerDown."""
         async with self._lock:
             if time.monotonic() >= self._fresh_until:
                 self._fresh_until = math.inf
@@ -55,6 +59,8 @@ class Definitions:
                 is_busy = self._server.open_count > 1
             return await asyncio.wait_for(listing, 0)
         except (Unavailable, TimeoutError) as error:
+            if isinstance(error, NoAnswer):  # it is down, so it would not run a call either
+                raise ServerDown(str(error)) from None
             LOGGER.warning("%s; a tool with a recorded definition counts as changed", str(error) or "no list of tools")
             return []
         finally:

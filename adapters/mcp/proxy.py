@@ -165,12 +165,15 @@ class Proxy:
         if method == "tools/list" and "tools" in result:
             self._definitions.expire()  # the model may read a newer definition than we have
             added = RESULT_DEFINITION | {"name": self._jobs.result_tool}
-            result["tools"] = [
-                # A client throws away a result that breaks `outputSchema`, as a redacted one or a worker's may.
-                {key: value for key, value in tool.items() if key not in ("outputSchema", "execution")}
-                for tool in messages.tools_in(response)
-                if not is_result_tool(tool["name"])
-            ] + ([] if part(request, "params").get("cursor") else [added])
+            tools = [tool for tool in messages.tools_in(response) if not is_result_tool(tool["name"])]
+            with_schema = [tool["name"] for tool in tools if "outputSchema" in tool]
+            observed = await self._jobs.list_observed(with_schema) if with_schema else ()
+            for tool in tools:
+                tool.pop("execution", None)
+                if tool["name"] not in observed:
+                    # A client throws away a result that breaks `outputSchema`, as a redacted one or a worker's may.
+                    tool.pop("outputSchema", None)
+            result["tools"] = tools + ([] if part(request, "params").get("cursor") else [added])
         return response
 
     async def _call(self, request: Message) -> Message:

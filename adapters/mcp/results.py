@@ -41,8 +41,8 @@ def no_result(text: str) -> Message:
 
 def to_answer(status: Status, *notes: str) -> Message:
     """The answer about a job that has ended, with ``notes`` for the model."""
-    output, is_redacted = status.output, status.review == "redacted"
-    if is_redacted:  # else the model may write the marks back into a file
+    output = status.output
+    if status.review in ("redacted", "incomplete"):  # else the model may write the marks back into a file
         notes += (status.message,)
     if status.run_by != "agent" or not isinstance(output, dict):
         output = {"content": _texts(status.text)}
@@ -54,7 +54,7 @@ def to_answer(status: Status, *notes: str) -> Message:
     if notes or not status.permitted_here:
         content = output.get("content")
         blocks = [_usable(block) for block in content] if isinstance(content, list) else []
-        if is_redacted and isinstance(output.get(STRUCTURED), dict | list):
+        if status.review != "passed" and isinstance(output.get(STRUCTURED), dict | list):
             blocks = _replace_copies(blocks, output[STRUCTURED])
         output = output | {"content": [*blocks, *_texts(*notes)]}
     return {"result": output if status.ok else output | {"isError": True}}

@@ -59,6 +59,17 @@ PACKAGES: Final = {
         "cargo": ("oauth2@4.4.2", "actix-web@4.9.0", "ring@0.17.8"),
         "maven": ("org.postgresql:postgresql:42.7.4", "com.auth0:java-jwt:4.4.0"),
     },
+    "fifth": {
+        "python": ("fastapi==0.115.6", "pymongo==4.10.1", "google-auth==2.37.0", "fabric==3.2.2"),
+        "go": (
+            "github.com/gofiber/fiber/v2@v2.52.5",
+            "github.com/spf13/viper@v1.19.0",
+            "github.com/rabbitmq/amqp091-go@v1.10.0",
+        ),
+        "npm": ("knex@3.1.0", "@azure/identity@4.5.0", "webpack@5.97.1"),
+        "cargo": ("axum@0.7.9", "diesel@2.2.6", "libz-sys@1.1.20"),
+        "maven": ("redis.clients:jedis:5.2.0", "org.apache.sshd:sshd-core:2.14.0"),
+    },
 }
 """Most of them deal with logins, so they speak of secrets more than most code does."""
 LANGUAGES: Final = {

@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Callable, Collection, Iterator
 from typing import Any, Final, NamedTuple
 
-from sluicegate.policies.output.naming import mentions_secret
+from sluicegate.policies.output.naming import NAME_FIELDS, VALUE_FIELDS, mentions_secret
 from sluicegate.policies.output.redaction import REDACTED
 from sluicegate.policies.parsing.places import strings_in
 
@@ -25,8 +25,6 @@ _ALONE: Final = "mark alone"
 _GENERAL_WORDS: Final = frozenset(
     "redacted content data output result stdout text value the and for with was are this that from".split()
 )
-_LABEL_KEYS: Final = frozenset("field key name variable".split())
-"""Keys that name the value beside them, as in `{"name": "API_TOKEN", "value": …}`."""
 _BELOW_COMMENTS: Final = re.compile(rf"(?:#[^\n]*\n)+{re.escape(REDACTED)}\s*")
 _WORD: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|[^\W\d_]+")
 
@@ -75,7 +73,7 @@ def _find_marks(document: Any) -> Iterator[_Mark]:
     strings = list(strings_in(document))
     if not any(REDACTED in text for _, text in strings):  # as in nearly every payload that the gate judges
         return
-    labels = {tuple(place[:-1]): text for place, text in strings if place and str(place[-1]).lower() in _LABEL_KEYS}
+    labels = {tuple(place[:-1]): text for place, text in strings if place and str(place[-1]).lower() in NAME_FIELDS}
     found = ((place, mark) for place, text in strings for mark in re.finditer(re.escape(REDACTED), text))
     for _, (place, mark) in zip(range(CONTEXTS_MAX), found, strict=False):
         *above, before = map(_words, mark.string[max(0, mark.start() - NEAR_CHARS) : mark.start()].split("\n"))
@@ -84,7 +82,8 @@ def _find_marks(document: Any) -> Iterator[_Mark]:
         key = next((step for step in reversed(place) if isinstance(step, str)), "")
         name = before or (above[-1] if above else _words(key))
         lines = ["line " + " ".join(line) for line in (*above, *below)]
-        label = _words(labels.get(tuple(place[:-1]), "")[:NEAR_CHARS]) if "value" in key.lower() else []
+        has_label = "value" in key.lower() or key.lower() in VALUE_FIELDS  # as in {"name": "API_TOKEN", "value": …}
+        label = _words(labels.get(tuple(place[:-1]), "")[:NEAR_CHARS]) if has_label else []
         names = [*name[-NEAR_WORDS:], *label[-NEAR_WORDS:]]
         is_alone = not name or (len(mark.string) < NEAR_CHARS and bool(_BELOW_COMMENTS.fullmatch(mark.string)))
         near = [*names, *[_ALONE] * is_alone, *after[:1], *lines]

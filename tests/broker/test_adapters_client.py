@@ -23,7 +23,7 @@ from fixtures_door import HELD, Site
 from sluicegate.adapters import AsyncDoor, Door, gated
 from sluicegate.adapters.client import Refused, Unreported, new_id
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.web.door.status import MARK_WRITTEN
+from sluicegate.web.door.status import INCOMPLETE, MARK_WRITTEN
 
 READ, PAY = "job.refund.read", "job.refund.pay"
 
@@ -248,6 +248,18 @@ def test_a_held_output_comes_whole_after_its_release(site: Site, door: Door, cho
     site.ken.approve(site.request(status.job_id).request_id, "a test key", choice=choice)
     output = door.resume(status.job_id, str).output
     assert (output == {"logo": picture, "log": text + (HELD if choice == "release" else "[REDACTED]")}) is True
+
+
+@pytest.mark.parametrize("output", [{"logo": make_png(50_000), "key": HELD}, "a line\n" * 140_000 + HELD], ids="ab")
+def test_an_output_with_parts_missing_is_no_success(site: Site, door: Door, output: Any) -> None:
+    """Who has only the log is told so, and no program takes a hash for the output."""
+    job_id = door.call(READ, {}, lambda _: output, wait_sec=0).job_id
+    site.ken.approve(site.request(job_id).request_id, "a test key", choice="release")
+    elsewhere = door.wait(job_id)
+    assert (elsewhere.state, elsewhere.review, elsewhere.ok) == ("succeeded", "incomplete", False)
+    assert elsewhere.text.startswith(INCOMPLETE)
+    here = door.resume(job_id, str)
+    assert (here.ok, here.output == output, INCOMPLETE in here.message) == (True, True, False)
 
 
 def test_a_second_report_gets_nothing_past_review(door: Door) -> None:

@@ -8,6 +8,7 @@ import os
 import queue
 import re
 import secrets
+import socket
 import subprocess
 import sys
 import threading
@@ -25,6 +26,7 @@ from waiting import until
 
 from sluicegate.adapters.client import Door
 from sluicegate.streams.log.reading import read_log
+from sluicegate.web.door.status import INCOMPLETE
 
 SLUICEGATE = str(Path(sys.executable).with_name("sluicegate"))
 
@@ -361,7 +363,7 @@ def test_a_removed_field_is_in_no_text_beside_it(start: Start) -> None:
     assert read({"count": 1}, f'{{"card": "{REDACTED}"}}') == ['{"card": "[REDACTED]"}']
 
 
-def test_a_picture_that_only_the_log_knows_is_a_text(site: Site, wire: Wire, mark: str) -> None:
+def test_a_picture_that_only_the_log_knows_is_a_text_that_says_so(site: Site, wire: Wire, mark: str) -> None:
     """The log has its summary, which is no base64."""
     picture = base64.b64encode(make_png(3_000)).decode()
     blocks = [{"type": "image", "data": picture}, {"type": "resource", "resource": {"blob": picture}}]
@@ -369,7 +371,25 @@ def test_a_picture_that_only_the_log_knows_is_a_text(site: Site, wire: Wire, mar
     waiting = wire.call("pay", how="raw", id=mark)
     site.approve(mark)
     until(lambda: wire.call("sluicegate_result", handle=handle(waiting)) == {"content": blocks})
-    assert [each["text"][:11] for each in wire.ended(waiting)["content"]] == ["[image/png,"] * 2
+    again = wire.ended(waiting)
+    assert [each["text"][:11] for each in again["content"][:2]] == ["[image/png,"] * 2
+    assert (again["isError"], again["content"][2]["text"]) == (True, INCOMPLETE)
+
+
+def test_an_observed_tool_keeps_its_output_schema(start: Start) -> None:
+    """No redaction can break it there."""
+    tools = start("--name", "watched").ask({"id": 1, "method": "tools/list"})["result"]["tools"]
+    assert tools[0] == {"name": "read", "outputSchema": {}}
+
+
+def test_a_server_that_is_down_troubles_no_person(site: Site, tmp_path: Path) -> None:
+    """The call fails as it does without the gate. Its tool has not changed."""
+    with socket.create_server(("127.0.0.1", 0)) as unused:
+        url = f"http://127.0.0.1:{unused.getsockname()[1]}/mcp"
+    with closing(Wire(tmp_path, site.environment, "--name", "plain", url=url)) as wire:
+        answer = wire.call("recorded")
+    assert (answer["isError"], handle(answer)) == (True, "")
+    assert text(answer).startswith("This call has not run: the MCP server gave no answer")
 
 
 def test_progress_arrives_as_numbers(wire: Wire) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import os
 import re
@@ -13,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from conformance import make_png
 from conformance_typescript import make_project
 from fixtures_door import HELD, REDACTED, Site
 from house import ROOT
@@ -85,6 +87,23 @@ def test_a_handle_is_taken_up_in_another_process(chat: Chat) -> None:
     assert "has no call" in chat.run(check, waitSec=10, runId="other")[0]
     assert chat.run(check, check, waitSec=10) == [chat.pay[1]] * 2
     assert chat.ran == [chat.pay[1]]
+
+
+def test_another_client_of_the_same_process_delivers_a_released_picture(chat: Chat) -> None:
+    """A server makes its tools anew for each request."""
+    program = f"""
+    import {{ Door, ok }} from "sluicegate";
+    const output = {{ logo: "{base64.b64encode(make_png(3_000)).decode()}", key: {json.dumps(HELD)} }};
+    const {{ job_id }} = await new Door().call("job.refund.read", {{}}, () => output, {{ waitSec: 0 }});
+    console.log(job_id);
+    const status = await new Door().resume(job_id, () => null);
+    console.log(ok(status) && status.output === output);
+    """
+    with chat.node("--input-type=module", "-e", program) as process:
+        assert process.stdout is not None
+        request = chat.site.request(process.stdout.readline().strip())
+        chat.site.ken.release(request.request_id, "a test key", redacted=False)
+        assert process.communicate(timeout=40)[0] == "true\n"
 
 
 def test_a_tool_formats_its_own_output_on_every_way(chat: Chat) -> None:

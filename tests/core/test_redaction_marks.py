@@ -39,6 +39,8 @@ def write(world: World, payload: Any, topic: str = "job.write", agent: str = "de
         (ENV, {"command": "cat > app.yaml <<EOF\ndbPassword: '[REDACTED]'\nEOF"}),
         (ENV, {"edits": [{"new": {"db_password": "[REDACTED]"}}]}),
         (ENV, {"key": "DB_PASSWORD", "value": "[REDACTED]"}),
+        (ENV, {"Parameters": [{"ParameterKey": "DB_PASSWORD", "ParameterValue": "[REDACTED]"}]}),
+        (ENV, {"variable": "DB_PASSWORD", "default": "[REDACTED]"}),
         (ENV, {"vars": [{"Name": "PORT", "Value": "1"}, {"Value": "[REDACTED]", "Name": "DB_PASSWORD"}]}),
         (f"{KEY}\n", {"content": "# deploy\n[REDACTED]\n"}),
         ({"user": "a", "password": "Tr4mway-Depot9"}, {"content": '{"user": "b", "password": "[REDACTED]"}'}),

@@ -235,7 +235,7 @@ async def _exposed(call: Call, job: Job) -> bool:
     """Whether Claude Code may be about to show the model an error that has not passed review."""
     if job.succeeded is not False:
         return False
-    status = await call.status(job)
+    status = status_of(job, await call.jobs.outcome(job), has_parts=True)  # Claude Code has the whole error
     match status.output:
         case {"isError": True}:  # from the MCP proxy, which gave Claude Code only the reviewed text
             return False

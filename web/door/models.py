@@ -117,8 +117,9 @@ class JobStatus(Model):
     """If `permitted`: the limits to keep. If you cannot keep one, do not run the job, and report a failure."""
     output: Any = None
     """If it has ended: the output after review. This is what the model may read."""
-    review: Literal["passed", "redacted", "withheld"] | None = None
-    """What review did to the output; null if there is none."""
+    review: Literal["passed", "redacted", "withheld", "incomplete"] | None = None
+    """What review did to the output; null if there is none. `incomplete`: review has let it out, but the log has only
+    the hash of a part. Whoever has the output gets all of it by repeating the report."""
     interrupted: bool = False
     """Whether its report said `interrupted`. To try the call again, submit a new job."""
     reviewer_question: str | None = None

@@ -186,9 +186,11 @@ async def report_output(call: Call, given: Report) -> JobStatus:
     outcome = {"succeeded": given.succeeded and not given.interrupted, "interrupted": given.interrupted}
     await jobs.report(call.job_id, content, **outcome, size_bytes=size_bytes, review=_door_review(review))
     status = await get_job(call, given)
-    result = jobs.job(call.job_id).result
-    if result is None or result.output_hash != hashlib.sha256(content).hexdigest():
+    job = jobs.job(call.job_id)
+    if job.result is None or job.result.output_hash != hashlib.sha256(content).hexdigest():
         return status
+    if status.review == "incomplete":
+        status = status_of(job, await jobs.outcome(job), has_parts=True)
     if status.review == "passed":
         status.output = given.output
     elif status.review == "redacted":

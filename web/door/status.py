@@ -11,6 +11,7 @@ from sluicegate.clients.door.job import Job
 from sluicegate.clients.handler.judging import Start
 from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.policies.snapshot.compile import ACTIONS_LAYER, REDACTION_MARK
+from sluicegate.web.door.contents import has_summary
 from sluicegate.web.door.models import JobStatus, State
 
 _LATER: Final = "Do other work, or tell the user, and check again later."
@@ -31,6 +32,10 @@ MESSAGES: Final[dict[State, str]] = {
     "unknown": "This call started, and nobody knows whether it took effect. Do not repeat it. Ask the user to check.",
 }
 WITHHELD: Final = "This call has run, but its output is withheld. Do not try to get it another way. Tell the user."
+INCOMPLETE: Final = (
+    "This call has run, but a picture, a file or a long text of its output is no longer available. Its type and size "
+    "stand in its place. Make the call again only if that does no harm."
+)
 REDACTED: Final = " Sensitive parts of its output were removed."
 MARK_WRITTEN: Final = (
     "This call has not run: its arguments contain [REDACTED], which stands for a value that was hidden from you. "
@@ -45,8 +50,13 @@ _REVIEWS: Final[dict[str, Literal["passed", "redacted", "withheld"]]] = {
 }
 
 
-def status_of(job: Job, outcome: Outcome | None, permission: Start | None = None) -> JobStatus:
-    """The answer about a job, which has ended with ``outcome``, or which the caller may run now."""
+def status_of(
+    job: Job, outcome: Outcome | None, permission: Start | None = None, *, has_parts: bool = False
+) -> JobStatus:
+    """The answer about a job, which has ended with ``outcome``, or which the caller may run now.
+
+    ``has_parts`` says that the caller will put back the parts of the output that are not in the log.
+    """
     state = cast(State, job.phase if permission is None else "permitted") if outcome is None else outcome.outcome
     status = JobStatus(job_id=job.job_id, state=state, done=outcome is not None, message=MESSAGES[state])
     if job.decision is not None:
@@ -57,6 +67,9 @@ def status_of(job: Job, outcome: Outcome | None, permission: Start | None = None
         status.reviewer_question = job.fold.question.text
     if outcome is not None:
         _add_outcome(status, outcome)
+        if job.by_agent and not has_parts and has_summary(status.output):
+            status.message = INCOMPLETE + (REDACTED if status.review == "redacted" else "")
+            status.review = "incomplete"
         status.interrupted = job.result is not None and job.result.interrupted
     if job.decision and (ACTIONS_LAYER, REDACTION_MARK) in [(rule.layer, rule.id) for rule in job.decision.rules]:
         status.message = MARK_WRITTEN
