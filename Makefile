@@ -11,10 +11,10 @@ UV := $(BIN)/uv pip install --quiet --no-deps --python $(BIN)/python
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install install-dev demo play browser node test test-core test-broker test-page test-platform tools check bench campaign lock
+.PHONY: help install install-dev demo play browser node test test-core test-system test-adapters coverage test-page test-platform tools check bench campaign lock
 
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 install: $(STAMP) ## make .venv with everything that running Sluicegate needs (PYTHON=... chooses another interpreter)
 
@@ -67,18 +67,26 @@ $(NODE_STAMP): tests/node/package.json tests/node/package-lock.json
 # longer than 20 s is listed at the end.
 TESTS := $(BIN)/python -m pytest --numprocesses=2 --dist=loadfile --no-loadscope-reorder --durations=0 --durations-min=20
 
-test: $(DEV_STAMP) node ## the tests of Sluicegate itself (TEST_FLAGS="-k word" chooses some)
-	$(TESTS) tests/core tests/broker $(TEST_FLAGS)
+OWN_TARGETS := --ignore=tests/adapters --ignore=tests/web/browser --ignore=tests/infra/platform
 
-test-core: $(DEV_STAMP) ## the tests that need no broker
-	$(TESTS) tests/core $(TEST_FLAGS)
+test: $(DEV_STAMP) ## the quick tests; they need only Python (TEST_FLAGS="-k word" chooses some)
+	$(TESTS) tests $(OWN_TARGETS) -m 'not system' $(TEST_FLAGS)
 
-test-broker: $(DEV_STAMP) node ## the tests against an embedded Kafka and ClickHouse
-	$(TESTS) tests/broker $(TEST_FLAGS)
+test-core: $(DEV_STAMP) ## those of them that need no Kafka
+	$(TESTS) tests $(OWN_TARGETS) -m 'not system and not kafka' $(TEST_FLAGS)
+
+test-system: $(DEV_STAMP) ## whole tenants as processes: `up`, the demo, the documents' commands, crashes
+	$(TESTS) tests $(OWN_TARGETS) -m system $(TEST_FLAGS)
+
+test-adapters: $(DEV_STAMP) node ## the adapters, each with its real framework; needs Node.js
+	$(TESTS) tests/adapters $(TEST_FLAGS)
+
+coverage: $(DEV_STAMP) ## `make test` with a report of the lines that it does not run, also in build/coverage
+	$(MAKE) test TEST_FLAGS="--cov --cov-report=term --cov-report=html:build/coverage $(TEST_FLAGS)"
 
 # One process: all files share one browser and one `make play`.
 test-page: $(DEV_STAMP) browser ## the page in Chromium (SLUICEGATE_PICTURES=FOLDER keeps pictures of it)
-	$(BIN)/python -m pytest --durations=0 --durations-min=20 tests/page $(TEST_FLAGS)
+	$(BIN)/python -m pytest --durations=0 --durations-min=20 tests/web/browser $(TEST_FLAGS)
 
 TOOLS := $(VENV)/tools
 
@@ -117,13 +125,13 @@ $(TOOLS)/vault/bin/vault:
 		{ echo 'the tests of the KMS need vault; install it, or micromamba' >&2; exit 1; }; fi
 
 test-platform: $(DEV_STAMP) browser tools ## the tests with other hosts and with the programs that operators use
-	$(TESTS) tests/platform $(TEST_FLAGS)
+	$(TESTS) tests/infra/platform $(TEST_FLAGS)
 
 tools: $(TOOLS)/helm/bin/helm $(TOOLS)/kubeconform $(TOOLS)/kubernetes.json
 
 $(TOOLS)/helm/bin/helm: | $(STAMP)
 	@micromamba create -q -y -p $(abspath $(TOOLS))/helm -c conda-forge kubernetes-helm=4.2.0 docker-compose=5.5.1 || \
-		{ echo 'the tests of deploy/ need micromamba, or links to helm and docker-compose in $(@D)' >&2; exit 1; }
+		{ echo 'the tests of infra/deploy/ need micromamba, or links to helm and docker-compose in $(@D)' >&2; exit 1; }
 
 $(TOOLS)/kubeconform: | $(STAMP)
 	@GOBIN=$(abspath $(TOOLS)) go install github.com/yannh/kubeconform/cmd/kubeconform@v0.8.0
@@ -133,13 +141,14 @@ KUBERNETES := k8s.io/kubernetes@v1.34.3
 $(TOOLS)/kubernetes.json: | $(STAMP)
 	@go mod download $(KUBERNETES) && install -D -m 644 "$$(go env GOMODCACHE)/$(KUBERNETES)/api/openapi-spec/swagger.json" $@
 
-check: $(DEV_STAMP) ## lint, format and types
+check: $(DEV_STAMP) ## lint, format, layers and types
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+	cd tests/typings && $(abspath $(BIN))/lint-imports --no-cache --no-logo ../../.importlinter
 	$(BIN)/mypy
 
 bench: $(STAMP) ## the figures of docs/figures.md; BENCH="jobs gate" measures only these
-	$(BIN)/python -m bench.main $(BENCH)
+	PYTHONPATH=tests $(BIN)/python -m bench.main $(BENCH)
 
 .PHONY: faketime failures
 faketime:

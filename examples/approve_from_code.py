@@ -5,7 +5,7 @@
 
 from local import running
 
-from sluicegate.clients import Agent, Reviewer
+from sluicegate import Agent, Reviewer
 from sluicegate.clients.jobs.outcomes import Handle
 
 LOST_PARCELS = {"order-17"}

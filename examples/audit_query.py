@@ -5,7 +5,7 @@
 
 from local import running
 
-from sluicegate.clients import Agent
+from sluicegate import Agent
 from sluicegate.clients.auditor import Auditor
 
 DECISIONS = "SELECT decision, count() AS jobs FROM decisions GROUP BY decision ORDER BY decision"

@@ -3,7 +3,7 @@
 `.venv/bin/python examples/custom_constraint.py` runs without Kafka, on the test kit.
 """
 
-from sluicegate.clients.handler.call import Call
+from sluicegate import Call
 from sluicegate.testing import Gate
 
 POLICIES = {

@@ -7,8 +7,7 @@ from typing import Any
 
 from local import running
 
-from sluicegate.clients import Agent, Worker
-from sluicegate.clients.handler.call import Call
+from sluicegate import Agent, Call, Worker
 
 
 def refund(call: Call) -> dict[str, Any]:

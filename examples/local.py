@@ -10,11 +10,11 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from sluicegate.cli.policy.prepare import Prepared, prepare
-from sluicegate.cli.printing.configuration import shipped_policies
+from sluicegate import Settings
+from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.prepare import Prepared, prepare
 from sluicegate.infra.forks import warm
 from sluicegate.infra.supervisor import PROCESSORS, Supervisor, ready_file
-from sluicegate.streams.settings import Settings
 
 READY_SEC: Final = 120.0
 

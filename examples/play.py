@@ -21,16 +21,12 @@ from typing import Any, Final, NamedTuple
 from demo import office_scenes, output_scenes, trust_scenes
 from local import started
 
-from sluicegate.cli.operate.web import login_link
-from sluicegate.clients.agent import Agent
+from sluicegate import Agent, Call, Reviewer, Settings, Worker
 from sluicegate.clients.desk.view import DeskView
-from sluicegate.clients.handler.call import Call
 from sluicegate.clients.pending import Pending
-from sluicegate.clients.reviewer import Reviewer
-from sluicegate.clients.worker import Worker
 from sluicegate.infra.supervisor import PROCESSORS, WEB
 from sluicegate.schemas.errors import SluicegateError, Unavailable
-from sluicegate.streams.settings import Settings
+from sluicegate.web.login_link import login_link
 from sluicegate.web.server import address
 
 WAITING: Final = 12

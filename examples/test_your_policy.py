@@ -5,8 +5,8 @@
 
 import pytest
 
-from sluicegate.cli.printing.configuration import shipped_policies
-from sluicegate.clients.handler.call import Call
+from sluicegate import Call
+from sluicegate.admin.policy_folder import shipped_policies
 from sluicegate.testing import Gate
 
 POLICIES = shipped_policies()

@@ -126,7 +126,7 @@ def _run(name: str, settings: Settings, instance: str, ddl: Sequence[str], stack
     if name in STEPS:
         _run_step(name, settings, _control(name, settings, instance, stack), instance, announce)
     elif name == "watch":
-        from sluicegate.processors.clock import watch
+        from sluicegate.processors.timers import process as watch
 
         watch.main(settings, instance, announce_faust)
     elif name == "notify":
@@ -142,7 +142,7 @@ def _run(name: str, settings: Settings, instance: str, ddl: Sequence[str], stack
         stack.enter_context(telemetry(settings))
         service.serve(settings, ddl, stopped_by_signals(), lambda projector: announce(projector.status))
     elif name == "oversight":
-        from sluicegate.processors.clock import oversight
+        from sluicegate.processors.oversight import process as oversight
 
         stop, master, signer = stopped_by_signals(), load_audit_master(settings), oversight_signer(settings)
         control = _control(name, settings, instance, stack)
@@ -152,7 +152,7 @@ def _run(name: str, settings: Settings, instance: str, ddl: Sequence[str], stack
 
         oversight.serve(settings, control.codec, control, signer, master, stop, on_start)
     elif name == "keys":
-        from sluicegate.processors import key_process
+        from sluicegate.processors.keys import process as key_process
 
         stop, control = stopped_by_signals(), _control(name, settings, instance, stack)
         key_process.serve(settings, control.codec, control.key, stop, lambda status: announce(status, control.is_fresh))

@@ -19,7 +19,7 @@ from pydantic_settings import BaseSettings, NoDecode, PydanticBaseSettingsSource
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.files.faults import suggest
 from sluicegate.schemas.files.reading import read_source
-from sluicegate.schemas.text.urls import mask_url
+from sluicegate.schemas.urls import mask_url
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import DEFAULT_POOL, DEFAULT_TENANT, TOPICS
 from sluicegate.streams.keys.enrolment import Enrolment, is_private

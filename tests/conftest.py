@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import itertools
 from collections.abc import Iterator
-from pathlib import Path
 
 import effort
 import pytest
@@ -13,23 +12,27 @@ from fixtures_clickhouse import chdb_dsn, clickhouse_dsn, opened_room, prepared_
 from fixtures_door import site
 from fixtures_engine import kafka_site
 from fixtures_kafka import broker, kafka_dir, lasting_tenant, tenant
+from handler_world import either, inside, outside, run_dir
 
 __all__ = [
     "broker",
     "chdb_dsn",
     "clickhouse_dsn",
+    "either",
+    "inside",
     "kafka_dir",
     "kafka_site",
     "lasting_tenant",
     "opened_room",
+    "outside",
     "prepared_database",
     "room",
+    "run_dir",
     "site",
     "tenant",
 ]
 
-CAMPAIGN = Path(__file__).parent / "campaign"
-BROKER = Path(__file__).parent / "broker"
+CAMPAIGN_TEST_SEC_MAX = 4 * 3_600
 OBJECTS_BETWEEN_COLLECTIONS = 50_000
 """With Python's 700, the garbage collector takes a quarter of a test process's time."""
 
@@ -54,16 +57,15 @@ def _collected_garbage() -> Iterator[None]:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Mark what stands in tests/campaign, and leave the long tests out unless they were asked for.
+    """Leave the long tests out unless they were asked for.
 
     Tests with a broker wait much, those without calculate: run in turn, they keep all test processes busy.
     """
-    for item in items:
-        if item.path.is_relative_to(CAMPAIGN):
-            item.add_marker("campaign")
     if config.getoption("--clickhouse"):
         items[:] = [item for item in items if "clickhouse_dsn" in getattr(item, "fixturenames", ())]
     if config.getoption("--campaign"):
+        for item in items:
+            item.add_marker(pytest.mark.timeout(CAMPAIGN_TEST_SEC_MAX))
         return
     long = [item for item in items if item.get_closest_marker("campaign")]
     if long:
@@ -73,13 +75,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def in_turn(items: list[pytest.Item]) -> list[pytest.Item]:
-    """All tests of a file together; after each file of tests/broker some without a broker.
+    """All tests of a file together; after each file that needs Kafka some that do not.
 
     Files with a `site` come late: it runs until the end, and costs a tenth of a core even while nobody uses it.
     """
     files: dict[bool, list[list[pytest.Item]]] = {True: [], False: []}
-    for path, group in itertools.groupby(items, lambda item: item.path):
-        files[path.is_relative_to(BROKER)].append(list(group))
+    for _, group in itertools.groupby(items, lambda item: item.path):
+        file = list(group)
+        files[file[0].get_closest_marker("kafka") is not None].append(file)
     files[True].sort(key=lambda file: any("site" in getattr(item, "fixturenames", ()) for item in file))
     between = len(files[False]) // (len(files[True]) + 2)  # short files are left over, so all processes end together
     rest = iter(files[False])

@@ -29,11 +29,10 @@ from demo import (
     workflow_scenes,
 )
 from demo.stage import EXPECT_SEC, Stage
-from sluicegate.cli.printing.configuration import shipped_policies
-from sluicegate.clients.worker import Worker
+from sluicegate import Settings, Worker
+from sluicegate.admin.policy_folder import shipped_policies
 from sluicegate.infra.supervisor import PROCESSORS
 from sluicegate.schemas.errors import SluicegateError
-from sluicegate.streams.settings import Settings
 
 QUICK: Final = {"attempt_lease_sec": 10, "unmatched_wait_sec": 3, "request_timeout_sec": 600}
 """Settings with which nothing in the story takes longer than it must."""

@@ -5,10 +5,9 @@ from __future__ import annotations
 from typing import Any, Final
 
 from demo.stage import Stage
-from sluicegate.clients.handler.call import Call
+from sluicegate import Call, Worker
 from sluicegate.clients.operator import Operator, acknowledgements
 from sluicegate.clients.pending import Pending
-from sluicegate.clients.worker import Worker
 from sluicegate.schemas.events import Ask, Closed, Decision, Granted, Held, Intent, Resolution, Result, Started
 from sluicegate.streams.keys.logins import OPERATOR
 

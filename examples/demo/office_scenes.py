@@ -7,10 +7,8 @@ from typing import Any, Final
 
 from demo.output_scenes import SSN
 from demo.stage import Stage
-from sluicegate.clients.agent import Agent
-from sluicegate.clients.handler.call import Call
+from sluicegate import Agent, Call, Worker
 from sluicegate.clients.operator import Operator, acknowledgements
-from sluicegate.clients.worker import Worker
 from sluicegate.schemas.events import Acknowledged, AuditDrawn, Closed, Decision, Held, Result, Started
 from sluicegate.streams.contract.engine import TRANSACTION_TIMEOUT_MS
 from sluicegate.streams.keys.logins import OPERATOR

@@ -7,8 +7,7 @@ import urllib.request
 from typing import Any, Final
 
 from demo.stage import Stage
-from sluicegate.clients.handler.call import Call
-from sluicegate.clients.worker import Worker
+from sluicegate import Call, Worker
 from sluicegate.schemas.events import AttemptEnded, Breached, Closed, Quarantined, Result, ViewAccepted
 
 UNLISTED: Final = "https://paste.example/upload"

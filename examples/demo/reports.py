@@ -2,29 +2,26 @@
 
 from __future__ import annotations
 
+import json
+import os
+import subprocess
+import sys
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from demo import attacks, trust_scenes
 from demo.stage import Stage
-from sluicegate.cli.audit.report import say_report as say_audit
-from sluicegate.cli.audit.verify_log import verify_whole
-from sluicegate.cli.log.since import newest_of, period_of
-from sluicegate.cli.policy.impact_words import say_report
-from sluicegate.cli.printing.output import Output
+from sluicegate.admin.policy_folder import write_texts
+from sluicegate.admin.reporter import Reporter
+from sluicegate.admin.verify_log import verify_whole
 from sluicegate.clients.auditor import Auditor, Table
+from sluicegate.infra.supervisor import settings_environment
 from sluicegate.policies.changes.difference import difference
-from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
-from sluicegate.processors.reports.audit import report_of_log
-from sluicegate.processors.reports.replay import NEEDED, impact_of_log
-from sluicegate.processors.reports.samples import NEEDED as AUDIT_NEEDED
-from sluicegate.streams.keys.folder import trusted_operators
-from sluicegate.streams.keys.seeds import auditor_keyring
 from sluicegate.streams.log.copy import write_copy
-from sluicegate.streams.log.reading import read_log
 
+COMMAND_SEC_MAX: Final = 300
 CHANGES: Final = (
     ("support-routine.yaml", "amount_usd_above: 99.99", "amount_usd_above: 30"),
     (
@@ -52,26 +49,28 @@ def policy_impact(stage: Stage, folder: Path) -> None:
     active = parse_bundle(files)
     for file, before, after in CHANGES:
         files[file] = files[file].replace(before, after)
-    candidate = parse_bundle(files)
-    for line in difference(active, candidate):
+    for line in difference(active, parse_bundle(files)):
         print(f"  {line}")
-    log = read_log(stage.settings, only=NEEDED)
-    report = impact_of_log(log.records, stage.codec, compile_bundle(candidate), keys=auditor_keyring(stage.settings))
-    say_report(Output(as_json=False), report, recorded=False)
-    if not any(change.job_id == "delete-bucket" for change in report.widened):
+    changed = stage.settings.run_dir / "changed-policies"
+    write_texts(changed, files)
+    report = _run_command(stage, "policy", "impact", "--policies", str(changed))
+    if not any(change["job_id"] == "delete-bucket" for change in report["widened"]):
         stage.miss("the impact report names the denied deletion that the changed policy would let through")
 
 
 def error_estimate(stage: Stage) -> None:
     """Estimate the error rate from the sample that a person checked."""
     stage.title("What the checked sample says about all articles (sluicegate audit report --since 1d)")
-    log = read_log(stage.settings, only=AUDIT_NEEDED)
-    period = period_of("1d", newest_of(log.records))
-    operators = trusted_operators(stage.settings)
-    report = report_of_log(log.records, stage.codec, log.tenant, operators, period, trust_scenes.WHO)
-    say_audit(Output(as_json=False), report)
-    if report.whole.wrong != 1 or not report.whole.low < report.whole.high:
+    whole = _run_command(stage, "audit", "report", "--since", "1d", "--agent", trust_scenes.WHO)["whole"]
+    if whole["wrong"] != 1 or not whole["low"] < whole["high"]:
         stage.miss("the audit report estimates the error rate from the one article that was found wrong")
+
+
+def _run_command(stage: Stage, *words: str) -> Any:
+    """Run `sluicegate WORDS` as a person would, and once more for its JSON, which is returned."""
+    command, variables = [sys.executable, "-m", "sluicegate", *words], os.environ | settings_environment(stage.settings)
+    print(subprocess.check_output(command, env=variables, text=True, timeout=COMMAND_SEC_MAX), end="")
+    return json.loads(subprocess.check_output([*command, "--json"], env=variables, timeout=COMMAND_SEC_MAX))
 
 
 def queries(stage: Stage, jobs: Iterable[str]) -> None:
@@ -104,7 +103,7 @@ def _print(table: Table, columns: tuple[str, ...]) -> None:
 def verify(stage: Stage, copy: Path | None, *, forged: bool) -> None:
     """Recompute everything from the log; ``forged`` says whether an attack left an altered grant in it."""
     stage.title("sluicegate verify: every decision is recomputed from the log")
-    report, log = verify_whole(stage.settings, Output(as_json=True))
+    report, log = verify_whole(stage.settings, Reporter())
     if copy is not None:
         write_copy(copy, log.tenant, log.partitions, log.starts, log.records)
     for name, count in sorted(report.recomputed.items()):

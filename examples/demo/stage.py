@@ -10,10 +10,9 @@ import time
 from contextlib import ExitStack
 from typing import Any, Final, Self, TypeVar
 
-from sluicegate.cli.printing.sentences import sentence
-from sluicegate.clients.agent import Agent
+from sluicegate import Agent, Reviewer, Settings
 from sluicegate.clients.pending import Pending
-from sluicegate.clients.reviewer import Reviewer
+from sluicegate.processors.reports.sentences import sentence
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import ApprovalRequest, VerdictAccepted
@@ -21,7 +20,6 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.log.reading import log_topics
-from sluicegate.streams.settings import Settings
 
 POLL_SEC: Final = 0.1
 EXPECT_SEC: Final = 20.0

@@ -7,9 +7,7 @@ import time
 from typing import Any, Final
 
 from demo.stage import Stage
-from sluicegate.clients.handler.call import Call
-from sluicegate.clients.monitor import Monitor
-from sluicegate.clients.worker import Worker
+from sluicegate import Call, Monitor, Worker
 from sluicegate.schemas.events import (
     ApprovalRequest,
     AuditDrawn,

@@ -6,9 +6,8 @@ import json
 from typing import Any, Final
 
 from demo.stage import Stage
-from sluicegate.clients.handler.call import Call
+from sluicegate import Call, Worker
 from sluicegate.clients.runs import Runs
-from sluicegate.clients.worker import Worker
 from sluicegate.schemas.events import ApprovalRequest, RunEnded, RunStarted, StepChanged
 
 TRIGGER: Final = "support.refund.wanted"

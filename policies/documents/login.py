@@ -9,7 +9,7 @@ from pydantic import AfterValidator, Field
 
 from sluicegate.policies.parsing.fields import Name, PersonId
 from sluicegate.schemas.files.models import Refused, Strict
-from sluicegate.schemas.text.urls import mask_url
+from sluicegate.schemas.urls import mask_url
 
 NO_ACCOUNT: Final = "none"
 """The `subject` of somebody who has no account at the provider."""

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from sluicegate.schemas.paths import EVERY, MISSING, compile_path, path_problem, read_path
-from sluicegate.schemas.text.titles import Piece, Title
+from sluicegate.schemas.titles import Piece, Title
 
 TEMPLATE_CHARS_MAX: Final = 200
 VALUES_MAX: Final = 6

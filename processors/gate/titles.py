@@ -14,7 +14,7 @@ from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import Intent, Noted, RequestTitle, Sealed, Titled
 from sluicegate.schemas.ids import derived_id
 from sluicegate.schemas.payload import NONE
-from sluicegate.schemas.text.titles import seal_title
+from sluicegate.schemas.titles import seal_title
 
 
 def give_title(turn: Turn, intent: Intent, job: Job, payload: Any = None) -> None:

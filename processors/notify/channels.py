@@ -28,7 +28,7 @@ from sluicegate.processors.notify.news import News
 from sluicegate.processors.notify.slack import message
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.records import NoticeWord
-from sluicegate.streams.contract.plain_text import plain
+from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.streams.process.notify_file import MailEntry, NotifyDocument, SlackEntry, WebhookEntry, webhook_key
 
 CONNECT_SEC_MAX: Final = 4.0
@@ -144,7 +144,7 @@ def _slack_answer(body: bytes, ref: str | None) -> Answer:
         said = json.loads(body)
         if said["ok"] is True:
             return Answer("sent", ref=ref or f"{said['channel']}/{said['ts']}")
-        error = plain(str(said["error"]), DETAIL_CHARS_MAX)
+        error = strip_to_line(str(said["error"]), DETAIL_CHARS_MAX)
     except (ValueError, KeyError, TypeError):
         return Answer("unknown", "the answer is not from Slack")
     return Answer("unknown" if error in PERHAPS_DONE else "refused", error)
@@ -200,11 +200,11 @@ class MailChannel:
         """The mail. All mails about one request form a thread."""
         found, domain = EmailMessage(), self._entry.sender.partition("@")[2]
         # `=?` begins an encoded word (RFC 2047), with which a value could write any character.
-        found["Subject"] = plain(news.heading, 200).replace("=?", "= ?")
+        found["Subject"] = strip_to_line(news.heading, 200).replace("=?", "= ?")
         found["From"], found["To"] = self._entry.sender, ", ".join(self._to)
         found["Message-ID"] = f"<{notice_id}@{domain}>"
         if news.request_id:
-            found["References"] = f"<{plain(news.request_id, 200).replace(' ', '')}@{domain}>"
+            found["References"] = f"<{strip_to_line(news.request_id, 200).replace(' ', '')}@{domain}>"
         found["Auto-Submitted"] = "auto-generated"
         lines = [f"{name}: {value}" for name, value in news.lines()]
         found.set_content("\n".join([news.title, "", *lines, *(["", news.url] if news.url else [])]) + "\n")
@@ -242,7 +242,7 @@ class MailChannel:
             return Answer("unknown", _said(error))
         with suppress(OSError, smtplib.SMTPException):
             server.quit()
-        detail = plain(f"{code} {said.decode(errors='replace')}", DETAIL_CHARS_MAX)
+        detail = strip_to_line(f"{code} {said.decode(errors='replace')}", DETAIL_CHARS_MAX)
         if refused:
             detail = f"{refused} of {len(self._to)} addresses refused; {detail}"
         return Answer("sent" if code == 250 else "refused", detail)
@@ -269,7 +269,7 @@ def _said(error: Exception) -> str:
     """The answer of the mail server, without our commands, which may contain the password."""
     if isinstance(error, smtplib.SMTPResponseException):
         text = error.smtp_error.decode(errors="replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
-        return plain(f"{error.smtp_code} {text}", DETAIL_CHARS_MAX)
+        return strip_to_line(f"{error.smtp_code} {text}", DETAIL_CHARS_MAX)
     return f"no connection, or it was interrupted ({type(error).__name__})"
 
 

@@ -27,7 +27,7 @@ from sluicegate.schemas.events import (
     VerdictAccepted,
 )
 from sluicegate.schemas.records import RequestKind, TierWord
-from sluicegate.streams.contract.plain_text import plain
+from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.streams.process.notify_file import KindWord
 
 REQUESTS_KEPT_MAX: Final = 20_000
@@ -132,13 +132,13 @@ class Newsroom:
             case RequestOpened():
                 return self._about(event.request_id, "opened", cause, _WHAT[event.kind], expires=event.expires_at_ms)
             case RequestEscalated():
-                title = f"Escalated to {plain(event.queue, NAME_CHARS_MAX)}"
+                title = f"Escalated to {strip_to_line(event.queue, NAME_CHARS_MAX)}"
                 found = self._about(event.request_id, "escalated", cause, title, expires=event.expires_at_ms)
-                return msgspec.structs.replace(found, queue=plain(event.queue, NAME_CHARS_MAX), kind=event.kind)
+                return msgspec.structs.replace(found, queue=strip_to_line(event.queue, NAME_CHARS_MAX), kind=event.kind)
             case Resolved():
                 return self._resolved(event, cause)
             case Handled(word="move"):  # the people of the other queue do not know it yet
-                queue = plain(event.queue, NAME_CHARS_MAX)
+                queue = strip_to_line(event.queue, NAME_CHARS_MAX)
                 found = self._about(event.request_id, "opened", cause, f"Moved to {queue}")
                 return msgspec.structs.replace(found, queue=queue)
             case SecondReviewDrawn(drawn=True, before_grant=True):
@@ -147,10 +147,10 @@ class Newsroom:
                 return News(
                     subject="alarm",
                     cause=cause,
-                    title=f"Alarm: {plain(event.code.replace('_', ' '), NAME_CHARS_MAX)}",
+                    title=f"Alarm: {strip_to_line(event.code.replace('_', ' '), NAME_CHARS_MAX)}",
                     request_id=event.request_id,
-                    queue=None if event.queue is None else plain(event.queue, NAME_CHARS_MAX),
-                    reason=plain(event.message, REASON_CHARS_MAX),
+                    queue=None if event.queue is None else strip_to_line(event.queue, NAME_CHARS_MAX),
+                    reason=strip_to_line(event.message, REASON_CHARS_MAX),
                     url=self._url(event.request_id),
                 )
             case _:
@@ -165,10 +165,10 @@ class Newsroom:
         return msgspec.structs.replace(
             found,
             kind=kind,
-            queue=found.queue if event.queue is None else plain(event.queue, NAME_CHARS_MAX),
+            queue=found.queue if event.queue is None else strip_to_line(event.queue, NAME_CHARS_MAX),
             tier=event.tier or found.tier,
             outcome=outcome,
-            by=None if event.by is None or kind == "second_review" else plain(event.by, NAME_CHARS_MAX),
+            by=None if event.by is None or kind == "second_review" else strip_to_line(event.by, NAME_CHARS_MAX),
         )
 
     def _about(self, request_id: str, subject: KindWord, cause: Cause, title: str, expires: int | None = None) -> News:
@@ -184,15 +184,15 @@ class Newsroom:
         if opened is None:
             return found
         found = msgspec.structs.replace(
-            found, kind=opened.kind, queue=plain(opened.queue, NAME_CHARS_MAX), tier=opened.tier
+            found, kind=opened.kind, queue=strip_to_line(opened.queue, NAME_CHARS_MAX), tier=opened.tier
         )
         if opened.kind == "second_review":
             return found  # the agent and topic would lead to the first verdict, a few messages above
         return msgspec.structs.replace(
             found,
-            agent_id=plain(opened.agent_id, NAME_CHARS_MAX),
-            topic=plain(opened.topic, NAME_CHARS_MAX),
-            reason=plain(opened.reason, REASON_CHARS_MAX),
+            agent_id=strip_to_line(opened.agent_id, NAME_CHARS_MAX),
+            topic=strip_to_line(opened.topic, NAME_CHARS_MAX),
+            reason=strip_to_line(opened.reason, REASON_CHARS_MAX),
         )
 
     def _url(self, request_id: str | None) -> str | None:

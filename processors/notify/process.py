@@ -35,12 +35,18 @@ from sluicegate.schemas.records import NoticeWord
 from sluicegate.streams.contract.native_paths import make_plain
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.topics import APPLICATIONS, physical
-from sluicegate.streams.engines.faust_app import SEND_SEC_MAX, SESSION_TIMEOUT_SEC, FaustConfig, make_app
+from sluicegate.streams.engines.faust_app import (
+    SEND_SEC_MAX,
+    SESSION_TIMEOUT_SEC,
+    FaustConfig,
+    faust_credentials,
+    make_app,
+)
 from sluicegate.streams.engines.faust_process import STOP_SEC_MAX, serve
 from sluicegate.streams.kafka.client import POLL_SEC, Tail, event_headers
 from sluicegate.streams.kafka.connection import await_broker
 from sluicegate.streams.keys.folder import service_signer
-from sluicegate.streams.keys.logins import faust_credentials, kafka_config
+from sluicegate.streams.keys.logins import kafka_config
 from sluicegate.streams.keys.titles import title_reader
 from sluicegate.streams.process.notify_file import ChannelEntry, NotifyDocument, RetryEntry, load_notify, notify_path
 

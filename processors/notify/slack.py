@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from sluicegate.processors.notify.news import News, moment
-from sluicegate.streams.contract.plain_text import plain
+from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.streams.process.slack import APPROVE, DENY, OPEN, REASON, escaped
 
 HEADER_CHARS_MAX: Final = 150
@@ -22,20 +22,22 @@ _APART: Final = ("Job", "Reason", "Decide before", "Request")
 
 def message(news: News, *, in_place: bool) -> dict[str, Any]:
     """The text and blocks of a message; ``in_place`` means that its buttons work."""
-    title = plain(news.heading, HEADER_CHARS_MAX)
+    title = strip_to_line(news.heading, HEADER_CHARS_MAX)
     blocks: list[dict[str, Any]] = [{"type": "header", "text": _plain(title)}]
     if news.job_title and len(news.heading) > HEADER_CHARS_MAX:
         blocks.append({"type": "section", "text": _plain(news.job_title)})
-    fields = [_plain(plain(f"{name}: {value}", FIELD_CHARS_MAX)) for name, value in news.lines() if name not in _APART]
+    fields = [
+        _plain(strip_to_line(f"{name}: {value}", FIELD_CHARS_MAX)) for name, value in news.lines() if name not in _APART
+    ]
     if fields:
         blocks.append({"type": "section", "fields": fields})
     if news.reason:
-        blocks.append({"type": "section", "text": _plain(plain(f"Reason: {news.reason}", TEXT_CHARS_MAX))})
+        blocks.append({"type": "section", "text": _plain(strip_to_line(f"Reason: {news.reason}", TEXT_CHARS_MAX))})
     if news.expires_at_ms is not None:
         blocks.append({"type": "section", "text": {"type": "mrkdwn", "text": _deadline(news.expires_at_ms)}})
     blocks += _ways(news, in_place=in_place)
     if news.request_id:
-        blocks.append({"type": "context", "elements": [_plain(plain(news.request_id, FIELD_CHARS_MAX))]})
+        blocks.append({"type": "context", "elements": [_plain(strip_to_line(news.request_id, FIELD_CHARS_MAX))]})
     return {"text": escaped(title), "blocks": blocks, "unfurl_links": False, "unfurl_media": False}
 
 

@@ -11,7 +11,7 @@ import msgspec
 
 from sluicegate.processors.notify.news import News, Newsroom
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.text.titles import TitleReader
+from sluicegate.schemas.titles import TitleReader
 
 log = logging.getLogger(__name__)
 

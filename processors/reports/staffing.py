@@ -23,7 +23,7 @@ from sluicegate.policies.people.staffing import (
     seconds_each,
     wait_sec,
 )
-from sluicegate.processors.clock.working_hours import THURSDAY, WEEK, spans, week_of, works
+from sluicegate.processors.oversight.working_hours import THURSDAY, WEEK, spans, week_of, works
 
 if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms

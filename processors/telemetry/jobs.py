@@ -24,7 +24,7 @@ from sluicegate.schemas.events import (
     Quarantined,
     Result,
 )
-from sluicegate.schemas.tracing.traceparent import traceparent_in
+from sluicegate.schemas.traceparent import traceparent_in
 
 JOBS_MAX: Final = 50_000
 """How many open jobs are followed. Beyond that the oldest is dropped."""

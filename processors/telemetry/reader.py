@@ -21,7 +21,7 @@ from sluicegate.processors.telemetry.jobs import QUEUED, Job, Jobs
 from sluicegate.processors.telemetry.meters import Meters
 from sluicegate.processors.telemetry.order import DEAD_LETTERS, INPUTS, JOURNALS, CausalOrder
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.tracing.traceparent import log_fields
+from sluicegate.schemas.traceparent import log_fields
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.kafka.client import Tail

@@ -24,7 +24,7 @@ from sluicegate.schemas.events import (
     Titled,
     VerdictAccepted,
 )
-from sluicegate.schemas.text.titles import Title, TitleReader
+from sluicegate.schemas.titles import Title, TitleReader
 from sluicegate.streams.contract.engine import Position, Record, position_of
 from sluicegate.streams.contract.topics import COPIES, physical
 from sluicegate.streams.control.fold import ControlFold

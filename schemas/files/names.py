@@ -59,7 +59,7 @@ def topic_word(name: str) -> str:
     """
     head, *rest = re.split(r"[^\x00-\x7f]+", name)
     if rest:
-        code = 0xCBF29CE484222325  # FNV-1a, which typescript/ai.js can compute without a library
+        code = 0xCBF29CE484222325  # FNV-1a, which sluicegate/adapters/typescript/ai.js can compute without a library
         for letter in name:
             code = (code ^ ord(letter)) * 0x100000001B3 % 2**64
         name = f"{head[:24]}_{code:016x}{'_'.join(rest)[-24:]}"

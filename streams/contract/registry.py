@@ -19,7 +19,7 @@ from sluicegate.schemas.avro import NAMESPACE, parsed_schema, schema_json
 from sluicegate.schemas.codec import Registry
 from sluicegate.schemas.errors import InvariantBroken, Unavailable, Undecodable
 from sluicegate.schemas.events import EVENT_TYPES
-from sluicegate.schemas.text.urls import mask_passwords, mask_url, split_login
+from sluicegate.schemas.urls import mask_passwords, mask_url, split_login
 
 if TYPE_CHECKING:
     import httpx2

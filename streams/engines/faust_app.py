@@ -5,7 +5,7 @@ stores its state together with the source offset, skips records at or below that
 it relies on it. `ChangelogTable` helps with that: its writes name their partition and return when the broker has them.
 
 These private parts may change with any release, so both versions are pinned exactly, and
-`tests/core/test_engine_private.py` fails with the text below when one of them is missing:
+`tests/streams/test_engine_private.py` fails with the text below when one of them is missing:
 
 - `faust.transport.drivers.aiokafka.AIOKafkaConsumerThread._create_worker_consumer`: where the next two are set
 - `aiokafka.consumer.consumer.AIOKafkaConsumer._isolation_level`: reads committed records only; Faust offers that only
@@ -25,9 +25,10 @@ These private parts may change with any release, so both versions are pinned exa
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import faust
 import msgspec
@@ -42,6 +43,11 @@ from faust.types import TP, Message
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.streams.contract.partitioner import partition_for
 from sluicegate.streams.contract.topics import DEFAULT_TENANT, Application, physical
+from sluicegate.streams.keys.logins import login_of, password_of, read_enrolled_ca
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
 
 SESSION_TIMEOUT_SEC: Final = 6.0
 HEARTBEAT_SEC: Final = 2.0
@@ -255,3 +261,16 @@ def changelog_table(app: faust.App, name: str, topic: str) -> ChangelogTable:
     table = ChangelogTable(app, name=name, key_type=bytes, value_type=bytes, changelog_topic=changelog)
     app.tables.add(table)
     return table
+
+
+def faust_credentials(settings: Settings, user: str) -> Any:
+    """The same login for Faust (`broker_credentials`)."""
+    context = None
+    if settings.security_protocol == "SASL_SSL":
+        context = ssl.create_default_context(cafile=settings.ssl_ca_location or None, cadata=read_enrolled_ca(settings))
+    return faust.SASLCredentials(
+        username=login_of(settings, user),
+        password=password_of(settings, user),
+        mechanism=settings.sasl_mechanism,
+        ssl_context=context,
+    )

@@ -1,7 +1,7 @@
 """Quix's application and producer with our settings: the only module that uses private parts of Quix Streams.
 
 `sluicegate.streams.engines.quix` explains the design. These parts may change with any release of Quix, so its version
-is pinned, and `tests/core/test_engine_private.py` fails with the text below when one of them is missing:
+is pinned, and `tests/streams/test_engine_private.py` fails with the text below when one of them is missing:
 
 - `quixstreams.app.Application._producer`: replaced by one that outlives the failure of a broker
 - `quixstreams.internal_producer.InternalProducer._producer`: where the replacement goes

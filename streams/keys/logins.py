@@ -7,7 +7,7 @@ import secrets
 import shlex
 from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL
@@ -156,30 +156,14 @@ def kafka_config(settings: Settings, user: str, **extra: str | int) -> dict[str,
     }
     if settings.ssl_ca_location:
         config["ssl.ca.location"] = settings.ssl_ca_location
-    elif authority := _enrolled_ca(settings):
+    elif authority := read_enrolled_ca(settings):
         config["ssl.ca.pem"] = authority
     config.update({name.replace("_", "."): str(value) for name, value in extra.items()})
     return config
 
 
-def _enrolled_ca(settings: Settings) -> str | None:
+def read_enrolled_ca(settings: Settings) -> str | None:
+    """Return the CA of Kafka from an enrolled host's file, as PEM; None if it has none."""
     """Kafka's certificate authority from the enrolment, unless the settings name another."""
     own = None if settings.ssl_ca_location else settings.enrolment
     return own.files[KAFKA_CA].decode("ascii", "ignore") if own is not None and KAFKA_CA in own.files else None
-
-
-def faust_credentials(settings: Settings, user: str) -> Any:
-    """The same login for Faust (`broker_credentials`); loads Faust only here."""
-    import ssl
-
-    import faust
-
-    context = None
-    if settings.security_protocol == "SASL_SSL":
-        context = ssl.create_default_context(cafile=settings.ssl_ca_location or None, cadata=_enrolled_ca(settings))
-    return faust.SASLCredentials(
-        username=login_of(settings, user),
-        password=password_of(settings, user),
-        mechanism=settings.sasl_mechanism,
-        ssl_context=context,
-    )

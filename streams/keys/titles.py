@@ -13,7 +13,7 @@ from sluicegate.schemas.key_ids import KEY_ID_CHARS_MAX
 from sluicegate.schemas.payload import NONE
 from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.schemas.text.titles import KeyringTitles, Title, TitleReader, open_title
+from sluicegate.schemas.titles import KeyringTitles, Title, TitleReader, open_title
 from sluicegate.streams.keys.client import KeyClient, key_client
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.request import BODY_BYTES_MAX, TitleKeys

@@ -21,7 +21,7 @@ from clickhouse_connect.driver.client import Client
 from clickhouse_connect.driver.exceptions import ClickHouseError
 
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.schemas.text.urls import mask_passwords, mask_url
+from sluicegate.schemas.urls import mask_passwords, mask_url
 from sluicegate.streams.contract.native_paths import is_plain, make_plain
 from sluicegate.streams.contract.topics import DEFAULT_TENANT
 from sluicegate.streams.log.tables import EVENTS, KEPT_TOPICS, LOG_ENDS, column_sql, tables

@@ -1,4 +1,4 @@
-// An agent for tests/broker/test_typescript.py. It prints each run of a tool, and at last what the model has read.
+// An agent for tests/adapters/test_typescript.py. It prints each run of a tool, and at last what the model has read.
 
 import { writeSync } from "node:fs";
 import { format } from "node:util";

@@ -1,4 +1,4 @@
-// For tests/broker/test_typescript.py: a tool starts a sub-agent with tools that nobody has gated. It prints what ran.
+// For tests/adapters/test_typescript.py: a tool starts a sub-agent with tools that nobody has gated. It prints what ran.
 
 import { generateText, stepCountIs, tool } from "ai";
 import { gated } from "sluicegate/ai";

@@ -16,7 +16,7 @@ from typing import Any, Final
 from fixtures_clickhouse import project
 from house import ROOT
 
-from sluicegate.infra.clickhouse import ddl
+from sluicegate.processors.clickhouse.ddl import ddl
 from sluicegate.processors.clickhouse.service import Audit
 from sluicegate.streams.log.clickhouse import Answer, ReadingRoom
 from sluicegate.streams.log.copy import read_records

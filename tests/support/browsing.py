@@ -21,11 +21,11 @@ from play import WAITING
 from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
 from waiting import until
 
-from sluicegate.cli.operate.web import login_link
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
+from sluicegate.streams.process.listening import listen, serving
 from sluicegate.streams.settings import Settings
-from sluicegate.web.listening import listen, serving
+from sluicegate.web.login_link import login_link
 from sluicegate.web.server import ENDPOINT
 
 AXE: Final = (ROOT / "tests" / "vendor" / "axe-core-4.14.1" / "axe.min.js").read_text("utf-8")

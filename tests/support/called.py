@@ -8,8 +8,8 @@ from typing import Any, Final, NamedTuple
 
 import pytest
 
+from sluicegate.cli.configuration import settings
 from sluicegate.cli.main import run
-from sluicegate.cli.printing.configuration import settings
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
 

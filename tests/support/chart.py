@@ -10,12 +10,12 @@ import yaml
 from house import ROOT
 
 TOOLS: Final = ROOT / ".venv/tools"
-COMPOSE: Final = (str(TOOLS / "helm/bin/docker-compose"), "--file", str(ROOT / "deploy/compose/compose.yaml"))
+COMPOSE: Final = (str(TOOLS / "helm/bin/docker-compose"), "--file", str(ROOT / "infra/deploy/compose/compose.yaml"))
 
 
 def rendered(**values: Any) -> list[dict[str, Any]]:
     """The objects of the release `sluicegate`. Raises ValueError with what helm says against the values."""
-    command = [str(TOOLS / "helm/bin/helm"), "template", "sluicegate", str(ROOT / "deploy/helm"), "--values", "-"]
+    command = [str(TOOLS / "helm/bin/helm"), "template", "sluicegate", str(ROOT / "infra/deploy/helm"), "--values", "-"]
     given = json.dumps({"image": "sluicegate", **values})
     done = subprocess.run(command, input=given, capture_output=True, text=True, timeout=120, check=False)
     if done.returncode:

@@ -17,7 +17,14 @@ from house import ROOT
 def make_project(folder: Path) -> None:
     """A user's project: the package as npm installs it, and the programs of `tests/node`, compiled."""
     (folder / "package.json").write_text('{"type": "module"}')
-    install = ["npm", "install", "--offline", "--no-audit", "--install-links", str(ROOT / "typescript")]
+    install = [
+        "npm",
+        "install",
+        "--offline",
+        "--no-audit",
+        "--install-links",
+        str(ROOT / "sluicegate/adapters/typescript"),
+    ]
     subprocess.run(install, cwd=folder, check=True, timeout=120)
     for name in ("ai", "zod"):
         (folder / "node_modules" / name).symlink_to(NODE_MODULES / name)

@@ -6,7 +6,7 @@ import random
 import time
 from typing import Final
 
-from sluicegate.processors.clock.oversight import MARGIN_MS
+from sluicegate.processors.oversight.process import MARGIN_MS
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import AuditDrawn, Command, Event
 from sluicegate.streams.contract.engine import Record

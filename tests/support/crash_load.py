@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from confluent_kafka import KafkaError, Message, Producer
 
-from sluicegate.cli.policy.prepare import Prepared, prepare
+from sluicegate.admin.prepare import Prepared, prepare
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import FindingWord

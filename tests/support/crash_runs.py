@@ -14,7 +14,7 @@ from crash_load import PEOPLE, TRIGGER, agent_names, documents
 from crash_process import effects_dir
 from crash_world import BACKOFF_SEC, Fault, Process
 
-from sluicegate.cli.policy.prepare import Prepared, prepare
+from sluicegate.admin.prepare import Prepared, prepare
 from sluicegate.clients.runs import RUNS, Runs
 from sluicegate.infra.supervisor import last_lines
 from sluicegate.schemas.codec import Codec

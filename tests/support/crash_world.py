@@ -26,7 +26,7 @@ from crash_load import PEOPLE, Load
 from crash_mixed import Mixed
 from crash_process import effects_dir, resting_file
 
-from sluicegate.cli.policy.prepare import Prepared
+from sluicegate.admin.prepare import Prepared
 from sluicegate.infra.forks import Fork
 from sluicegate.infra.supervisor import last_lines, ready_file, settings_environment
 from sluicegate.schemas.codec import Codec

@@ -11,8 +11,8 @@ from house import CORPUS
 
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
 from sluicegate.policies.people.terms import DeskTerms
-from sluicegate.processors.clock.service_levels import ServiceLevels
-from sluicegate.processors.clock.staff import Staff
+from sluicegate.processors.oversight.service_levels import ServiceLevels
+from sluicegate.processors.oversight.staff import Staff
 from sluicegate.schemas.events import (
     Alarm,
     Alarmed,

@@ -20,8 +20,8 @@ from confluent_kafka import ElectionType, KafkaException
 from failure_load import Load
 from waiting import until
 
-from sluicegate.cli.policy.prepare import prepare
-from sluicegate.cli.printing.configuration import shipped_policies
+from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.prepare import prepare
 from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor, settings_environment
 from sluicegate.streams.keys.logins import DOOR
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 import pytest
 
-from sluicegate.infra.clickhouse import ddl
+from sluicegate.processors.clickhouse.ddl import ddl
 from sluicegate.processors.clickhouse.projection import Batch
 from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.codec import Codec

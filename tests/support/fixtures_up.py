@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from fixtures_kafka import RunningBroker
 
-from sluicegate.cli.printing.configuration import shipped_policies
+from sluicegate.admin.policy_folder import shipped_policies
 from sluicegate.streams.settings import Settings
 
 

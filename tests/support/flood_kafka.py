@@ -11,8 +11,8 @@ from typing import Any, Final, Self, TypeVar
 from confluent_kafka import Producer
 from fixtures_kafka import RunningBroker
 
+from sluicegate.admin.prepare import prepare
 from sluicegate.cli.audit.verify import verify_copy
-from sluicegate.cli.policy.prepare import prepare
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.codec import Codec

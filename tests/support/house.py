@@ -21,7 +21,7 @@ def pyproject() -> dict[str, Any]:
     return tomllib.loads((ROOT / "pyproject.toml").read_text())
 
 
-def rooms() -> list[str]:
+def package_folders() -> list[str]:
     """The top-level folders that are import packages, as the package-dir mapping names them."""
     return sorted(pyproject()["tool"]["setuptools"]["package-dir"].values())
 
@@ -31,7 +31,8 @@ def python_files(root: Path = ROOT) -> Iterator[Path]:
     for folder in sorted(path for path in root.iterdir() if path.is_dir() and not path.is_symlink()):
         if folder.name.startswith(".") or folder.name in {"build", "dist"} or folder.name.endswith(".egg-info"):
             continue
-        yield from sorted(folder.rglob("*.py"))  # rglob follows no link to a folder
+        paths = sorted(folder.rglob("*.py"))  # rglob follows no link to a folder
+        yield from (path for path in paths if not path.is_symlink() and "node_modules" not in path.parts)
 
 
 @dataclass(frozen=True)
@@ -68,15 +69,11 @@ def imports(source: str) -> tuple[Import, ...]:
     return tuple(asked for node in asking for asked in named_in(node))
 
 
-def room_of(module: str) -> str:
-    """``streams`` for ``sluicegate.streams.contract.topics``; empty for what is not ours."""
-    parts = module.split(".")
-    return parts[1] if parts[0] == NAMESPACE and len(parts) > 1 else ""
-
-
 def module_of(path: Path, root: Path = ROOT) -> str:
     """``sluicegate.streams.settings`` for the file that holds it."""
-    return ".".join([NAMESPACE, *path.relative_to(root).with_suffix("").parts])
+    return ".".join([NAMESPACE, *path.relative_to(root).with_suffix("").parts]).replace(
+        "sluicegate.sluicegate", NAMESPACE
+    )
 
 
 def file_of(module: str, root: Path = ROOT) -> Path | None:
@@ -84,7 +81,7 @@ def file_of(module: str, root: Path = ROOT) -> Path | None:
     parts = module.split(".")
     if parts[0] != NAMESPACE or len(parts) < 2:
         return None
-    path = root.joinpath(*parts[1:])
+    path = root.joinpath(*parts[1:]) if parts[1] in package_folders() else root.joinpath(*parts)
     for candidate in (path.with_suffix(".py"), path / "__init__.py"):
         if candidate.is_file():
             return candidate

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from sluicegate.processors.key_ledger import KeyEvent, Ledger, now_ms
+from sluicegate.processors.keys.ledger import KeyEvent, Ledger, now_ms
 from sluicegate.schemas.events import KeyIssued
 from sluicegate.streams.keys.store import KeyStore
 

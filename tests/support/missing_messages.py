@@ -1,4 +1,4 @@
-"""Prints the texts of the page that have no German yet, as entries for a file in `web/messages`."""
+"""Prints the texts of the page that have no German yet, as entries for a file in `sluicegate/web/messages`."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from house import ROOT
 
 from sluicegate.web.site.language import messages
 
-SOURCES = [("door/**", "ignore"), ("**.py", "python"), ("templates/*.html", "jinja2.ext:babel_extract")]
+SOURCES = [("**.py", "python"), ("templates/*.html", "jinja2.ext:babel_extract")]
 
 
 def marked() -> dict[str, str]:
     """Every text that the page marks for translation, with a file in which it stands."""
     return {
         text: file
-        for folder in ("web", "cli/page", "cli/operate")
+        for folder in ("sluicegate/web",)
         for file, _, texts, _, _ in extract_from_dir(ROOT / folder, SOURCES, {"templates/*.html": {"silent": "false"}})
         for text in ([texts] if isinstance(texts, str) else texts)
     }

@@ -83,7 +83,7 @@ case ${STAGE:-} in
 build)
 	configure
 	podman image exists localhost/python || python_image
-	podman build -q --network=host --build-arg BASE=localhost/python -f deploy/Containerfile -t $IMAGE .
+	podman build -q --network=host --build-arg BASE=localhost/python -f infra/deploy/Containerfile -t $IMAGE .
 	podman image exists $KAFKA_IMAGE || kafka_image
 	podman image exists $CLICKHOUSE_IMAGE || clickhouse_image
 	STAGE=run exec unshare --net "$0" "$folder" "$@"

@@ -11,9 +11,7 @@ from typing import Any
 import msgspec
 from world import OPERATORS, World
 
-from sluicegate.cli.page.impacts import Impacts
-from sluicegate.cli.page.publishing import LogPublishing
-from sluicegate.cli.policy.control_log import snapshot_of
+from sluicegate.admin.active_policy import snapshot_of
 from sluicegate.clients.operator import Obeyed, Operator
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle
@@ -24,6 +22,8 @@ from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.settings import Settings
 from sluicegate.testing.tenant import CODEC
+from sluicegate.web.services.impacts import Impacts
+from sluicegate.web.services.publishing import LogPublishing
 from sluicegate.web.site.people import ActivePolicy
 from sluicegate.web.site.publishing import Report
 from sluicegate.web.site.world import now_ms

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from sluicegate.infra.clickhouse import ddl
+from sluicegate.processors.clickhouse.ddl import ddl
 from sluicegate.processors.clickhouse.service import serve
 from sluicegate.streams.log.clickhouse import ReadingRoom, database_name
 from sluicegate.streams.settings import Settings

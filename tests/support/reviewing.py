@@ -11,7 +11,7 @@ from web_world import Page, journal
 
 from sluicegate.schemas.events import Fact, RequestTitled
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.schemas.text.titles import Piece, Title, seal_title
+from sluicegate.schemas.titles import Piece, Title, seal_title
 
 
 def advance(page: Page, by_ms: int = 0) -> None:

@@ -16,7 +16,7 @@ import msgspec
 from policy_world import keyless_publishing
 from starlette.testclient import TestClient
 
-from sluicegate.cli.printing.configuration import shipped_policies
+from sluicegate.admin.policy_folder import shipped_policies
 from sluicegate.clients.auditor import Table
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.record import ReviewerRecord
@@ -38,7 +38,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import token_sha256
 from sluicegate.schemas.payload import seal
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.schemas.text.titles import KeyringTitles
+from sluicegate.schemas.titles import KeyringTitles
 from sluicegate.streams.control.scopes import covers, scope_fault
 from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins

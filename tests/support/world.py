@@ -13,7 +13,7 @@ import msgspec
 import yaml
 from house import CORPUS
 
-from sluicegate.cli.policy.control_log import compared
+from sluicegate.admin.active_policy import compared
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.processors.verify.report import Report
 from sluicegate.processors.verify.verifier import Verifier

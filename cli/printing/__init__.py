@@ -1,1 +1,0 @@
-"""How the command line prints: tables, JSON, and sentences made from events."""

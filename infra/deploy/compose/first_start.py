@@ -1,0 +1,100 @@
+"""Fills the volumes of compose.yaml: `secrets` before the servers start, `enrol` after. What exists stays."""
+
+from __future__ import annotations
+
+import datetime
+import ipaddress
+import os
+import secrets
+import sys
+from pathlib import Path
+from typing import Final
+
+import yaml
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+from sluicegate import Settings
+from sluicegate.cli.main import run
+from sluicegate.infra.properties import format_arguments, server_properties
+from sluicegate.streams.keys.folder import write_private
+from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, new_password, save_logins
+from sluicegate.streams.log.clickhouse_plan import server_plan
+
+DATA, HOSTS = Path("/data"), Path("/hosts")
+KAFKA, PLAN = HOSTS / "kafka", HOSTS / "clickhouse-plan"
+USER_ID, KAFKA_USER_ID = 10001, 1000
+CERTIFICATE_DAYS: Final = 825
+SETTINGS: Final = {
+    "bootstrap": "kafka:9092",
+    "keys_url": "https://keys:7443",
+    "audit_url": "https://projector:7444",
+    "web_url": "https://localhost:8443",
+}
+
+
+def roles() -> list[Path]:
+    """The volume of each role, named after it."""
+    return sorted(set(HOSTS.iterdir()) - {KAFKA, PLAN})
+
+
+def make_secrets() -> None:
+    """Write passwords, certificates and the configuration of both servers."""
+    done = DATA / ".secrets-made"
+    if done.exists():
+        return
+    if (KAFKA / "data").exists():
+        sys.exit("Kafka has data, but the volume `admin` has no keys for it; restore that volume")
+    passwords = {user: new_password() for user in (ADMIN, BROKER, CONTROLLER)}
+    dsn = f"http://sluicegate:{new_password()}@clickhouse:8123"
+    files = {
+        DATA / "sluicegate.yaml": yaml.safe_dump({**SETTINGS, "clickhouse_dsn": dsn}),
+        KAFKA / "server.properties": server_properties(
+            host="kafka", client_port=9092, controller_port=9093, data_dir="/kafka/data", passwords=passwords
+        ),
+        KAFKA / "format.txt": format_arguments(
+            cluster_id=secrets.token_hex(11), properties_path="/kafka/server.properties", passwords=passwords
+        ),
+    }
+    for path, text in files.items():
+        write_private(path, text.encode())
+    save_logins(Settings().logins_path, {ADMIN: passwords[ADMIN]})
+    (PLAN / "plan.sql").write_text("".join([f"{each};\n" for each in server_plan(Settings(), secrets.token_hex(16))]))
+    for role in ("web", "door"):
+        make_certificate(role)
+    for volume in (DATA, KAFKA, *roles()):
+        owner = KAFKA_USER_ID if volume == KAFKA else USER_ID
+        for path in (volume, *volume.rglob("*")):
+            os.lchown(path, owner, owner)
+    done.touch()
+
+
+def make_certificate(role: str) -> None:
+    """A self-signed certificate for this machine and for the name of the service."""
+    key, now = ec.generate_private_key(ec.SECP256R1()), datetime.datetime.now(datetime.UTC)
+    name, until = x509.Name.from_rfc4514_string(f"CN=sluicegate {role}"), now + datetime.timedelta(CERTIFICATE_DAYS)
+    hosts = [x509.DNSName("localhost"), x509.DNSName(role), x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]
+    certificate = (
+        x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number(), now, until)
+        .add_extension(x509.SubjectAlternativeName(hosts), critical=False)
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .sign(key, hashes.SHA256())
+    )
+    write_private(HOSTS / role / "tls.key", key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+    write_private(HOSTS / role / "tls.crt", certificate.public_bytes(Encoding.PEM))
+
+
+def enrol() -> None:
+    """Prepare the tenant, and give each role its file. A later start leaves the active policy alone."""
+    new = [volume for volume in roles() if not (volume / "enrolment.yaml").exists()]
+    commands = [["init", "--policies", "/policies"] if new == roles() else ["init", "--prefer", "active"]]
+    commands += [["enrol", each.name, f"{each.name}-1", "--out", str(each / "enrolment.yaml")] for each in new]
+    for command in commands:
+        if code := run(command):
+            sys.exit(code)
+
+
+if __name__ == "__main__":
+    {"secrets": make_secrets, "enrol": enrol}[sys.argv[1]]()

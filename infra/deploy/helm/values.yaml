@@ -1,0 +1,56 @@
+# See docs/deploy.md. Secrets are never values: the chart only names them.
+
+# What you built from infra/deploy/Containerfile, with its tag or digest. Required.
+image: ""
+imagePullSecrets: []
+
+# For every role, unless it says otherwise below.
+defaults:
+  replicas: 1
+  # The Secret with the file of `sluicegate enrol` under the key `enrolment.yaml`. Default: RELEASE-ROLE.
+  # Its other keys are files in /etc/sluicegate, too.
+  secret: ""
+  # Settings of docs/operate.md, such as `commit_interval_ms: 20`. They win over the enrolment file.
+  settings: {}
+  # More variables, as Kubernetes writes them; for values from Secrets.
+  env: []
+  # Size of each pod's volume. Empty for a folder that goes with the pod.
+  storage: ""
+  storageClassName: ""
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 1Gi}
+  # A worker gives its jobs 30 seconds to finish.
+  terminationGracePeriodSeconds: 45
+  serviceAccountName: ""
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  # For keys, projector, web and door.
+  serviceType: ClusterIP
+  serviceAnnotations: {}
+  # For web and door: a Secret of the type kubernetes.io/tls. The door needs one; default: RELEASE-door-tls.
+  tlsSecret: ""
+
+roles:
+  gate: {replicas: 2, storage: 10Gi}
+  outputs: {replicas: 2, storage: 10Gi}
+  desk: {storage: 10Gi}
+  workflows: {storage: 10Gi}
+  watch: {}
+  oversight: {}
+  # Its volume is the only one that cannot be made again from Kafka. Back it up.
+  keys: {storage: 1Gi}
+  projector: {}
+  # Its index of jobs grows with the log, and stops when less than 64 MB are free. Watch this volume.
+  web: {storage: 1Gi}
+  door: {replicas: 2}
+  # Put `notify.yaml` into its Secret, and set `replicas: 1`.
+  notify: {replicas: 0, settings: {notify_file: /etc/sluicegate/notify.yaml}}
+  # Workers are your own programs:
+  # worker-deploy: {image: example.com/deployer:1, command: [python, /app/worker.py]}
+
+# A PodMonitor for the Prometheus operator.
+podMonitor:
+  enabled: false
+  labels: {}

@@ -1,0 +1,411 @@
+"""The ClickHouse views: answers to common questions that need more than one table, in plain SQL.
+
+`SHOW TABLES` lists tables and views. Each record is in a table only once, so simple joins and counts are exact.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sluicegate.processors.clickhouse.permission_views import (
+    APPROVED_NEVER_RUN,
+    DENIED_NEVER_RUN,
+    EXECUTIONS_WITHOUT_GRANT,
+    STARTS_THAT_RAN,
+)
+from sluicegate.schemas.ids import AGENT_POOL
+
+_TIMELINE_COLUMNS: Final = """
+    e.timestamp AS timestamp, e.topic AS topic, e.partition AS partition, e.offset AS offset,
+    e.type AS type, e.agent_id AS agent_id, e.request_id AS request_id,
+    multiIf(
+        e.type = 'Decision', JSONExtractString(e.body, 'decision'),
+        e.type IN ('Refused', 'GrantRefused'), JSONExtractString(e.body, 'code'),
+        e.type IN ('Verdict', 'VerdictAccepted'), JSONExtractString(e.body, 'verdict'),
+        e.type = 'Result', JSONExtractString(e.body, 'output_safety_decision'),
+        e.type = 'AuditDrawn', if(JSONExtractBool(e.body, 'drawn'), 'drawn', 'not drawn'),
+        e.type = 'Finding', JSONExtractString(e.body, 'finding'),
+        e.type = 'LevelChanged', JSONExtractString(e.body, 'change'),
+        e.type IN ('Handling', 'Handled'), JSONExtractString(e.body, 'word'),
+        e.type = 'StepChanged', concat(JSONExtractString(e.body, 'step'), ' ', JSONExtractString(e.body, 'word')),
+        JSONExtractString(e.body, 'outcome')
+    ) AS outcome,
+    multiIf(
+        e.type IN ('Verdict', 'VerdictAccepted'), JSONExtractString(e.body, 'approver_id'),
+        e.type IN ('Resolved', 'Closed', 'Finding', 'LevelChanged', 'Handled'), JSONExtractString(e.body, 'by'),
+        JSONExtractString(e.body, 'worker_id')
+    ) AS by,
+    coalesce(
+        nullIf(JSONExtractString(e.body, 'reason'), ''), nullIf(JSONExtractString(e.body, 'message'), ''),
+        nullIf(JSONExtractString(e.body, 'note'), ''), JSONExtractString(e.body, 'detail')
+    ) AS reason,
+    e.body AS body, e.hash AS hash"""
+
+# A verdict names a request and no job; the request's job is found among the requests. Two halves, so that the
+# first is a look-up by the skip index and the second reads two topics only.
+_JOB_TIMELINE: Final = f"""
+SELECT * FROM (
+    SELECT e.job_id AS job_id, {_TIMELINE_COLUMNS}
+    FROM {{db}}.events AS e WHERE e.job_id != '' AND e.topic != 'workflow.replies'
+    UNION ALL
+    SELECT r.job_id AS job_id, {_TIMELINE_COLUMNS}
+    FROM {{db}}.events AS e
+    INNER JOIN (SELECT DISTINCT request_id, job_id FROM {{db}}.approval_requests) AS r ON e.request_id = r.request_id
+    WHERE e.topic IN ('approval.requests', 'approval.verdicts') AND e.job_id = '' AND e.request_id != ''
+)
+ORDER BY job_id, timestamp, topic, partition, offset"""
+
+_DECISIONS_BY_RULE: Final = """
+SELECT
+    r.1 AS layer, r.2 AS rule, r.3 AS content_hash, d.decision AS decision, d.policy_snapshot AS policy_snapshot,
+    d.topic AS job_topic, count() AS decisions, uniqExact(d.agent_id) AS agents,
+    min(d.log_timestamp) AS first_at, max(d.log_timestamp) AS last_at
+FROM {db}.decisions AS d
+ARRAY JOIN if(
+    empty(d.`rules.id`), [('', 'default', '')], arrayZip(d.`rules.layer`, d.`rules.id`, d.`rules.content_hash`)
+) AS r
+GROUP BY layer, rule, content_hash, decision, policy_snapshot, job_topic
+ORDER BY decisions DESC, layer, rule"""
+
+# One row per resolution and counted verdict; `evidence_missing` names what the contract asks for and is not there.
+_APPROVALS_WITH_EVIDENCE: Final = """
+SELECT
+    s.request_id AS request_id, s.job_id AS job_id, s.agent_id AS agent_id, s.kind AS kind, s.outcome AS outcome,
+    v.1 AS verdict_id, v.2 AS approver_id, v.3 AS verdict,
+    if(v.1 = '', NULL, fromUnixTimestamp64Milli(v.4, 'UTC')) AS decision_ts,
+    v.5 AS policy_snapshot, v.6 AS job_hash, v.7 AS reason, s.constraints AS constraints,
+    s.`rules.id` AS rules, s.log_timestamp AS resolved_at, q.created_at AS requested_at,
+    if(q.request_id = '' OR v.1 = '', NULL, v.6 = q.job_hash) AS job_hash_matches,
+    if(v.1 = '', [], arrayFilter(
+        name -> name != '',
+        [if(v.5 = '', 'policy_snapshot', ''), if(v.6 = '', 'job_hash', ''),
+         if(v.2 = '', 'approver_id', ''), if(v.4 = 0, 'decision_ts', '')]
+    )) AS evidence_missing
+FROM {db}.resolutions AS s
+LEFT ARRAY JOIN arrayZip(
+    s.`verdicts.verdict_id`, s.`verdicts.approver_id`, s.`verdicts.verdict`, s.`verdicts.decision_ts_ms`,
+    s.`verdicts.policy_snapshot`, s.`verdicts.job_hash`, arrayMap(text -> ifNull(text, ''), s.`verdicts.reason`)
+) AS v
+LEFT ANY JOIN (
+    SELECT request_id, any(job_hash) AS job_hash, min(log_timestamp) AS created_at
+    FROM {db}.approval_requests GROUP BY request_id
+) AS q ON s.request_id = q.request_id
+ORDER BY resolved_at, request_id, decision_ts"""
+
+# The review of a run is the request of kind `break_glass` about its job; without a resolution it is still open.
+_BREAK_GLASS_RUNS: Final = """
+SELECT
+    d.log_timestamp AS decided_at, d.job_id AS job_id, d.agent_id AS agent_id, d.topic AS job_topic,
+    d.break_glass AS command_id, c.by AS broken_by, c.reason AS reason, d.`rules.id` AS rules,
+    if(s.outcome = '', 'open', s.outcome) AS review, q.expires_at_ms AS review_until_ms
+FROM {db}.decisions AS d
+LEFT ANY JOIN {db}.commands AS c ON c.command_id = assumeNotNull(d.break_glass)
+LEFT ANY JOIN (SELECT * FROM {db}.approval_requests WHERE kind = 'break_glass') AS q
+    ON q.job_id = d.job_id AND q.agent_id = d.agent_id
+LEFT ANY JOIN (SELECT request_id, toString(outcome) AS outcome FROM {db}.resolutions) AS s
+    ON s.request_id = q.request_id
+WHERE d.break_glass IS NOT NULL
+ORDER BY decided_at"""
+
+_COVERAGE: Final = """
+SELECT
+    l.topic AS topic, l.partition AS partition, ifNull(e.events, 0) AS events,
+    greatest(l.projected_to, ifNull(e.next_offset, 0)) AS projected_to, l.log_end AS log_end,
+    greatest(l.log_end - greatest(l.projected_to, ifNull(e.next_offset, 0)), 0) AS behind, l.measured_at AS measured_at
+FROM (
+    SELECT topic, partition, max(projected_to) AS projected_to, max(log_end) AS log_end, max(measured_at) AS measured_at
+    FROM {db}.log_ends GROUP BY topic, partition
+) AS l
+LEFT JOIN (
+    SELECT topic, partition, toInt64(count()) AS events, max(offset) + 1 AS next_offset
+    FROM {db}.events GROUP BY topic, partition
+) AS e ON l.topic = e.topic AND l.partition = e.partition
+ORDER BY topic, partition"""
+
+_ATTEMPTS: Final = f"""
+SELECT
+    g.job_id AS job_id, g.agent_id AS agent_id, g.topic AS job_topic, g.attempt AS attempt, g.grant_id AS grant_id,
+    g.log_timestamp AS granted_at, g.request_id AS request_id, g.constraints AS constraints,
+    g.policy_snapshot AS policy_snapshot, s.worker_id AS worker_id,
+    if(s.grant_id = '', NULL, s.log_timestamp) AS started_at,
+    multiIf(
+        r.grant_id != '', if(r.succeeded, 'succeeded', 'failed'), h.grant_id != '', 'held',
+        e.grant_id != '', toString(e.outcome), s.grant_id != '', 'started', 'granted'
+    ) AS became,
+    toString(r.output_safety_decision) AS review, r.classes AS classes, r.choice AS choice,
+    r.by AS decided_by, b.breaches AS breaches
+FROM {{db}}.granted AS g
+LEFT ANY JOIN {STARTS_THAT_RAN} AS s
+    ON s.agent_id = g.agent_id AND s.job_id = g.job_id AND s.attempt = g.attempt AND s.grant_id = g.grant_id
+LEFT ANY JOIN {{db}}.results AS r ON r.agent_id = g.agent_id AND r.job_id = g.job_id AND r.grant_id = g.grant_id
+LEFT ANY JOIN {{db}}.quarantined AS h ON h.agent_id = g.agent_id AND h.job_id = g.job_id AND h.grant_id = g.grant_id
+LEFT ANY JOIN {{db}}.attempt_ended AS e
+    ON e.agent_id = g.agent_id AND e.job_id = g.job_id AND e.grant_id = g.grant_id
+LEFT JOIN (
+    SELECT agent_id, job_id, grant_id, count() AS breaches FROM {{db}}.breached GROUP BY agent_id, job_id, grant_id
+) AS b ON b.agent_id = g.agent_id AND b.job_id = g.job_id AND b.grant_id = g.grant_id
+ORDER BY granted_at, job_id, attempt"""
+
+# The gate takes an agent's level from the policy when it first judges it in a domain; later policies change nothing. So
+# the level is what was judged by, and its signer stands in the policy of that time, if that names the same level.
+_AUTONOMY_HISTORY: Final = r"""
+WITH changes AS (
+    SELECT agent_id, ifNull(domain, '') AS domain, level, level_before, toString(change) AS change, by, reason, job_id,
+        policy_snapshot, log_timestamp AS held_from, number
+    FROM {db}.level_changed WHERE change != 'requested'
+), judged AS (
+    SELECT agent_id, topic AS job_topic, policy_digest,
+        min((seq, assumeNotNull(level), log_timestamp, policy_snapshot)) AS first
+    FROM {db}.decisions WHERE level IS NOT NULL GROUP BY agent_id, job_topic, policy_digest
+), policies AS (
+    SELECT digest, JSONExtractKeysAndValuesRaw(documents) AS files, JSONExtractKeysAndValues(
+        arrayFirst(file -> JSONHas(file.2, 'autonomy_levels'), files).2, 'domains', 'Array(String)'
+    ) AS domains
+    FROM {db}.snapshot_published WHERE digest = lower(hex(SHA256(documents)))
+), signed AS (
+    SELECT digest, JSONExtractString(agent, 'id') AS signed_id, JSONExtractRaw(agent, 'initial_level') AS said
+    FROM policies ARRAY JOIN JSONExtractArrayRaw(
+        arrayFirst(file -> startsWith(file.1, 'agents.'), files).2, 'agents'
+    ) AS agent
+), given AS (
+    SELECT agent_id, arrayFirst(each -> arrayExists(
+        glob -> match(job_topic, concat('^', replaceAll(regexpQuoteMeta(glob), '\\*', '.*'), '$')), each.2
+    ), domains).1 AS domain, min(first) AS began, argMin(policy_digest, first) AS given_by
+    FROM judged LEFT ANY JOIN policies ON digest = policy_digest GROUP BY agent_id, domain
+)
+SELECT
+    agent_id, domain, level, level_before, change, by, reason, job_id, policy_snapshot, held_from,
+    leadInFrame(toNullable(held_from)) OVER (
+        PARTITION BY agent_id, domain ORDER BY held_from, number ROWS BETWEEN CURRENT ROW AND UNBOUNDED FOLLOWING
+    ) AS held_until
+FROM (
+    SELECT * FROM changes
+    UNION ALL
+    SELECT
+        g.agent_id, g.domain, g.began.2 AS held, 0, 'given',
+        nullIf(concat('person/', JSONExtractString(if(held = if(
+            JSONHas(s.said, 'domains', g.domain), JSONExtractInt(s.said, 'domains', g.domain),
+            JSONExtractInt(s.said, 'level')
+        ), s.said, '') AS fits, 'signer')), 'person/'),
+        JSONExtractString(fits, 'reason'), NULL, g.began.4, least(g.began.3, ifNull(f.first_at, g.began.3)), 0
+    FROM given AS g
+    LEFT ANY JOIN signed AS s ON s.digest = g.given_by AND s.signed_id = g.agent_id
+    LEFT JOIN (
+        SELECT agent_id, domain, toNullable(min(held_from)) AS first_at,
+            toNullable(argMin(level_before, number)) AS before
+        FROM changes GROUP BY agent_id, domain
+    ) AS f ON f.agent_id = g.agent_id AND f.domain = g.domain
+    WHERE ifNull(f.before = held, true)
+)
+ORDER BY agent_id, domain, held_from, number"""
+
+_SAMPLES: Final = """
+SELECT
+    d.job_id AS job_id, d.agent_id AS agent_id, d.topic AS job_topic, d.log_timestamp AS drawn_at,
+    d.stratum AS stratum, d.probability AS probability, d.mandatory AS mandatory, d.request_id AS request_id,
+    if(f.job_id = '', 'open', toString(f.finding)) AS finding, f.by AS found_by, f.error_class AS error_class,
+    toString(f.severity) AS severity, f.note AS note
+FROM {db}.audit_drawn AS d
+LEFT ANY JOIN {db}.findings AS f ON f.agent_id = d.agent_id AND f.job_id = d.job_id
+WHERE d.drawn
+ORDER BY drawn_at, job_id"""
+
+# Jobs of one probability that were drawn are a plain sample of them all, so within a row the rate needs no weights.
+_ERROR_RATES: Final = """
+SELECT
+    toDate(d.log_timestamp) AS day, d.agent_id AS agent_id, d.stratum AS stratum, d.probability AS probability,
+    count() AS jobs, countIf(d.drawn) AS drawn, countIf(f.job_id != '') AS judged,
+    countIf(f.finding IN ('wrong', 'harmful')) AS wrong, countIf(f.finding = 'harmful') AS harmful,
+    if(judged = 0, NULL, wrong / judged) AS error_rate
+FROM {db}.audit_drawn AS d
+LEFT ANY JOIN {db}.findings AS f ON f.agent_id = d.agent_id AND f.job_id = d.job_id
+GROUP BY day, agent_id, stratum, probability
+ORDER BY day, agent_id, stratum, probability"""
+
+# A policy that waits for people, or was refused, changed nothing: the gates' answers tell. A gate that begins answers
+# the last command only, and `up` activates before one runs: what has no answer counts if its policy is known to have
+# been in force.
+_POLICY_CHANGES: Final = """
+WITH heard AS (
+    SELECT c.*, multiIf(a.answers = 0, 'unheard', NOT a.ok, 'refused', a.waits, 'waits', 'taken') AS answer
+    FROM {db}.commands AS c
+    LEFT JOIN (
+        SELECT control_offset, count() AS answers, max(accepted) AS ok, max(code IS NOT NULL) AS waits
+        FROM {db}.acknowledged WHERE topic = 'control.commands' GROUP BY control_offset
+    ) AS a ON a.control_offset = c.log_offset
+    WHERE c.kind IN ('activate', 'sign_off')
+), held AS (
+    SELECT assumeNotNull(policy_snapshot) AS name FROM {db}.acknowledged WHERE policy_snapshot IS NOT NULL
+    UNION ALL
+    SELECT assumeNotNull(previous) FROM heard WHERE kind = 'activate' AND answer != 'refused' AND previous IS NOT NULL
+)
+SELECT
+    if(o.command_id = '', c.log_timestamp, o.signed_at) AS changed_at, c.policy_snapshot AS policy_snapshot,
+    c.previous AS previous, c.difference AS difference, c.by AS activated_by, c.reason AS reason,
+    o.people AS signed_off_by, p.publisher AS publisher, p.git_commit AS git_commit, p.git_dirty AS git_dirty,
+    c.command_id AS command_id
+FROM heard AS c
+LEFT ANY JOIN {db}.snapshot_published AS p ON p.digest = assumeNotNull(c.policy_digest)
+LEFT JOIN (
+    SELECT
+        assumeNotNull(ref) AS command_id, groupArray(by) AS people, max(log_timestamp) AS signed_at,
+        countIf(answer = 'taken') AS taken, countIf(answer = 'unheard') AS unheard
+    FROM heard WHERE kind = 'sign_off' AND answer != 'refused' GROUP BY command_id
+) AS o ON o.command_id = c.command_id
+WHERE c.kind = 'activate' AND c.answer != 'refused' AND (
+    c.answer = 'taken' OR o.taken > 0
+    OR ((c.answer = 'unheard' OR o.unheard > 0) AND assumeNotNull(c.policy_snapshot) IN (SELECT name FROM held))
+)
+ORDER BY changed_at"""
+
+_COMMANDS_OBEYED: Final = """
+SELECT
+    c.log_timestamp AS commanded_at, toString(c.kind) AS kind, c.scope AS scope, c.by AS by, c.reason AS reason,
+    a.obeyed AS gates_obeyed, a.refused AS gates_refused, a.codes AS codes,
+    if(a.obeyed + a.refused = 0, NULL, dateDiff('millisecond', c.log_timestamp, a.last_at)) AS answered_ms,
+    s.stopped AS attempts_stopped, c.command_id AS command_id
+FROM {db}.commands AS c
+LEFT JOIN (
+    SELECT
+        command_id, uniqExactIf(instance, accepted) AS obeyed, uniqExactIf(instance, NOT accepted) AS refused,
+        groupUniqArray(code) AS codes, max(log_timestamp) AS last_at
+    FROM {db}.acknowledged WHERE topic = 'control.commands' GROUP BY command_id
+) AS a ON a.command_id = c.command_id
+LEFT JOIN (
+    SELECT command_id, countIf(answer = 'stopped') AS stopped FROM {db}.stop_answered GROUP BY command_id
+) AS s ON s.command_id = c.command_id
+ORDER BY commanded_at"""
+
+_ALL_INCIDENTS: Final = """
+SELECT * FROM (
+    SELECT log_timestamp AS at, 'reported' AS found_by, agent_id, ifNull(job_id, '') AS job_id, kind, note,
+        log_topic, log_partition, log_offset
+    FROM {db}.incidents
+    UNION ALL
+    SELECT log_timestamp,
+        transform(
+            log_topic, ['job.decisions', 'job.results', 'workflow.runs'], ['gate', 'outputs', 'workflows'], 'desk'
+        ),
+        agent_id, job_id, code, message, log_topic, log_partition, log_offset
+    FROM {db}.refused WHERE incident
+    UNION ALL
+    SELECT log_timestamp, 'worker', agent_id, job_id, code, message, log_topic, log_partition, log_offset
+    FROM {db}.grant_refused
+    UNION ALL
+    SELECT log_timestamp, 'worker', agent_id, job_id, constraint, detail, log_topic, log_partition, log_offset
+    FROM {db}.breached
+)
+ORDER BY at, log_topic, log_partition, log_offset"""
+
+# A look is told twice, when it begins and, with its length, when it is over.
+_WHO_LOOKED: Final = """
+SELECT
+    l.person AS person, if(q.request_id = '', l.job_id, q.job_id) AS job_id, q.agent_id AS agent_id,
+    toString(q.kind) AS kind, l.request_id AS request_id, countIf(l.how = 'look' AND l.shown_ms IS NULL) AS looks,
+    max(l.whole) AS whole, countIf(l.how = 'unmasked') AS unmasked, countIf(l.how = 'key') AS keys_taken,
+    ifNull(sum(l.shown_ms), 0) / 1000 AS shown_sec, min(l.at) AS first_at, max(l.at) AS last_at
+FROM (
+    SELECT log_timestamp AS at, replaceRegexpOne(by, '^person/', '') AS person, request_id, job_id, 'look' AS how,
+        shown_ms, whole
+    FROM {db}.handled WHERE word = 'look'
+    UNION ALL
+    SELECT log_timestamp, approver_id, request_id, job_id, 'unmasked', NULL, false FROM {db}.view_accepted
+    UNION ALL
+    SELECT log_timestamp, person, request_id, '', 'key', NULL, false FROM {db}.key_issued WHERE NOT records_looks
+) AS l
+LEFT ANY JOIN {db}.approval_requests AS q ON q.request_id = l.request_id
+GROUP BY person, job_id, agent_id, kind, request_id
+ORDER BY first_at, person"""
+
+# Where a run stands is what its journal said last; a step without a later word still waits for something named there.
+_WORKFLOW_RUNS: Final = """
+SELECT
+    s.run_id AS run_id, s.workflow AS workflow, s.agent_id AS begun_by, s.trigger AS trigger,
+    s.log_timestamp AS began_at, if(e.run_id = '', 'running', toString(e.outcome)) AS outcome, e.reason AS reason,
+    if(e.run_id = '', NULL, e.took_ms) AS took_ms, c.last_step AS last_step, c.last_word AS last_word,
+    c.jobs AS jobs, arraySort(arrayDistinct(arrayConcat(c.own, q.others))) AS requests, m.steered AS steered,
+    s.policy_snapshot AS policy_snapshot, s.definition_hash AS definition_hash
+FROM {db}.run_started AS s
+LEFT ANY JOIN {db}.run_ended AS e ON e.run_id = s.run_id
+LEFT JOIN (
+    SELECT
+        run_id, argMax(step, seq) AS last_step, argMax(toString(word), seq) AS last_word,
+        arraySort(groupUniqArray(job_id)) AS jobs,
+        groupUniqArrayIf(assumeNotNull(request_id), request_id IS NOT NULL) AS own
+    FROM {db}.step_changed GROUP BY run_id
+) AS c ON c.run_id = s.run_id
+LEFT JOIN (
+    SELECT assumeNotNull(run_id) AS of_run, groupUniqArray(request_id) AS others
+    FROM {db}.approval_requests WHERE run_id IS NOT NULL GROUP BY of_run
+) AS q ON q.of_run = s.run_id
+LEFT JOIN (
+    SELECT run_id, arrayMap(told -> told.2, arraySort(groupArray((seq, concat(toString(word), ' by ', by))))) AS steered
+    FROM {db}.run_changed GROUP BY run_id
+) AS m ON m.run_id = s.run_id
+ORDER BY began_at, run_id"""
+
+_RUN_BY_AGENTS: Final = f"""
+SELECT
+    agent_id, count() AS ended, countIf(outcome IN ('succeeded', 'failed')) AS reported,
+    countIf(outcome = 'unknown') AS unreported, ended - reported - unreported AS never_started
+FROM (SELECT agent_id, job_id, argMax(outcome, seq) AS outcome FROM {{db}}.closed GROUP BY agent_id, job_id)
+WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM {{db}}.granted WHERE pool = '{AGENT_POOL}')
+GROUP BY agent_id ORDER BY unreported DESC, agent_id"""
+
+VIEWS: Final[dict[str, tuple[str, str]]] = {
+    "break_glass_runs": (
+        "jobs that ran under emergency access, without the approval they needed, and their later review",
+        _BREAK_GLASS_RUNS,
+    ),
+    "executions_without_grant": (
+        "jobs that ran without a valid grant from the gate; must be empty",
+        EXECUTIONS_WITHOUT_GRANT,
+    ),
+    "denied_never_run": (
+        "each denied job with its starts, grants and results; all must be 0",
+        DENIED_NEVER_RUN,
+    ),
+    "approved_never_run": (
+        "approved jobs that never started, and how they ended",
+        APPROVED_NEVER_RUN,
+    ),
+    "run_by_agents": (
+        "for each agent the jobs that it was permitted to run itself, and how many it never reported",
+        _RUN_BY_AGENTS,
+    ),
+    "job_timeline": ("every event about a job, oldest first; filter by job_id", _JOB_TIMELINE),
+    "attempts": (
+        "each grant with its start, its end and the review of its output; filter by job_id",
+        _ATTEMPTS,
+    ),
+    "workflow_runs": (
+        "each workflow run with its state, its jobs, and who steered it",
+        _WORKFLOW_RUNS,
+    ),
+    "decisions_by_rule": (
+        "how often each rule determined a decision, by policy snapshot and job topic",
+        _DECISIONS_BY_RULE,
+    ),
+    "approvals_with_evidence": (
+        "each resolution with its verdicts, and which evidence is missing",
+        _APPROVALS_WITH_EVIDENCE,
+    ),
+    "who_looked": ("who viewed which request, for how long, and whether they saw masked content", _WHO_LOOKED),
+    "autonomy_history": (
+        "autonomy levels of each agent over time, why they changed, and who decided",
+        _AUTONOMY_HISTORY,
+    ),
+    "samples": ("each finished job that was drawn for audit, and the finding", _SAMPLES),
+    "error_rates": (
+        "wrong samples by day, agent and sampling group; `sluicegate audit report` adds confidence limits",
+        _ERROR_RATES,
+    ),
+    "policy_changes": ("each activated policy: what changed, who published it, who signed it off", _POLICY_CHANGES),
+    "commands_obeyed": ("each control command, how many gates applied it, and how soon", _COMMANDS_OBEYED),
+    "all_incidents": (
+        "incidents: what people reported, attacks that were refused, and limits that jobs broke",
+        _ALL_INCIDENTS,
+    ),
+    "coverage": ("how far each partition has been copied to ClickHouse, and where its log ends", _COVERAGE),
+}
+"""The description and the query of each view; ``{db}`` is replaced by the name of the database."""

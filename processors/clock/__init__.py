@@ -1,1 +1,0 @@
-"""Everything that depends on time: timers, service levels, alarms, rebalancing and audit epochs."""

@@ -1,0 +1,41 @@
+"""The open approval requests as gauges for Prometheus, by queue and age."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from prometheus_client import Metric
+from prometheus_client.core import GaugeMetricFamily
+
+from sluicegate.processors.oversight.service_levels import QUEUED_FOR, ServiceLevels
+
+AGES_SEC: Final = {"0-5m": 300, "5m-30m": 1_800, "30m-4h": 14_400, "4h+": math.inf}
+
+
+class QueueMetrics:
+    """Looks at ``levels`` at each scrape, from any thread. It reports nothing until ``complete`` is set."""
+
+    def __init__(self, levels: ServiceLevels, now_ms: Callable[[], int]) -> None:
+        self._levels, self._now_ms = levels, now_ms
+        self.complete = False
+
+    def collect(self) -> Iterator[Metric]:
+        """The gauges. A queue without requests has none."""
+        counts, ages_sec, now_ms = Counter[tuple[str, str, str]](), dict[str, float](), self._now_ms()
+        for request in list(self._levels.open.values()) if self.complete else ():
+            queue, age_sec = request.queue, (now_ms - request.opened_at_ms) / 1000
+            counts[queue, request.kind, next(name for name, most in AGES_SEC.items() if age_sec < most)] += 1
+            if request.kind in QUEUED_FOR:
+                ages_sec[queue] = max(ages_sec.get(queue, 0), age_sec)
+        text = "Approval requests that wait for a person."
+        waiting = GaugeMetricFamily("sluicegate_open_requests", text, labels=["queue", "kind", "age"])
+        for labels, count in counts.items():
+            waiting.add_metric(labels, count)
+        text = "The age of the oldest open request that holds up a job."
+        oldest = GaugeMetricFamily("sluicegate_oldest_request_age_seconds", text, labels=["queue"])
+        for queue, age_sec in ages_sec.items():
+            oldest.add_metric([queue], age_sec)
+        yield from (waiting, oldest)

@@ -1,0 +1,239 @@
+"""Each event as one plain sentence, for `tail`, the demo and evidence. Pure.
+
+A template names fields of its event. `{by: by @}` puts the field in place of `@`, or nothing if the field is empty. All
+text is made visible first, so that nothing in the log can control a terminal.
+"""
+
+from __future__ import annotations
+
+import datetime
+import json
+from collections.abc import Callable, Mapping
+from typing import Any, Final, Self
+
+from sluicegate.schemas import events as ev
+from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.safe_text import escape_line
+
+JOB: Final = "job {job_id} of {agent_id}"
+REQUEST: Final = "request {request_id} ({kind}{job_id:, job @}, agent {agent_id})"
+WORKER: Final = "worker {worker_id}"
+
+SENTENCES: Final[Mapping[type[ev.Event], str]] = {
+    # jobs
+    ev.Intent: "{agent_id} wants to run {topic}{risk_tags: [@]} as job {job_id}{ask:, if a person approves}",
+    ev.Withdrawal: "{agent_id} cancels job {job_id}{reason:: @}",
+    ev.Decision: f"{{decision}}: {JOB}{{constraints: within @}}{{reason:: @}}{{rules: (@)}}"
+    "{observed.decision:; only observed, otherwise @}{break_glass:; under emergency access @}",
+    ev.Granted: f"the gate grants {JOB}, attempt {{attempt}}, to pool {{pool}}{{constraints: within @}}; "
+    "it must start by {start_by_ms}",
+    ev.Titled: f"{JOB} gets its title{{edited:, as edited}}",
+    ev.Repeated: f"{JOB} was submitted again; the first decision {{decision}} still applies{{outcome:, outcome @}}",
+    ev.Held: f"{JOB} is held, because {{scope}} is paused; it is judged again at {{until_ms}}",
+    ev.Closed: f"{JOB} ended: {{outcome}}{{by: by @}}{{reason:, @}}",
+    ev.Noted: "noted: {kind}{job_id: of job @}{detail:: @}",
+    ev.Grant: "pool {pool} receives the grant of job {job_id}, attempt {attempt}, {topic}{constraints: within @}",
+    ev.Started: f"{WORKER} starts {JOB}, attempt {{attempt}}",
+    ev.Lapsed: f"{WORKER} received the grant of {JOB} too late, after {{start_by_ms}}; it did not run",
+    ev.GrantRefused: f"{WORKER} refuses to run {JOB} [{{code}}]: {{message}}",
+    ev.Progressed: f"{WORKER} is still running {JOB}, attempt {{attempt}}",
+    ev.Ended: f"{WORKER} ended {JOB}, attempt {{attempt}}: {{outcome}}{{detail:, @}}",
+    ev.StopAnswered: f"{WORKER} was asked to stop {JOB}, attempt {{attempt}}: {{answer}}{{detail:, @}}",
+    ev.AttemptOpened: f"output review waits for attempt {{attempt}} of {JOB}",
+    ev.AttemptEnded: f"attempt {{attempt}} of {JOB} did not finish: {{outcome}}{{detail:, @}}",
+    ev.Quarantined: f"the output of {JOB} is held for a person until {{expires_at_ms}}: "
+    "{output_safety_decision} by rule {rule}{reason:, @}",
+    # trust
+    ev.Incident: "incident {kind} of {agent_id}{job_id: in job @}{note:: @}",
+    ev.LevelChanged: "autonomy level of {agent_id}{domain: in domain @}: {change}, {level_before} to {level}{by:, by @}"
+    "{reason:, @}",
+    ev.Finding: f"{{by}} finds {JOB} {{finding}}{{error_class: (@)}}{{severity: of severity @}}{{note:: @}}",
+    # approvals
+    ev.ApprovalRequest: f"{REQUEST} goes to queue {{queue}} until {{expires_at_ms}}{{reason:: @}}",
+    ev.RequestWithdrawn: "{origin} withdraws request {request_id}{reason:: @}",
+    ev.Verdict: "{approver_id} says {verdict} to request {request_id}{choice: (@)}{constraints: within @}{reason:: @}",
+    ev.Viewed: "{approver_id} asks to see the unmasked output of request {request_id}",
+    ev.RequestOpened: f"{REQUEST} opens in queue {{queue}} until {{expires_at_ms}}{{reason:: @}}",
+    ev.RequestEscalated: f"{REQUEST} escalates from queue {{queue_before}} to {{queue}}{{by:, sent by @}}, "
+    "until {expires_at_ms}{note:: @}",
+    ev.VerdictAccepted: "{approver_id}{acting_for: for @}: {verdict} request {request_id}{job_id: (job @)}"
+    "{choice:, @}{still_needed:, still needed: @}{reason:: @}",
+    ev.ViewAccepted: "{approver_id} sees the unmasked output of job {job_id}",
+    ev.Resolved: "request {request_id}{job_id: (job @)} of {agent_id} is {outcome}{choice: (@)}{by: by @}",
+    ev.Resolution: f"{REQUEST} was {{outcome}}{{choice: (@)}}{{verdicts: by @}}{{constraints: within @}}",
+    ev.Question: f"a reviewer asks about {JOB}: {{text}}",
+    ev.Questioned: "{agent_id} is asked about job {job_id}: {text}",
+    ev.Answer: "{agent_id} answers question {question_id} about job {job_id}",
+    ev.RequestAnswered: "the desk receives the answer of {agent_id} about job {job_id}",
+    ev.RequestTitle: "the desk receives the title for request {request_id}",
+    ev.RequestTitled: "request {request_id} gets its title{edited:, as edited}",
+    ev.Compared: f"the gate compares {JOB} with the jobs of other agents",
+    ev.Comparison: f"the desk is asked what other agents did, for {JOB}",
+    ev.ComparisonAnswered: f"what other agents did, for {JOB}{{same.word:: the same action is @}}"
+    "{same.job_id:, job @}{same.agent_id: of @}",
+    ev.ActionEnded: f"the desk learns that {JOB} ended: {{outcome}}",
+    # the desk
+    ev.Handling: "a reviewer asks the desk to {word} request {request_id}{to:, to @}{until_ms:, until @}{note:: @}",
+    ev.Handled: "{by}: {word} request {request_id}{to:, to @}{until_ms:, until @}{note:: @}",
+    ev.Duty: "the desk is asked to change the duty of {person}: {word}{to: to @}{until_ms: until @}{reason:, @}",
+    ev.DutyChanged: "duty of {person}: {word}{to: to @}{queues: in @}{until_ms: until @}{reason:, @}",
+    ev.Alarm: "oversight raises alarm {code}{queue: in queue @}: {message}",
+    ev.Alarmed: "alarm {code}{queue: in queue @}: {message}",
+    ev.Notice: "notice of {subject} to channel {channel}: {word}{request_id: (request @)}{detail:, @}",
+    # workflows
+    ev.Trigger: "{agent_id} reports {trigger}, to start run {run_id}",
+    ev.RunCommand: "request to {word} run {run_id}{step: from step @}{reason:: @}",
+    ev.RunStarted: "run {run_id} of workflow {workflow} starts, by {agent_id}",
+    ev.StepChanged: "run {run_id}{step:, step @}: {word}, attempt {attempt}{branch:, continues with @}{reason:: @}",
+    ev.RunChanged: "{by}: {word} run {run_id}{step: from step @}{reason:: @}",
+    ev.RunEnded: "run {run_id} of workflow {workflow} ended: {outcome}{reason:, @}",
+    # control
+    ev.TimerRequest: "{owner} sets a timer for {fire_at_ms}: {timer_id}",
+    ev.TimerFired: "timer {timer_id} of {owner} fires, set for {fire_at_ms}",
+    ev.Command: "{by}: {kind} {scope}{policy_snapshot:, policy @}{previous: instead of @}{level:, level @}"
+    "{domain: in domain @}{epoch:, epoch @}{until_ms: until @}{reason:: @}{difference: (@)}",
+    ev.MemberEnrolled: "{by} enrols the {role} {name} as {member_id}",
+    ev.MemberRevoked: "{by} revokes the enrolment {member_id}",
+    ev.LoginChecked: "a page says that {issuer} knows {subject}{groups:, in the groups @}",
+    ev.TokenChanged: "{by}: any earlier token of {scope} ends{token_sha256:, and it gets a new one}",
+    ev.KeyIssued: "the key service gives {person} a key of request {request_id}",
+    ev.KeysMade: "the key service makes the keys of {agent_id} for {month}",
+    ev.KeysErased: "{by} erases keys of {agent_id} for {month}{job_digits:, job @}: {reason}",
+    ev.SnapshotPublished: "{publisher} publishes policy {name}{git_commit:, commit @}{git_dirty: with local changes}",
+    ev.DeadLetter: "{application} failed on {cause.topic}/{cause.partition}/{cause.offset} [{reason}]: {message}",
+}
+_BY_AGENT: Final[Mapping[type[ev.Event], str]] = {
+    ev.Decision: f"{SENTENCES[ev.Decision]}; the agent runs such jobs itself, so nothing enforces this",
+    ev.Granted: f"the gate permits {JOB}{{constraints: within @}} until {{start_by_ms}}",
+    ev.Grant: "the door receives the grant of job {job_id}, attempt {attempt}, {topic}{constraints: within @}",
+    ev.Started: "{agent_id} claims the permission for job {job_id}, attempt {attempt}",
+    ev.GrantRefused: f"the door does not hand out the permission for {JOB} [{{code}}]: {{message}}",
+    ev.Output: "{agent_id} reports {output_size_bytes} encrypted bytes as the output of job {job_id}",
+    ev.Ended: "{agent_id} reports the end of job {job_id}: {outcome}",
+}
+"""The same for a job that its agent runs itself."""
+
+
+def sentence(event: ev.Event) -> str:
+    """What happened, in one line without a full stop."""
+    runner = getattr(event, "pool", None) or getattr(event, "worker_id", None) or ""
+    if runner.partition(".")[0] == AGENT_POOL and type(event) in _BY_AGENT:
+        return _BY_AGENT[type(event)].format_map(_Fields(event))
+    choose = _CHOICES.get(type(event))
+    return (SENTENCES[type(event)] if choose is None else choose(event)).format_map(_Fields(event))
+
+
+def _refused(event: ev.Refused) -> str:
+    who = "{agent_id: of @}" if event.authenticated else "{agent_id:, claimed to be from @}"
+    return f"refused [{{code}}]: {{subject}}{{job_id: of job @}}{who}: {{message}}{{incident: (incident)}}"
+
+
+def _breached(event: ev.Breached) -> str:
+    return f"{JOB} {'was stopped from exceeding' if event.prevented else 'exceeded'} {{constraint}}: {{detail}}"
+
+
+def _output(event: ev.Output) -> str:
+    how = "returned" if event.succeeded else "failed with"
+    return f"{WORKER} {how} {{output_size_bytes}} encrypted bytes for {JOB}"
+
+
+def _result(event: ev.Result) -> str:
+    end = "succeeded" if event.succeeded else "failed"
+    leaves = "is delivered to the agent" if event.output is not None else "is withheld"
+    review = "{output_safety_decision} by rule {rule}{choice:, @}{by: by @}"
+    review += "{observed_decision:, only observed, otherwise @}"
+    return f"{JOB} {end}; output review: {review}; the result {leaves}"
+
+
+def _audit_drawn(event: ev.AuditDrawn) -> str:
+    how = "as a rule requires" if event.mandatory else "with probability {probability}"
+    drawn = "is sampled for audit in queue {queue}" if event.drawn else "is not sampled for audit"
+    return f"{JOB}, {{outcome}}, {drawn}, drawn {how} (stratum {{stratum}})"
+
+
+def _second_review_drawn(event: ev.SecondReviewDrawn) -> str:
+    when = "before the job runs" if event.before_grant else "afterwards"
+    drawn = f"needs a second review {when}" if event.drawn else "needs no second review"
+    return f"the approval of {JOB} {drawn}, drawn with probability {{probability}}"
+
+
+def _acknowledged(event: ev.Acknowledged) -> str:
+    what = "snapshot" if event.topic == "policy.snapshots" else "command"
+    if not event.accepted:
+        return f"gate {{instance}} refuses {what} {{command_id}} [{{code}}]"
+    return f"gate {{instance}} accepts {what} {{command_id}}{{code:, @}}{{policy_snapshot:; active policy @}}"
+
+
+_CHOICES: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
+    ev.Refused: _refused,
+    ev.Breached: _breached,
+    ev.Output: _output,
+    ev.Result: _result,
+    ev.AuditDrawn: _audit_drawn,
+    ev.SecondReviewDrawn: _second_review_drawn,
+    ev.Acknowledged: _acknowledged,
+}
+"""Events whose template depends on a field."""
+_WORDS: Final = frozenset(("kind", "outcome", "word", "change", "answer", "code"))
+"""Fields that hold words of the schema, whose underscores are printed as spaces."""
+
+
+class _Fields(dict[str, "_Field"]):
+    """The fields of an event, for a template."""
+
+    def __init__(self, event: ev.Event) -> None:
+        super().__init__()
+        self._event = event
+
+    def __missing__(self, name: str) -> _Field:
+        return _Field(name, getattr(self._event, name))
+
+
+class _Field:
+    """A field as a template prints it: its text, or what a phrase makes of it."""
+
+    def __init__(self, name: str, value: Any) -> None:
+        self._name, self._value = name, value
+
+    def __getattr__(self, name: str) -> Self:
+        return type(self)(name, getattr(self._value, name, None))
+
+    def __format__(self, phrase: str) -> str:
+        text = text_of(self._name, self._value)
+        return phrase.replace("@", text) if phrase and text else text if not phrase else ""
+
+
+def text_of(name: str, value: Any) -> str:
+    """A field's value as visible text; empty for what is absent."""
+    if value is None or value is False or value == "":
+        return ""
+    if name.endswith("_ms"):
+        return datetime.datetime.fromtimestamp(value / 1000, datetime.UTC).strftime("%H:%M:%S UTC")
+    if name == "constraints":
+        return limits(value)
+    if name == "by":
+        return escape_line(value.removeprefix("person/"))
+    if isinstance(value, list):
+        return ", ".join([text_of("", each) for each in value])
+    if isinstance(value, ev.RuleRef):
+        return escape_line(f"{value.layer}/{value.id}")
+    if isinstance(value, ev.VerdictRef):
+        return escape_line(value.approver_id)
+    return escape_line(value.replace("_", " ") if name in _WORDS else str(value))
+
+
+def limits(constraints: str) -> str:
+    """`max_runtime_sec 300, read_only true`, of the constraints in an event; empty for none."""
+    try:
+        found = json.loads(constraints)
+    except ValueError:
+        return f"`{escape_line(constraints)}`"
+    if not isinstance(found, dict):
+        return ""
+    return ", ".join([f"{escape_line(name)} {escape_line(_brief(value))}" for name, value in sorted(found.items())])
+
+
+def _brief(value: Any) -> str:
+    if isinstance(value, list):
+        return "[" + ", ".join([str(each) for each in value]) + "]"
+    return value if isinstance(value, str) else json.dumps(value)

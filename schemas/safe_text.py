@@ -1,0 +1,50 @@
+"""Makes text from others safe to show: no character in it can hide, reorder or colour what a person reads. Pure."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from typing import Final
+
+CUT: Final = "…"
+LINE_CHARS_MAX: Final = 300
+"""How much of one text stands in a line for people; `--json` has all of it."""
+BLANK: Final = re.compile(
+    "[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u2800\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]"
+)
+"""Characters that look empty although Unicode counts them as letters or marks."""
+_TERMINAL: Final = re.compile(r"(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]|\x1b[@-Z\\-_]")
+_HIDDEN: Final = frozenset(("Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"))
+"""Unicode categories of control, format and unassigned characters."""
+
+
+def _is_hidden(character: str) -> bool:
+    return unicodedata.category(character) in _HIDDEN or BLANK.match(character) is not None
+
+
+def escape_line(text: str, chars_max: int = LINE_CHARS_MAX) -> str:
+    """Return one line for a terminal: hidden characters and line ends as Python escapes, cut after ``chars_max``."""
+    line = text[:chars_max]
+    if not (line.isascii() and line.isprintable()):
+        line = "".join([sign.encode("unicode_escape").decode() if _is_hidden(sign) else sign for sign in line])
+    return line if len(text) <= chars_max else f"{line}..."
+
+
+def escape_text(text: str) -> str:
+    """Return the whole text with its line ends, and every other hidden character as a Unicode escape.
+
+    Invisible letters could otherwise carry instructions for a model past the person who reads them.
+    """
+    if text.isascii() and text.replace("\n", "").isprintable():
+        return text
+    return "".join([f"\\u{ord(sign):04x}" if sign != "\n" and _is_hidden(sign) else sign for sign in text])
+
+
+def strip_to_line(text: str, chars_max: int) -> str:
+    """Return one line of at most ``chars_max`` for a chat message or mail, with hidden characters removed.
+
+    People read those in a hurry, so escapes would only be in the way. The web UI shows the exact text.
+    """
+    spaced = _TERMINAL.sub("", text).translate({ord("\n"): " ", ord("\r"): " ", ord("\t"): " "})
+    line = " ".join("".join([sign for sign in spaced if not _is_hidden(sign)]).split())
+    return line if len(line) <= chars_max else line[: chars_max - len(CUT)].rstrip() + CUT

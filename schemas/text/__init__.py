@@ -1,1 +1,0 @@
-"""Texts for people that several folders pass to each other."""

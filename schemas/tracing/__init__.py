@@ -1,1 +1,0 @@
-"""What ties a job to the trace of its agent. It needs no other package, because the light client uses it."""

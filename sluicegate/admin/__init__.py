@@ -1,0 +1,1 @@
+"""What operators do to a tenant: prepare it, publish policies, enrol hosts, verify its log. Nothing here prints."""

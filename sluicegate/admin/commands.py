@@ -1,0 +1,39 @@
+"""Sends a command to every gate and collects their answers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from sluicegate.admin.reporter import Reporter
+
+if TYPE_CHECKING:
+    from sluicegate.clients.operator import Obeyed, Operator
+    from sluicegate.streams.settings import Settings
+
+
+def send(
+    out: Reporter, found: Settings, write: Callable[[Operator], str], *, operator: str = "", person: str = ""
+) -> Obeyed:
+    """Write a command as an operator or a person, and wait until every gate has answered.
+
+    ``write`` returns the command's id. Raises BadInput without a key of theirs here.
+    """
+    from sluicegate.clients.operator import Operator, acknowledgements
+
+    speaks = Operator(found, operator, person=person)
+    with speaks as speaking, acknowledgements(found) as watching, out.working("waiting for every gate"):
+        return watching.wait(write(speaking))
+
+
+ADVICE: Final = {
+    "stale_previous": "another policy was activated first; see `sluicegate control show` and try again",
+    "wrong_signer": "this key may not give that command; use the host that ran `sluicegate init`",
+    "too_many_stops": "the scope is paused, but its running jobs were not asked to stop; stop a wider scope",
+    "bad_digest": "the snapshot does not match its name and digest; publish it again",
+    "unusable_active": "this version cannot read the active policy; activate another with the version that can",
+    "own_activation": "whoever activates a policy cannot also sign it off, nor can the same key under another name",
+    "role_missing": "the person lacks the required role; `sluicegate control show` names the roles",
+    "signed_before": "this person, or this key under another name, has already signed off",
+}
+"""What a person can do about a refusal, by its code."""

@@ -1,0 +1,37 @@
+"""How a long administrative task reports progress and warnings, and asks its user, without printing itself."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+LINES_MAX: Final = 20
+"""How many entries of one list a person is shown."""
+_LOGGER: Final = logging.getLogger("sluicegate.admin")
+
+
+class Reporter:
+    """Sends notes to the logger `sluicegate.admin` and asks nobody. The command line overrides it to print."""
+
+    def note(self, text: str) -> None:
+        """Report a warning, or something that the user did not expect."""
+        _LOGGER.warning("%s", text)
+
+    def ask(self, explanation: str, question: str) -> str | None:
+        """Ask the user; returns the typed answer, or None if nobody is there."""
+        return None
+
+    @contextmanager
+    def working(self, text: str) -> Iterator[None]:
+        """Show that the work which ``text`` names is going on while the block runs."""
+        yield
+
+    @contextmanager
+    def reporting(self, describe: Callable[[], str]) -> Iterator[None]:
+        """Report what ``describe`` returns every now and then while the block runs."""
+        yield
+
+
+LOG_REPORTER: Final = Reporter()

@@ -1,0 +1,189 @@
+"""What Claude Code sends to its hooks, and what it accepts as an answer. Pure."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from typing import Annotated, Any, Final, Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+from pydantic.alias_generators import to_camel
+
+from sluicegate.api.models import WAIT_SEC_MAX, Id, Model
+from sluicegate.policies.output.redaction import REDACTED
+from sluicegate.schemas.errors import BadPayload
+from sluicegate.schemas.files.names import tool_topic
+from sluicegate.schemas.payload import parse_strict
+
+MCP: Final = "mcp__"
+Name = Annotated[str, Field(pattern=r"^[!-~]{1,99}$")]
+_KNOWN_SHAPES: Final = frozenset("Bash Edit Glob Grep NotebookEdit Read WebFetch WebSearch Write".split())
+_CHOICES: Final = frozenset("cell_type old_cell_type status type".split())
+"""Fields of those tools' outputs that take only certain words."""
+
+
+class Options(BaseModel):
+    """The headers of a hook: its body is Claude Code's alone."""
+
+    wait_sec: float = Field(default=30, ge=0, le=WAIT_SEC_MAX, alias="sluicegate-wait-sec")
+    enforces: str = Field(default="", alias="sluicegate-enforces")
+    defer: str = Field(default="", alias="sluicegate-defer")
+
+    @property
+    def defers(self) -> bool:
+        """In a terminal Claude Code ignores `defer` and runs the call. So the user and Claude Code must both say so."""
+        return self.defer.startswith("1 sdk-")
+
+
+class Sent(Model):
+    """Each version of Claude Code sends more fields."""
+
+    model_config = ConfigDict(extra="ignore")
+
+
+class HookEvent(Sent):
+    """What every hook of Claude Code gets."""
+
+    session_id: Name
+    """The conversation. It stays the same when that is resumed."""
+    agent_id: Name | None = None
+    """The subagent, if it is one."""
+    cwd: str | None = None
+    """The working directory. Reviewers see it."""
+
+
+class ToolUse(Sent):
+    """One call of a tool."""
+
+    tool_name: Annotated[str, Field(min_length=1, max_length=180)]
+    """`Bash` is the topic `job.claude.bash`, and `mcp__files__read` is `job.files.read`."""
+    tool_use_id: Id
+    """The claim of the job."""
+    tool_input: Any
+    """The payload."""
+    tool_response: Any = None
+    """After the call: its output."""
+
+    @property
+    def topic(self) -> str:
+        """The topic of its jobs."""
+        if not self.tool_name.startswith(MCP):
+            return tool_topic("claude", self.tool_name)
+        server, _, tool = self.tool_name.removeprefix(MCP).partition("__")
+        # A server must not get the rules of Claude Code's own tools by its name.
+        return tool_topic("mcp_claude" if server.lower() == "claude" else server, tool)
+
+
+class ToolEvent(HookEvent, ToolUse):
+    """A hook about one call."""
+
+    error: str = ""
+    """After a call that failed: its text."""
+    is_interrupt: bool = False
+    """After a call that failed: whether the user interrupted it."""
+
+
+class BatchEvent(HookEvent):
+    """The hook after all calls of one answer of the model."""
+
+    tool_calls: list[ToolUse]
+    """Each with what the model is about to read."""
+
+
+class Answered(Model):
+    """Claude Code spells names in camel case, and takes no null."""
+
+    model_config = ConfigDict(alias_generator=to_camel, validate_by_name=True, serialize_by_alias=True)
+
+
+def _absent(value: object) -> bool:
+    return value is None
+
+
+class ToolAnswer(Answered):
+    """What happens to one call."""
+
+    hook_event_name: Literal["PreToolUse", "PostToolUse"]
+    """The hook that is answered."""
+    permission_decision: Literal["deny", "defer"] | None = Field(default=None, exclude_if=_absent)
+    """Absent if the call may run. Never `allow`, which would skip Claude Code's own permission prompts."""
+    permission_decision_reason: str | None = Field(default=None, exclude_if=_absent)
+    """For the model: why the call does not run."""
+    updated_input: Any = Field(default=None, exclude_if=_absent)
+    """The permitted payload, if it differs."""
+    updated_tool_output: Any = Field(default=None, exclude_if=_absent)
+    """What the model reads instead of the output, in the shape of the tool."""
+    additional_context: str | None = Field(default=None, exclude_if=_absent)
+    """For the model: what was changed."""
+
+
+class HookAnswer(Answered):
+    """What Claude Code does next."""
+
+    hook_specific_output: ToolAnswer | None = Field(default=None, exclude_if=_absent)
+    """Absent if nothing changes."""
+    system_message: str | None = Field(default=None, exclude_if=_absent)
+    """For the user only."""
+    go_on: bool = Field(default=True, alias="continue")
+    """False ends the turn before the model reads anything more."""
+    stop_reason: str | None = Field(default=None, exclude_if=_absent)
+    """For the user: why the turn ends."""
+
+
+def output_to_review(use: ToolUse) -> Any:
+    """What the model would read of a call's output, as a document where the tool gave one."""
+    output = use.tool_response
+    if use.tool_name in ("Edit", "Write") and isinstance(output, dict):
+        return output | {"originalFile": None}  # the whole file, which the model does not get
+    if use.tool_name.startswith(MCP) and isinstance(output, str) and output.startswith("{"):
+        with suppress(BadPayload):  # Claude Code has made a text of `structuredContent`
+            return parse_strict(output.encode(errors="backslashreplace"), takes_any_value=True)
+    return output
+
+
+def replacement(use: ToolUse, output: Any, redacted: Any) -> Any:
+    """The redacted `output_to_review` in a form that Claude Code and its model accept; None if there is none."""
+    if isinstance(use.tool_response, str) and not isinstance(output, str):
+        return json.dumps(redacted, ensure_ascii=False, separators=(",", ":"))
+    if _shape(redacted) != _shape(output) or _is_removed_file(redacted):
+        return None
+    if use.tool_name.startswith(MCP) and isinstance(redacted, list):
+        return [{"type": "text", "text": REDACTED} if _is_removed_file(block) else block for block in redacted]
+    return redacted
+
+
+def _is_removed_file(value: Any) -> bool:
+    """A picture that is not base64 makes every later request of the conversation fail."""
+    match value:
+        case {"source": {"data": content}} | {"file": {"base64": content}} | {"isImage": True, "stdout": content}:
+            return bool(content == REDACTED)
+    return False
+
+
+def _shape(value: Any) -> Any:
+    """A value without its content. If a replacement has a wrong shape, Claude Code shows the model the raw output."""
+    if isinstance(value, dict):
+        return {name: _shape(each) for name, each in value.items()}
+    return [_shape(each) for each in value] if isinstance(value, list) else type(value)
+
+
+def stand_in(use: ToolUse, message: str) -> tuple[Any, bool]:
+    """An output with nothing but a message, and whether Claude Code is known to accept it for this tool."""
+    if use.tool_name.startswith(MCP):
+        return message, True
+    lines = {"numLines": 1, "startLine": 1, "totalLines": 1}
+    exact = {
+        "Bash": {"stdout": message, "stderr": "", "interrupted": False},
+        "Glob": {"filenames": [message], "numFiles": 1, "durationMs": 0, "truncated": False},
+        "Grep": {"mode": "content", "content": message, "filenames": [], "numFiles": 0},
+        "Read": {"type": "text", "file": {"filePath": "", "content": message, **lines}},
+    }
+    return exact.get(use.tool_name) or _emptied(use.tool_response), use.tool_name in _KNOWN_SHAPES
+
+
+def _emptied(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {
+            name: each if name in _CHOICES and isinstance(each, str) else _emptied(each) for name, each in value.items()
+        }
+    return "[withheld]" if isinstance(value, str) else type(value)()

@@ -1,0 +1,112 @@
+"""The records of each job, found by its id: a copy of a part of the log in SQLite.
+
+It is only a cache. A door that has lost it reads the log again. Payloads and results stay encrypted in it.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import threading
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from sluicegate.api.jobs.job import STARTED, Entry, ends_job
+from sluicegate.schemas.codec import Codec, decoder_of
+from sluicegate.schemas.events import Noted
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.keys.identity import STALE_AFTER_MS
+
+KEPT_MS: Final = 3 * STALE_AFTER_MS
+"""How long a job is kept after its end: longer than the gate remembers its id."""
+FORGET_AT_ONCE: Final = 1_000
+_TABLES: Final = """
+PRAGMA journal_mode = WAL;
+PRAGMA synchronous = NORMAL;
+CREATE TABLE IF NOT EXISTS records (agent, job, topic, at_offset, at_ms, ends, runner, record);
+CREATE UNIQUE INDEX IF NOT EXISTS of_job ON records (agent, job, topic, at_offset);
+CREATE INDEX IF NOT EXISTS of_runner ON records (agent, runner) WHERE runner IS NOT NULL;
+CREATE INDEX IF NOT EXISTS ended ON records (at_ms) WHERE ends;
+CREATE TABLE IF NOT EXISTS positions (topic, part, at_offset, PRIMARY KEY (topic, part));
+"""
+
+
+class JobIndex:
+    """The index in one file; a damaged one is begun anew. Safe to share between threads."""
+
+    def __init__(self, path: Path, codec: Codec) -> None:
+        self._codec, self._lock = codec, threading.Lock()
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        try:
+            self._open(path)
+        except sqlite3.DatabaseError:
+            for each in path.parent.glob(f"{path.name}*"):
+                each.unlink()
+            self._open(path)
+
+    def _open(self, path: Path) -> None:
+        self._db = sqlite3.connect(path, check_same_thread=False)
+        self._db.executescript(_TABLES)
+
+    def close(self) -> None:
+        """Close the file."""
+        with self._lock:
+            self._db.close()
+
+    def positions(self) -> dict[tuple[str, int], int]:
+        """The next offset to read, by topic and partition; empty for a new index."""
+        with self._lock:
+            return {(topic, part): offset for topic, part, offset in self._db.execute("SELECT * FROM positions")}
+
+    def add(self, entries: Iterable[tuple[str, str, Entry]], positions: Mapping[tuple[str, int], int]) -> None:
+        """Store (agent, job id, entry) and how far the log is read, all or nothing. Forgets jobs that are long over."""
+        with self._lock, self._db as db:
+            reached_ms = 0
+            for agent, job, (record, event) in entries:
+                runner = event.detail if isinstance(event, Noted) and event.kind == STARTED else None
+                row = (agent, job, record.topic, record.offset, record.timestamp_ms, ends_job(event), runner)
+                db.execute("INSERT OR IGNORE INTO records VALUES (?, ?, ?, ?, ?, ?, ?, ?)", (*row, _packed(record)))
+                reached_ms = record.timestamp_ms
+            db.executemany("REPLACE INTO positions VALUES (?, ?, ?)", [(*at, next_) for at, next_ in positions.items()])
+            query = "SELECT agent, job, at_ms + ? FROM records WHERE ends AND at_ms < ? LIMIT ?"
+            over = db.execute(query, (STALE_AFTER_MS, reached_ms - KEPT_MS, FORGET_AT_ONCE)).fetchall()
+            db.executemany("DELETE FROM records WHERE agent = ? AND job = ? AND at_ms < ?", over)
+
+    def entries(self, agent: str, job: str) -> list[Entry]:
+        """Those of one job, in the order of each topic."""
+        query = "SELECT record FROM records WHERE agent = ? AND job = ? ORDER BY topic, at_offset"
+        with self._lock:
+            rows = self._db.execute(query, (agent, job)).fetchall()
+        records = [decoder_of(Record).decode(row[0]) for row in rows]
+        return [Entry(record, self._codec.decode(record.value)) for record in records]
+
+    def started_by(self, agent: str, runner: str, prefix: str = "") -> str | None:
+        """The id of the last job with a prefix that a runner has started."""
+        query = "SELECT job FROM records WHERE agent = ? AND runner = ? AND instr(job, ?) = 1 ORDER BY rowid DESC"
+        return self._one(query, agent, runner, prefix)
+
+    def last_started(self, agent: str, prefix: str) -> str | None:
+        """The id of the last job with a prefix that anybody has started."""
+        query = "SELECT job FROM records WHERE agent = ? AND job BETWEEN ? AND ? AND runner > '' ORDER BY rowid DESC"
+        return self._one(query, agent, prefix, f"{prefix}\x7f")
+
+    def open_with(self, agent: str, prefix: str) -> list[str]:
+        """The ids with a prefix whose jobs have not ended."""
+        query = "SELECT job FROM records WHERE agent = ? AND job BETWEEN ? AND ? GROUP BY job HAVING NOT max(ends)"
+        with self._lock:
+            return [row[0] for row in self._db.execute(query, (agent, prefix, f"{prefix}\x7f"))]
+
+    def last_with(self, agent: str, prefix: str) -> str | None:
+        """The greatest job id with a prefix."""
+        query = "SELECT job FROM records WHERE agent = ? AND job BETWEEN ? AND ? ORDER BY job DESC"
+        return self._one(query, agent, prefix, f"{prefix}\x7f")
+
+    def _one(self, query: str, *values: str) -> str | None:
+        with self._lock:
+            row = self._db.execute(f"{query} LIMIT 1", values).fetchone()
+        return None if row is None else str(row[0])
+
+
+_packed: Final = msgspec.msgpack.encode

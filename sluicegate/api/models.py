@@ -1,0 +1,154 @@
+"""What the door takes and answers. The texts here are those of the OpenAPI document."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from sluicegate.schemas.files.names import ID, OWN_TAG
+
+WAIT_SEC_MAX: Final = 55
+"""Many clients and proxies drop a call after 60 s."""
+JOB_ID: Final = r"^[A-Za-z0-9][A-Za-z0-9_.:@+=-]{0,199}$"
+"""Only what can stand in a URL's path as it is."""
+
+Id = Annotated[str, Field(pattern=ID)]
+RunBy = Literal["worker", "agent"]
+State = Literal[
+    "paused", "waiting", "queued", "ready", "permitted", "running", "output_held",
+    "succeeded", "failed", "denied", "expired", "withdrawn", "lapsed", "unknown",
+]  # fmt: skip
+
+
+class Model(BaseModel):
+    """Unknown fields and wrong types are errors."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, use_attribute_docstrings=True, defer_build=True)
+
+
+class Wait(Model):
+    """How long a call may take."""
+
+    wait_sec: Annotated[float, Field(ge=0, le=WAIT_SEC_MAX)] = 30
+    """How long to wait for people and workers, in seconds. After that the answer is 202, and you ask again."""
+
+
+class Start(Wait):
+    """A call that is ready to run a job itself."""
+
+    claim: Id | None = None
+    """A random id of this one try to run the job. Only the first claim gets the permission. It gets it again if you
+    repeat the request because its answer was lost. Without a claim the permission is sent only once."""
+    payload: Any = None
+    """The payload once more. It is needed if it was so large that the log has only the hash of a part."""
+
+
+class Submission(Start):
+    """What the agent wants to do."""
+
+    topic: Annotated[str, Field(min_length=1, max_length=200, examples=["job.report.read"])]
+    """The kind of action. `GET /v1/tools` lists them."""
+    payload: Any = {}
+    """Its arguments, any JSON. They are encrypted in the log."""
+    payload_types: Any = None
+    """Any JSON that says which types the payload's values have in your language. It comes back with the permission."""
+    tool_definition: dict[str, Any] | None = None
+    """The tool as its MCP server lists it now. If the policy has recorded another definition, a person decides."""
+    job_id: Annotated[str, Field(pattern=JOB_ID)] | None = None
+    """Your own id for the job; random if you give none. With the same id, topic, payload and tags you get the same job,
+    so it is safe to repeat the request. Always give one if you retry."""
+    question: Annotated[str, Field(min_length=1, max_length=2_000)] | None = None
+    """Ask a person to approve the job even if the policy does not, with this question."""
+    context: Any = None
+    """Any JSON that helps a reviewer decide. It is shown as the agent's own words."""
+    confidence: Annotated[float, Field(ge=0, le=1)] | None = None
+    """How sure the agent is, from 0 to 1. It can only make the gate stricter."""
+    risk_tags: Annotated[list[Annotated[str, Field(pattern=OWN_TAG)]], Field(max_length=32)] = []
+    """Tags to add to those that the policy gives the topic."""
+    correlation_id: Id | None = None
+    """The run or conversation that the job belongs to."""
+    on_behalf_of: Id | None = None
+    """The user for whom the agent acts."""
+
+
+class Report(Wait):
+    """What came of a job that the agent ran itself."""
+
+    output: Any
+    """What it returned, any JSON. For a failure: `{"error": {"type": ..., "message": ...}}`."""
+    succeeded: bool = True
+    """False if it ended with an error, or if you did not run it after all."""
+    interrupted: bool = False
+    """True if the user cancelled or refused the call, the framework interrupted or deferred it, or you could not keep a
+    constraint. The job has not succeeded then, and counts neither for nor against the agent."""
+
+
+class Reply(Model):
+    """The agent's answer to a reviewer."""
+
+    answer: Any
+    """A text, or any JSON."""
+
+
+class JobStatus(Model):
+    """Where a job stands."""
+
+    job_id: str
+    """The handle of the job, at every door."""
+    state: State
+    """Not ended: `waiting` for a person; `paused` by an operator; `queued` for a worker; `ready` for you to start;
+    `permitted`: run it now and report the output; `running` in a worker or under another claim; `output_held` for a
+    person. Ended: `succeeded`; `failed`; `denied`; `expired` (nobody answered); `withdrawn`; `lapsed` (no worker took
+    it); `unknown` (it started, and nobody reported its end)."""
+    done: bool
+    """Whether the job has ended."""
+    message: str
+    """For the model: what is so, and what it may do next. It names no rule."""
+    reason: str | None = None
+    """For your logs: why, in the words of policy or of a person. Do not show it to the model."""
+    run_by: RunBy | None = None
+    """Who runs the job; null until it is judged. For `agent`, Sluicegate cannot enforce what runs."""
+    payload: Any = None
+    """If `permitted`: the arguments to run it with. A person may have edited them."""
+    payload_types: Any = None
+    """If `permitted`: as submitted."""
+    constraints: dict[str, Any] | None = None
+    """If `permitted`: the limits to keep. If you cannot keep one, do not run the job, and report a failure."""
+    output: Any = None
+    """If it has ended: the output after review. This is what the model may read."""
+    review: Literal["passed", "redacted", "withheld", "incomplete"] | None = None
+    """What review did to the output; null if there is none. `incomplete`: review has let it out, but the log has only
+    the hash of a part. Whoever has the output gets all of it by repeating the report."""
+    interrupted: bool = False
+    """Whether its report said `interrupted`. To try the call again, submit a new job."""
+    reviewer_question: str | None = None
+    """What a reviewer wants to know before deciding."""
+
+
+class Tool(Model):
+    """One kind of action, as a tool definition for a model."""
+
+    name: str
+    """A name that model providers accept."""
+    topic: str
+    """What to submit. In a pattern, `*` stands for any characters."""
+    description: str
+    """What it does."""
+    input_schema: dict[str, Any]
+    """JSON Schema of the payload."""
+    run_by: RunBy
+    """Who runs it."""
+    observed: bool
+    """Whether it is in observe mode: its rules only record, and protect nothing yet."""
+
+
+class Tools(Model):
+    """What an agent may ask for. Each job is still judged by itself."""
+
+    agent_id: str
+    """Whose token it is."""
+    tools: list[Tool]
+    """Actions with one exact topic."""
+    patterns: list[Tool]
+    """Actions for every topic that fits a pattern."""

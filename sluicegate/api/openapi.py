@@ -1,0 +1,86 @@
+"""The door's OpenAPI 3.1 document, made from its operations and models. Pure."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Sequence
+from http import HTTPStatus
+from typing import Any, Final
+
+from pydantic import BaseModel
+from pydantic.json_schema import models_json_schema
+
+from sluicegate.api.models import JOB_ID, JobStatus
+from sluicegate.api.operations import Operation
+from sluicegate.streams.process.problems import CODES, MEDIA_TYPE, Problem
+
+ABOUT: Final = """\
+Sluicegate stands between an AI agent and what it can change. The agent submits each action as a *job*. Policy allows
+it, denies it, or asks a person. The output is reviewed before the model reads it.
+
+1. `POST /v1/jobs` with a `topic`, a `payload` and your own `job_id`.
+2. While the answer is 202, send the same request again, now or days later, to any door.
+3. If `state` is `permitted`, run the action yourself and `POST /v1/jobs/{job_id}/output`.
+4. Once `done` is true, give the model `output` if there is one, else `message`.
+
+A denial is an outcome with status 200, not an error. After 429, 503 or a lost connection, repeat the request with the
+same `job_id` and `claim`: no job runs twice. Run nothing without `permitted`.
+"""
+_SCHEMAS: Final = "#/components/schemas/{model}"
+_RETRY: Final = {"Retry-After": {"description": "Seconds until you should ask again.", "schema": {"type": "integer"}}}
+_LOCATION: Final = {"Location": {"description": "The path of the job.", "schema": {"type": "string"}}}
+
+
+def document(operations: Sequence[Operation]) -> dict[str, Any]:
+    """The document for these operations."""
+    bodies = [each.takes for each in operations if each.method == "POST"]
+    models: list[type[BaseModel]] = [*bodies, *(each.gives for each in operations), Problem]
+    _, schemas = models_json_schema([(model, "validation") for model in models], ref_template=_SCHEMAS)
+    paths: dict[str, dict[str, Any]] = {}
+    for each in operations:
+        paths.setdefault(each.path, {})[each.method.lower()] = _operation(each)
+    token = "The `SLUICEGATE_TOKEN` that `sluicegate agents add NAME` or `sluicegate agents token NAME` prints."
+    return {
+        "openapi": "3.1.0",
+        "info": {"title": "Sluicegate: the door for agents", "version": "1", "description": ABOUT},
+        "security": [{"token": []}],
+        "paths": paths,
+        "components": {
+            "schemas": schemas["$defs"],
+            "responses": {str(status): _error(status) for status in CODES},
+            "securitySchemes": {"token": {"type": "http", "scheme": "bearer", "description": token}},
+        },
+    }
+
+
+def _operation(operation: Operation) -> dict[str, Any]:
+    summary, _, description = (inspect.getdoc(operation.run) or "").partition("\n\n")
+    answers: dict[str, Any] = {"200": {"description": "The answer.", **_content(operation.gives)}}
+    if operation.gives is JobStatus:
+        answers["200"]["description"] = "The job has ended, or it is your turn: see `state`."
+        answers["202"] = {"description": "Not yet: ask again.", "headers": _RETRY | _LOCATION, **_content(JobStatus)}
+    found: dict[str, Any] = {
+        "operationId": operation.run.__name__,
+        "summary": summary,
+        "description": description or summary,
+        "parameters": [],
+        "responses": answers | {str(status): {"$ref": f"#/components/responses/{status}"} for status in CODES},
+    }
+    if "{job_id}" in operation.path:
+        schema = {"type": "string", "pattern": JOB_ID, "description": "The id of one of your jobs."}
+        found["parameters"].append({"name": "job_id", "in": "path", "required": True, "schema": schema})
+    if operation.method == "POST":
+        return found | {"requestBody": {"required": True, **_content(operation.takes)}}
+    for name, schema in operation.takes.model_json_schema()["properties"].items():
+        found["parameters"].append({"name": name, "in": "query", "schema": schema})
+    return found
+
+
+def _error(status: int) -> dict[str, Any]:
+    codes = ", ".join(f"`{code}`" for code in CODES[status].split())
+    found = {"description": f"{HTTPStatus(status).phrase}: {codes}.", **_content(Problem, MEDIA_TYPE)}
+    return found | {"headers": _RETRY} if status in (429, 503) else found
+
+
+def _content(model: type[BaseModel], media_type: str = "application/json") -> dict[str, Any]:
+    return {"content": {media_type: {"schema": {"$ref": _SCHEMAS.format(model=model.__name__)}}}}

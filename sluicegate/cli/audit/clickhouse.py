@@ -1,0 +1,29 @@
+"""`sluicegate clickhouse`: what the administrator of a ClickHouse server has to do."""
+
+from __future__ import annotations
+
+import secrets
+
+import typer
+
+from sluicegate.cli.configuration import settings
+from sluicegate.cli.options import JsonOption
+from sluicegate.cli.output import Output
+
+app = typer.Typer(no_args_is_help=True, help="Prepare your own ClickHouse server.")
+
+
+@app.command()
+def plan(as_json: JsonOption = False) -> None:
+    """Print the SQL for this tenant's database, user, roles, limits and row policies.
+
+    An administrator runs it; running it again does no harm. The user is that of `clickhouse_dsn`, and only a salted
+    hash of its password is printed. The projector makes the tables. This command connects to nothing.
+    """
+    from sluicegate.streams.log.clickhouse_plan import server_plan
+
+    out = Output(as_json)
+    statements = server_plan(settings(), secrets.token_hex(16))
+    out.result({"statements": statements})
+    for statement in statements:
+        out.say(f"{statement};")

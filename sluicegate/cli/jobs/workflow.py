@@ -1,0 +1,127 @@
+"""`sluicegate workflow`: start a workflow, or try one without Kafka."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+from typer import Argument, Option
+
+from sluicegate.cli import output
+from sluicegate.cli.configuration import settings, speaker
+from sluicegate.cli.jobs.runs import steer_run
+from sluicegate.cli.options import AsAgent, JsonOption, ReasonOption, WaitOption
+from sluicegate.cli.output import Output
+from sluicegate.cli.policy.loading import check_workflows, definition_in, text_of, whole_answer
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.safe_text import escape_line
+
+if TYPE_CHECKING:
+    from sluicegate.clients.runs import RunResult
+
+app = typer.Typer(no_args_is_help=True, help="Start workflows, and try them without Kafka.")
+
+
+@app.command()
+def start(
+    trigger: Annotated[str, Argument(metavar="[TRIGGER]", help="What happened, such as `refund.requested`.")] = "",
+    payload: Annotated[str, Argument(help="The details as a JSON object.")] = "{}",
+    *,
+    run_id: Annotated[str, Option("--id", help="The run's id. Default: a new one.")] = "",
+    retry: Annotated[str, Option(metavar="RUN", help="Continue this failed run instead.")] = "",
+    step: Annotated[str, Option(help="With --retry: the step to continue from.")] = "",
+    reason: ReasonOption = "",
+    wait: WaitOption = 55.0,
+    who: AsAgent = "",
+    as_json: JsonOption = False,
+) -> None:
+    """Start the workflow that a trigger belongs to, and wait for its end.
+
+    Exit code 0: it completed. 1: it was denied, failed or expired. 4: it has not ended within --wait.
+    """
+    out, found = Output(as_json), settings()
+    if bool(trigger) == bool(retry) or bool(retry) != bool(step):
+        raise BadInput("give a trigger to start a workflow, or --retry RUN with --step STEP to continue a failed run")
+    if retry:
+        steer_run(out, found, retry, "retry", who, reason, step)
+        return
+    given, name = payload_of(payload), speaker(found, "agent", who)
+    from sluicegate.clients.runs import Runs
+
+    with Runs(found, name) as runs:
+        began = runs.begin(trigger, given, run_id=run_id)
+        out.say(f"started run {escape_line(began)} for {escape_line(trigger)} as {escape_line(name)}")
+        with out.working("waiting for the end"):
+            result = runs.result(began, wait)
+    shown = {"outcome": result.outcome, "refused": result.refused, "reason": result.reason, "value": result.value}
+    out.result({"run_id": began, **shown})
+    _say_result(out, result)
+
+
+def _say_result(out: Output, result: RunResult) -> None:
+    why = f": {escape_line(result.reason)}" if result.reason else ""
+    if result.refused is not None:
+        out.say(f"refused [{escape_line(result.refused)}]{why}")
+        raise typer.Exit(output.NEGATIVE)
+    if result.outcome is None:
+        out.say("still running")
+        out.next(f"sluicegate job status {result.run_id}")
+        raise typer.Exit(output.UNDECIDED)
+    out.say(f"{result.outcome}{why}")
+    if result.value is not None:
+        out.say(json.dumps(result.value, ensure_ascii=True, indent=2))
+    if result.outcome != "completed":
+        raise typer.Exit(output.NEGATIVE)
+
+
+@app.command()
+def simulate(
+    file: Annotated[Path, Argument(help="The workflow; others are found beside it.", show_default=False)],
+    script: Annotated[Path | None, Option(metavar="FILE", help="YAML that says how each step answers.")] = None,
+    payload: Annotated[str, Option(help="The trigger's details as a JSON object.")] = "",
+    draw: Annotated[bool, Option("--draw", help="Print a Mermaid flowchart instead of a run.")] = False,
+    as_json: JsonOption = False,
+) -> None:
+    """Run a workflow with scripted answers, or draw it. Needs no Kafka.
+
+    The script maps a step's name to `result: {...}`, `verdict: approve` or `deny`, `fails: true`, or `silent: true`,
+    each perhaps with `after_sec` and with `then:` for the next person asked. A list answers one attempt after another.
+    """
+    from sluicegate.policies.workflows.drawing import mermaid
+    from sluicegate.policies.workflows.simulation import ScriptFault, read_script
+    from sluicegate.policies.workflows.simulation import simulate as run
+
+    out = Output(as_json)
+    with whole_answer(out):
+        if draw == (script is not None):
+            raise BadInput("give --script FILE to run the workflow, or --draw to draw it")
+        definition = definition_in(file)
+        if script is None:
+            chart = mermaid(definition)
+            out.result({"ok": True, "name": definition.name, "mermaid": chart})
+            out.say(chart.rstrip("\n"))
+            return
+        answers = read_script(str(script), text_of(script))
+        try:
+            found = run(definition, answers, payload_of(payload) if payload else None)
+        except ScriptFault as problem:
+            raise BadInput(f"`{script}`: {problem}") from None
+    out.result({"outcome": found.outcome, "steps": found.steps})
+    out.table(("at_sec", "step", "event"), [(each.at_sec, each.step, each.event) for each in found.steps])
+    out.say(f"{escape_line(definition.name)}: {found.outcome}")
+
+
+app.command("check", hidden=True)(check_workflows)
+
+
+def payload_of(text: str) -> dict[str, Any]:
+    """A payload as it was typed. Raises BadInput."""
+    try:
+        found = json.loads(text)
+    except ValueError as error:
+        raise BadInput(f"the payload is not JSON ({error}); give one JSON object") from None
+    if not isinstance(found, dict):
+        raise BadInput('the payload is not a JSON object; write for example `{"order": 17}`')
+    return found

@@ -1,0 +1,153 @@
+"""The command line. A command imports what it needs only when it runs, so that others start quickly."""
+
+from __future__ import annotations
+
+import gc
+import sys
+from collections.abc import Sequence
+from functools import cache
+from typing import Any
+
+import typer
+import typer.core
+import typer.main
+
+from sluicegate.cli import output
+from sluicegate.cli.approvals import approvals, autonomy, reviewers
+from sluicegate.cli.audit import audit, clickhouse
+from sluicegate.cli.audit.verify import verify
+from sluicegate.cli.jobs import job, workflow
+from sluicegate.cli.light import INTERRUPTED, LIGHT, run_light, version_line
+from sluicegate.cli.log.archive import archive
+from sluicegate.cli.log.dead_letters import dead_letters
+from sluicegate.cli.log.tail import tail
+from sluicegate.cli.operate import agents, control, draft, enrol, kafka, keys
+from sluicegate.cli.operate.erase import erase
+from sluicegate.cli.operate.run import run as run_processor
+from sluicegate.cli.operate.up import up
+from sluicegate.cli.policy import activation, enforce, impact, new, offline
+from sluicegate.schemas.errors import SluicegateError
+
+RUN, HOSTS, WORK, RULES, CHECK = PANELS = (
+    "Run",
+    "Several hosts",
+    "Jobs and approvals",
+    "Policies and agents",
+    "Audit and maintenance",
+)
+
+
+class Panels(typer.core.TyperGroup):
+    """Lists the commands in the order of their panels."""
+
+    def list_commands(self, ctx: Any) -> list[str]:
+        """The names of all commands."""
+        return sorted(self.commands, key=lambda name: PANELS.index(self.commands[name].rich_help_panel or RUN))  # type: ignore[attr-defined]  # Typer's commands have panels
+
+
+app = typer.Typer(
+    name="sluicegate",
+    cls=Panels,
+    no_args_is_help=True,
+    add_completion=False,
+    pretty_exceptions_enable=False,
+    context_settings={"help_option_names": ["-h", "--help"]},
+    help="A gate between AI agents and the systems they can change.",
+    epilog="Settings come from sluicegate.yaml and from variables SLUICEGATE_*. Exit codes: 0 done, 1 a negative "
+    "result, 2 unusable input, 3 no answer or no permission, 4 not decided yet.",
+)
+
+
+def _version(asked: bool) -> None:
+    if asked:
+        typer.echo(version_line())
+        raise typer.Exit
+
+
+@app.callback()
+def _options(
+    version: bool = typer.Option(False, "--version", callback=_version, is_eager=True, help="Print the version."),
+) -> None:
+    pass
+
+
+app.command(rich_help_panel=RUN)(up)
+app.command("run", rich_help_panel=RUN)(run_processor)
+app.command(rich_help_panel=RUN)(tail)
+for name, (_, summary) in LIGHT.items():  # only for the list of commands: they read their own arguments
+    app.command(name, help=summary, rich_help_panel=RUN)(lambda: None)
+app.add_typer(kafka.app, name="kafka", rich_help_panel=HOSTS)
+for about_hosts in (enrol.init, enrol.enrol, enrol.revoke, enrol.members):
+    app.command(rich_help_panel=HOSTS)(about_hosts)
+app.add_typer(job.app, name="job", rich_help_panel=WORK)
+app.add_typer(workflow.app, name="workflow", rich_help_panel=WORK)
+app.add_typer(approvals.app, name="approvals", rich_help_panel=WORK)
+app.add_typer(reviewers.app, name="reviewers", rich_help_panel=WORK)
+policy = typer.Typer(no_args_is_help=True, help="Write, check and publish policies.")
+for made in (new.new, draft.draft, offline.check, offline.explain, impact.impact, activation.publish, enforce.enforce):
+    policy.command()(made)
+policy.command("sign-off")(activation.sign_off)
+policy.command("test", hidden=True)(offline.run_cases)
+app.add_typer(policy, name="policy", rich_help_panel=RULES)
+agents.app.command()(autonomy.level)
+app.add_typer(agents.app, name="agents", rich_help_panel=RULES)
+app.add_typer(control.app, name="control", rich_help_panel=RULES)
+audit.app.command(hidden=True)(offline.draw)
+app.add_typer(audit.app, name="audit", rich_help_panel=CHECK)
+app.add_typer(clickhouse.app, name="clickhouse", rich_help_panel=CHECK)
+app.command(rich_help_panel=CHECK)(verify)
+app.command(rich_help_panel=CHECK)(archive)
+app.command(rich_help_panel=CHECK)(erase)
+app.command(rich_help_panel=CHECK)(keys.backup)
+app.command(rich_help_panel=CHECK)(keys.restore)
+app.add_typer(keys.app, name="keys", rich_help_panel=CHECK)
+app.command("dead-letters", rich_help_panel=CHECK)(dead_letters)
+
+for group, command in (("output", offline.review), ("autonomy", offline.score)):  # older spellings, which keep working
+    older = typer.Typer(no_args_is_help=True, help="An older spelling.")
+    older.callback()(lambda: None)
+    older.command(help=command.__doc__)(command)
+    app.add_typer(older, name=group, hidden=True)
+
+
+def _today(words: Sequence[str]) -> list[str]:
+    """A command line in today's words: scripts still say `job ... --agent WHO` and `audit timeline JOB`."""
+    found = list(words)
+    if found[:1] == ["job"]:
+        return ["--as" if word == "--agent" else word for word in found]
+    return ["audit", "job", *found[2:]] if found[:2] == ["audit", "timeline"] else found
+
+
+@cache
+def command_tree() -> typer.core.TyperGroup:
+    """All commands as Click knows them; Typer would make them again for every command line."""
+    found = typer.main.get_command(app)
+    assert isinstance(found, typer.core.TyperGroup)
+    return found
+
+
+def run(arguments: Sequence[str] | None = None) -> int:
+    """Run one command line; its exit code. Errors are one line on stderr."""
+    words = _today(sys.argv[1:] if arguments is None else arguments)
+    try:
+        if words and words[0] in LIGHT:
+            return run_light(words[0], words[1:])
+        command_tree()(args=words, prog_name="sluicegate")
+    except SystemExit as end:
+        return end.code if isinstance(end.code, int) else int(end.code is not None)
+    except SluicegateError as error:
+        output.print_error(error)
+        return output.exit_code_of(error)
+    except KeyboardInterrupt:
+        return INTERRUPTED
+    return output.DONE
+
+
+def main() -> None:
+    """For `python -m`."""
+    gc.freeze()  # what is imported stays, so the garbage collector need not look at it again, nor at the exit
+    sys.exit(run())
+
+
+if __name__ == "__main__":
+    main()

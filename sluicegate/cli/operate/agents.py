@@ -1,0 +1,240 @@
+"""`sluicegate agents`: add an agent (document, login, key), list the agents, report an incident."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+from typer import Argument, Option
+
+from sluicegate.admin.folder_record import Documents
+from sluicegate.admin.policy_folder import editable_folder, folder_argument, is_built_in, policies_folder
+from sluicegate.cli.configuration import settings
+from sluicegate.cli.options import AsOperator, JsonOption
+from sluicegate.cli.output import NEGATIVE, Output
+from sluicegate.cli.policy.acknowledgements import say_refusals
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.safe_text import escape_line
+from sluicegate.streams.keys.logins import OPERATOR
+
+if TYPE_CHECKING:
+    from sluicegate.streams.control.state import ControlState
+    from sluicegate.streams.settings import Settings
+
+app = typer.Typer(no_args_is_help=True, help="Add agents, set their autonomy level, report incidents.")
+
+FolderOption = Annotated[str, Option("--policies", metavar="FOLDER", help="The folder. Default: the folder of `up`.")]
+
+
+@app.command()
+def add(
+    agent: Annotated[str, Argument(help="The agent's id.", show_default=False)],
+    owner: Annotated[str, Option(metavar="PERSON", help="Who owns it, and may not approve its jobs.")] = "",
+    version: Annotated[str, Option(help="Its version.")] = "1",
+    agent_class: Annotated[str, Option("--class", help="Its class, which rules can match.")] = "default",
+    public_key: Annotated[str, Option(help="Its own Ed25519 key in base64. Default: a new shared key.")] = "",
+    policies: FolderOption = "",
+    operator: AsOperator = OPERATOR,
+    as_json: JsonOption = False,
+) -> None:
+    """Add an agent: an entry in `agents.yaml`, a token for the door, a login for Kafka, and a key file.
+
+    An existing entry stays as it is, and what is missing is added. The entry is published at once, without any other
+    edit of the folder, so the token works unless people must sign off first.
+    """
+    from sluicegate.admin import tokens
+    from sluicegate.admin.active_policy import control_state
+    from sluicegate.admin.agents_file import with_agent
+    from sluicegate.admin.folder_sync import find_file
+    from sluicegate.cli.operate.tokens import print_access, renew_token
+    from sluicegate.infra.plan.check import administered
+    from sluicegate.policies.snapshot.load import read_folder
+
+    out = Output(as_json)
+    found = settings()
+    folder = _own_folder(found, policies)
+    key = {"kind": "ed25519", "public_key": public_key} if public_key else {"kind": "hmac"}
+    entry: dict[str, Any] = {"id": agent, "owner": owner, "version": version, "key": key, "class": agent_class}
+    state = None if tokens.kafka_is_down(found) else control_state(found)
+    active_entry = _find_entry(json.loads(state.active.documents), agent) if state and state.active else None
+    if active_entry is not None and public_key and active_entry["key"] != key:
+        raise BadInput(f"agent `{agent}` has another key in the active policy; edit its entry, and publish that")
+    file = find_file(read_folder(folder), "agents")
+    added, shared = with_agent(folder, file, active_entry or entry)
+    key_file = _key(found, agent) if shared else None
+    ours = administered(found)
+    login = _login(found, agent) if ours else None
+    missing = None if active_entry else _publish_entry(out, found, state, folder, agent, operator)
+    access = renew_token(out, found, agent, operator) if shared and not tokens.has_one(found, agent) else {}
+    out.result(
+        {
+            "agent": agent,
+            "file": str(folder / file),
+            "added": added,
+            "active": missing is None,
+            "key_file": None if key_file is None else str(key_file),
+            "login": None if login is None else f"agent.{agent}",
+            **access,
+        }
+    )
+    out.say(f"{escape_line(agent)} {'added to' if added else 'is already in'} {folder / file}")
+    if key_file is not None:
+        out.say(f"key file {key_file}; only an agent that uses Kafka directly needs it")
+    if not ours:
+        plan = f"sluicegate kafka plan{folder_argument(found, folder, '--policies')} --only agent.{agent}"
+        out.say(f"to use Kafka directly it needs a login; `{plan}` prints the commands for Kafka's admin")
+    else:
+        out.say(
+            f"login agent.{agent}" if login is not None else "its login will be created by the next `sluicegate up`"
+        )
+    print_access(out, access)
+    if missing is not None:
+        out.note(f"the gate does not accept {escape_line(agent)} yet: {missing}")
+
+
+def _find_entry(documents: Documents, agent: str) -> dict[str, Any] | None:
+    from sluicegate.admin.folder_sync import find_file
+
+    entries = documents.get(find_file(documents, "agents"), {}).get("agents", ())
+    return next((entry for entry in entries if entry["id"] == agent), None)
+
+
+def _publish_entry(
+    out: Output, found: Settings, state: ControlState | None, folder: Path, agent: str, operator: str
+) -> str | None:
+    """Add the folder's entry of an agent to the active policy; what is still to do, or None if it is active."""
+    from sluicegate.admin.folder_sync import FolderSync, find_file
+    from sluicegate.admin.prepare import read_bundle
+    from sluicegate.cli.policy.activation import publish_edit
+
+    if state is None or state.active is None:
+        return f"start `sluicegate up{folder_argument(found, folder, '--policies')}`"
+    sync = FolderSync(found, state, folder, read_bundle(found, folder))
+    if sync.pending is not None:
+        again = "" if _find_entry(sync.proposed or {}, agent) else "; then run this command again"
+        return f"people must run `sluicegate policy sign-off {sync.pending.snapshot.name}`{again}"
+
+    def edit(documents: Documents) -> Documents:
+        if _find_entry(documents, agent):
+            return documents
+        file = find_file(documents, "agents")
+        document = documents.get(file, {"agents": []})
+        return {**documents, file: {**document, "agents": [*document["agents"], _find_entry(sync.written, agent)]}}
+
+    bundle, obeyed, _ = publish_edit(out, sync, edit, f"add agent {agent}", operator)
+    if not say_refusals(out, obeyed):
+        raise typer.Exit(NEGATIVE)
+    out.say(f"published {bundle.snapshot_name}: the active policy with this agent")
+    # Every policy that asks for a sign-off needs one. The gates' answer says so only while a gate runs.
+    return f"people must run `sluicegate policy sign-off {bundle.snapshot_name}`" if bundle.settings.sign_off else None
+
+
+@app.command()
+def token(
+    agent: Annotated[str, Argument(help="The agent's id.", show_default=False)],
+    revoke: Annotated[bool, Option("--revoke", help="End its token and give it no new one.")] = False,
+    operator: AsOperator = OPERATOR,
+    as_json: JsonOption = False,
+) -> None:
+    """Give an agent a new token for the door. Its earlier one stops working within a second.
+
+    The token is printed once. Only its hash is kept.
+    """
+    from sluicegate.cli.operate.tokens import print_access, renew_token, revoke_token
+    from sluicegate.streams.keys.folder import agent_signer
+
+    out, found = Output(as_json), settings()
+    if revoke:
+        revoke_token(out, found, agent, operator)
+        out.result({"agent": agent, "token": None})
+        out.say(f"{escape_line(agent)} has no token now")
+        return
+    agent_signer(found, agent)  # the door signs with it
+    access = renew_token(out, found, agent, operator)
+    out.result({"agent": agent, **access})
+    print_access(out, access)
+
+
+def _own_folder(found: Settings, given: str) -> Path:
+    if is_built_in(policies_folder(found, given)):
+        raise BadInput(
+            "the built-in policies cannot be edited; write your own with `sluicegate policy new`, and name the folder "
+            "with --policies or the setting `policies`"
+        )
+    folder = editable_folder(found, given)
+    if not folder.is_dir():
+        raise BadInput(f"`{folder}` is not a folder of policies; give one with --policies")
+    return folder
+
+
+def _key(found: Settings, agent: str) -> Path:
+    from sluicegate.streams.keys import folder as keys
+
+    keys.make_master(found)
+    keys.new_agent(found, agent)
+    return keys.keys_dir(found) / f"agent.{agent}.key"
+
+
+def _login(found: Settings, agent: str) -> str | None:
+    """Create the login on the broker; None when no broker is running."""
+    from sluicegate.infra.admin import add_agent_login
+
+    try:
+        add_agent_login(found, agent)
+    except Unavailable:
+        return None
+    return agent
+
+
+@app.command()
+def incident(
+    agent: Annotated[str, Argument(help="The agent's id.", show_default=False)],
+    kind: Annotated[str, Option(help="The kind of incident, such as `safety`.", show_default=False)],
+    note: Annotated[str, Option(help="What happened.", show_default=False)],
+    job: Annotated[str, Option(help="The job in which it happened.")] = "",
+    monitor: Annotated[str, Option("--as", envvar="SLUICEGATE_AS_MONITOR", help="The monitor who acts.")] = "monitor",
+    as_json: JsonOption = False,
+) -> None:
+    """Report an incident. Unless the policy says otherwise, the agent falls to autonomy level 0 at once."""
+    from sluicegate.clients.monitor import Monitor
+
+    out = Output(as_json)
+    with Monitor(settings(), monitor) as speaking:
+        incident_id = speaking.report(agent, kind, note, job or None)
+    out.result({"incident_id": incident_id, "agent": agent, "kind": kind, "job": job or None, "monitor": monitor})
+    out.say(f"recorded incident {incident_id} of {escape_line(agent)}")
+    out.next(f"sluicegate agents level {agent} --wait 10")
+
+
+@app.command("list")
+def list_(policies: FolderOption = "", as_json: JsonOption = False) -> None:
+    """List the agents in the policies, with owner, kind of key, and whether key file and login exist here."""
+    from sluicegate.policies.snapshot.load import parse_bundle, read_folder
+    from sluicegate.streams.keys.folder import keys_dir
+    from sluicegate.streams.keys.logins import load_logins, login_of
+
+    out = Output(as_json)
+    found = settings()
+    logins = load_logins(found.logins_path)
+    bundle = parse_bundle(read_folder(policies_folder(found, policies)))
+    rows = [
+        {
+            "agent": agent.id,
+            "owner": agent.owner,
+            "version": agent.version,
+            "class": agent.agent_class,
+            "key": agent.key.kind,
+            "key_file": (keys_dir(found) / f"agent.{agent.id}.key").exists(),
+            "login": login_of(found, f"agent.{agent.id}") in logins,
+        }
+        for agent in bundle.agents.agents
+    ]
+    out.result(rows)
+    out.table(
+        ("agent", "owner", "version", "class", "key", "key file", "login"),
+        [[("yes" if value else "no") if isinstance(value, bool) else value for value in row.values()] for row in rows],
+        empty="there are no agents",
+    )
+    out.next("sluicegate agents add ID --owner PERSON")

@@ -1,0 +1,35 @@
+"""What the fork server imports before it forks processors: see `sluicegate.infra.forks`.
+
+No import of these may start a thread or open a connection, because a fork would not have it.
+"""
+
+from __future__ import annotations
+
+import gc
+from importlib import import_module
+from typing import Final
+
+IMPORTED: Final = (
+    "cli.main",
+    "api.process",
+    "web.process",
+    "processors.clickhouse.ddl",
+    "processors.clickhouse.service",
+    "processors.oversight.process",
+    "processors.timers.process",
+    "processors.desk.step",
+    "processors.gate.step",
+    "processors.keys.process",
+    "processors.notify.process",
+    "processors.outputs.step",
+    "processors.run",
+    "processors.workflows.step",
+    "streams.engines.quix",
+    "streams.process.health",
+    "streams.process.logs",
+)
+
+for name in IMPORTED:
+    import_module(f"sluicegate.{name}")
+gc.collect()
+gc.freeze()  # the garbage collector no longer touches this memory, so forks can share it

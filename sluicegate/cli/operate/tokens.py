@@ -1,0 +1,48 @@
+"""Gives agents their tokens for the agent API, and prints them."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+import typer
+
+from sluicegate.admin.tokens import PREFIX, door_url, has_one, set_token
+from sluicegate.cli.output import NEGATIVE, Output
+from sluicegate.cli.policy.acknowledgements import say_refusals
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.ids import token_sha256
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+
+def renew_token(out: Output, settings: Settings, agent: str, operator: str) -> dict[str, str]:
+    """Give an agent a new token instead of its last one; returns `url` and `token`."""
+    url, token = door_url(settings), PREFIX + secrets.token_hex(32)
+    _change(out, settings, agent, operator, token_sha256(token))
+    return {"url": url, "token": token}
+
+
+def revoke_token(out: Output, settings: Settings, agent: str, operator: str) -> None:
+    """End an agent's token. Raises BadInput if it has none, because the name may be mistyped."""
+    if not has_one(settings, agent):
+        raise BadInput(f"agent `{agent}` has no token; `sluicegate agents list` shows the names")
+    _change(out, settings, agent, operator, None)
+
+
+def print_access(out: Output, access: Mapping[str, str]) -> None:
+    """Print what `renew_token` returned, ready to paste."""
+    if access:
+        out.note("give these two lines to the agent; the token is not shown again")
+        out.say(f"SLUICEGATE_URL={access['url']}")
+        out.say(f"SLUICEGATE_TOKEN={access['token']}")
+
+
+def _change(out: Output, settings: Settings, agent: str, operator: str, digest: str | None) -> None:
+    answers = set_token(settings, agent, operator, digest, out)
+    if answers is None:
+        out.note("this applies as soon as `sluicegate up` has started Kafka")
+    elif not say_refusals(out, answers):
+        raise typer.Exit(NEGATIVE)

@@ -1,0 +1,33 @@
+"""Options that several commands share: one spelling, one help text."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Literal
+
+from typer import Argument, Option
+
+AsAgent = Annotated[
+    str, Option("--as", envvar="SLUICEGATE_AS_AGENT", help="The agent who acts. Default: the only one with a key here.")
+]
+AsPerson = Annotated[
+    str, Option("--as", envvar="SLUICEGATE_AS", help="The person who acts. Default: the only one with a key here.")
+]
+AsOperator = Annotated[str, Option("--as", envvar="SLUICEGATE_AS_OPERATOR", help="The operator who acts.")]
+JsonOption = Annotated[bool, Option("--json", help="Print one JSON document instead of text.")]
+ReasonOption = Annotated[str, Option("--reason", help="Why. It is recorded.")]
+WaitOption = Annotated[float, Option("--wait", min=0, metavar="SEC", help="Seconds to wait for an answer.")]
+PoliciesOption = Annotated[
+    list[Path] | None,
+    Option("--policies", metavar="PATH", help="A file or folder of policies; repeatable. Default: the folder of `up`."),
+]
+PlacesArgument = Annotated[
+    list[Path] | None,
+    Argument(metavar="[PATH]...", help="Files or folders of policies. Default: the folder of `up`."),
+]
+PreferOption = Annotated[
+    Literal["folder", "active"] | None,
+    Option("--prefer", help="Publish the folder, or keep the active policy, whichever has changed."),
+]
+SinceOption = Annotated[str, Option("--since", metavar="TIME", help="Only since then: `12h`, `7d`, or a UTC time.")]
+LogOption = Annotated[Path | None, Option("--log", metavar="FILE", help="Read a copy of the log instead of Kafka.")]

@@ -1,0 +1,40 @@
+"""The clients: `Agent`, `Worker`, `Reviewer` and `Monitor`, with asyncio forms. They need neither Quix nor Faust."""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final
+
+from sluicegate.schemas.extras import is_light, needs_extra
+
+if is_light():
+    raise ModuleNotFoundError(f"{needs_extra(__name__)}, or use `sluicegate.adapters`")
+
+if TYPE_CHECKING:
+    from sluicegate.clients.agent import Agent, AsyncAgent
+    from sluicegate.clients.handler.call import Call
+    from sluicegate.clients.handler.stopping import Stopped
+    from sluicegate.clients.monitor import Monitor
+    from sluicegate.clients.reviewer import AsyncReviewer, Reviewer
+    from sluicegate.clients.worker import Worker
+    from sluicegate.streams.settings import Settings
+
+__all__ = ["Agent", "AsyncAgent", "AsyncReviewer", "Call", "Monitor", "Reviewer", "Settings", "Stopped", "Worker"]
+_MODULES: Final = {
+    "Agent": "clients.agent",
+    "AsyncAgent": "clients.agent",
+    "AsyncReviewer": "clients.reviewer",
+    "Call": "clients.handler.call",
+    "Monitor": "clients.monitor",
+    "Reviewer": "clients.reviewer",
+    "Settings": "streams.settings",
+    "Stopped": "clients.handler.stopping",
+    "Worker": "clients.worker",
+}
+
+
+def __getattr__(name: str) -> Any:
+    """Import a client on first use, so that a worker does not load the code for reviewers."""
+    if name not in __all__:
+        raise AttributeError(name)
+    return getattr(import_module(f"sluicegate.{_MODULES[name]}"), name)

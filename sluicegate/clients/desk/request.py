@@ -1,0 +1,334 @@
+"""Approval requests as people see them, and the answers of the desk. Pure."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any, Final, Literal, NamedTuple
+
+import msgspec
+
+from sluicegate.schemas.codec import converted
+from sluicegate.schemas.errors import SealingError, Unavailable
+from sluicegate.schemas.events import Permit, RedactionDetail, Sealed, Threshold, TierWord, TimeoutWord, VerdictWord
+from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.safe_text import escape_text
+from sluicegate.schemas.sealing import Keyring
+from sluicegate.schemas.titles import Title
+
+DEFAULT_DESK: Final = "desk"
+VERDICTS: Final = "approval.verdicts"
+LINE_CHARS_MAX: Final = 100
+"""A longer value of a result is split into lines."""
+_PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")
+
+
+class Moment(msgspec.Struct, frozen=True, kw_only=True):
+    """One entry in the history of a request. ``note`` is safe text.
+
+    ``what`` is `opened`, `approve`, `deny`, `view`, `second_review`, `alarm`, `answered`, `resolved`, or a word of
+    `Handling` such as `claim`.
+    """
+
+    at_ms: int
+    what: str
+    by: str | None = None
+    """A person's id, or `oversight/NAME`, `monitor/NAME`; None for the desk itself."""
+    to: str | None = None
+    note: str | None = None
+    until_ms: int | None = None
+    queue: str | None = None
+
+
+class Claim(msgspec.Struct, frozen=True):
+    """A person has claimed a request until a time."""
+
+    person: str
+    until_ms: int
+
+
+class Look(msgspec.Struct, frozen=True, kw_only=True):
+    """A person opened a request. ``shown_ms`` is how long in total; 0 while it is open for the first time."""
+
+    person: str
+    at_ms: int
+    shown_ms: int = 0
+    whole: bool = False
+    """Whether they were given all its texts."""
+
+
+class Vote(msgspec.Struct, frozen=True, kw_only=True):
+    """An accepted verdict."""
+
+    person: str
+    verdict: VerdictWord
+    at_ms: int
+    reason: str | None = None
+    choice: str | None = None
+    acting_for: str | None = None
+    shown_whole: bool | None = None
+    batch_id: str | None = None
+    edited: tuple[str, ...] = ()
+    """The paths of the payload that it changed."""
+
+
+class Inquiry(msgspec.Struct, frozen=True, kw_only=True):
+    """A question to the agent. ``answer`` is safe text, not verified; None if there is none or it is encrypted."""
+
+    question_id: str
+    by: str
+    at_ms: int
+    text: str
+    answered: bool = False
+    answer: str | None = None
+
+
+class Told(msgspec.Struct, frozen=True):
+    """A named value as safe text. Strings are in quotes, so that none can look like another line."""
+
+    name: str
+    value: str
+
+
+class StepBefore(msgspec.Struct, frozen=True):
+    """A finished step of a workflow run, and its reviewed result."""
+
+    step: str
+    result: tuple[Told, ...]
+
+
+class Chain(msgspec.Struct, frozen=True, kw_only=True):
+    """The workflow run so far, as safe text. ``began_with`` is its input, which is not verified."""
+
+    workflow: str
+    run: str
+    began_by: str
+    began_with: tuple[Told, ...]
+    steps_before: tuple[StepBefore, ...]
+    step: str
+
+
+class Request(msgspec.Struct, frozen=True, kw_only=True):
+    """An approval request. ``payload`` and ``context`` are safe text; the context is from the agent and not verified.
+
+    ``facts`` are those that the decision used: a name to its value (None if unknown) and its source.
+    """
+
+    request_id: str
+    kind: str
+    queue: str
+    job_id: str
+    agent_id: str
+    agent_owner: str | None
+    agent_version: str
+    on_behalf_of: str | None
+    topic: str
+    risk_tags: tuple[str, ...]
+    title: Title | None = None
+    """What the job does; None if its action has no title, or it cannot be decrypted now."""
+    payload: str = ""
+    context: str | None = None
+    """Lists without texts omit both, as well as ``output`` and the agent's answers."""
+    chain: Chain | None = None
+    """For requests from a workflow: the run so far."""
+    reason: str
+    more_reasons: tuple[str, ...] = ()
+    """The reasons of further rules that require approval; safe text."""
+    rules: tuple[str, ...]
+    facts: dict[str, tuple[float | None, str]] = {}
+    level: int | None = None
+    domain: str | None = None
+    """The agent's autonomy level, and the domain of a requested level."""
+    constraints: dict[str, Any]
+    policy_snapshot: str
+    job_hash: str
+    attempt: int
+    created_at_ms: int
+    expires_at_ms: int
+    choices: tuple[str, ...] = ()
+    """The possible choices, for a held output or a workflow step. For an output, ``payload`` is its masked form."""
+    details: tuple[RedactionDetail, ...] = ()
+    """What is removed if the output is released redacted."""
+    output_hash: str | None = None
+    editable: tuple[str, ...] = ()
+    """Payload paths that a reviewer may edit."""
+    output: str | None = None
+    """For the review of a finished job: its result, as safe text."""
+    ended: str | None = None
+    approved_by: tuple[str, ...] = ()
+    """How that job ended, and who approved it: they may not review it."""
+    excluded: tuple[str, ...] = ()
+    """People who may not decide this, besides the agent's owner and the person it acts for."""
+    category: str | None = None
+    tier: TierWord = "high"
+    """The risk tier."""
+    on_timeout: TimeoutWord = "deny"
+    """What happens if nobody decides in time; with `deny` it expires."""
+    thresholds: tuple[Threshold, ...] = ()
+    """How many people each rule needs; a rule that is not listed needs one."""
+    permit: Permit | None = None
+    """The largest permit for repeats that an approval may include; None if there can be none."""
+    latest_ms: int = 0
+    """The latest deadline that reviewers can set."""
+    escalates_at_ms: int | None = None
+    """When it is escalated to the next queue if nobody decides."""
+    escalations: int = 0
+    """How often it was escalated."""
+    queues: tuple[str, ...] = ()
+    """All its queues; the last one is the current one."""
+    claims: tuple[Claim, ...] = ()
+    snoozed: tuple[Claim, ...] = ()
+    """Who has claimed it, and who has snoozed it, each until when."""
+    looks: tuple[Look, ...] = ()
+    votes: tuple[Vote, ...] = ()
+    still_needed: tuple[str, ...] = ()
+    """Rules that need more approvals; empty before the first verdict."""
+    inquiries: tuple[Inquiry, ...] = ()
+    history: tuple[Moment, ...] = ()
+    """Everything that happened to it, oldest first."""
+    of_request_id: str | None = None
+    """For a second review: the request that was approved."""
+    blind: bool = False
+    """Whether earlier verdicts are hidden from this reader, who must decide independently."""
+    whole: bool = False
+    """Whether all texts could be decrypted. If not, the request cannot be approved here."""
+    run_by_agent: bool = False
+    """Whether the agent runs the job itself, so that no worker enforces its limits."""
+    outcome: str | None = None
+    choice: str | None = None
+    by: str | None = None
+    ended_at_ms: int | None = None
+
+    def held_by(self, person: str) -> bool:
+        """Whether a person has claimed the request."""
+        return bool(self.claims) and any(claim.person == person for claim in self.claims)
+
+
+class VerdictAnswer(msgspec.Struct, frozen=True, kw_only=True):
+    """The desk's answer to a verdict, or to another action of a reviewer; ``verdict_id`` is the id of that action.
+
+    ``status`` is `accepted`, `refused` (``code`` and ``message`` say why), or `unanswered`: the desk did not answer in
+    time, but will still process it. ``winner`` and ``winner_at_ms`` say who decided first, and when. ``until_ms`` is
+    the end of a claim or break, or the new deadline. ``still_needed`` names rules that need more approvals.
+    """
+
+    request_id: str
+    verdict_id: str
+    status: Literal["accepted", "refused", "unanswered"]
+    code: str | None = None
+    message: str | None = None
+    winner: str | None = None
+    winner_at_ms: int | None = None
+    until_ms: int | None = None
+    still_needed: tuple[str, ...] = ()
+
+
+def opened_text(sealed: Sealed, keys: Keyring) -> str:
+    """An encrypted JSON as safe text. Raises SealingError, Unavailable, and ValueError if it is not JSON."""
+    return _text(_opened(sealed, keys))
+
+
+def _opened(sealed: Sealed, keys: Keyring) -> Any:
+    return json.loads(keys.open(sealed)[0])
+
+
+def _text(value: Any, indent: int | None = 2) -> str:
+    return escape_text(json.dumps(value, ensure_ascii=False, indent=indent))
+
+
+class SealedTexts(msgspec.Struct, frozen=True, kw_only=True):
+    """The encrypted texts of a request. ``key_request_id`` is its id for the key service."""
+
+    key_request_id: str
+    payload: Sealed
+    context: Sealed | None
+    output: Sealed | None
+    answers: dict[str, Sealed]
+
+
+def with_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Request:
+    """The request with its decrypted texts, or why they cannot be decrypted."""
+    payload, context, output = (_read(each, keys) for each in (texts.payload, texts.context, texts.output))
+    told = [
+        msgspec.structs.replace(each, answer=_read(texts.answers.get(each.question_id), keys).text)
+        for each in view.inquiries
+    ]
+    by_workflow = view.agent_id.startswith(WORKFLOW)  # an agent could imitate this format in its context
+    return msgspec.structs.replace(
+        view,
+        payload=payload.text or "",
+        context=context.text,
+        chain=_chain(payload.value if view.kind == "step" else context.value) if by_workflow else None,
+        output=output.text,
+        inquiries=tuple(told),
+        whole=payload.whole and context.whole and output.whole,
+    )
+
+
+class _Read(NamedTuple):
+    """A decrypted text, or why it cannot be shown; ``text`` is None if there is nothing to decrypt."""
+
+    text: str | None
+    whole: bool = True
+    value: Any = None
+
+
+def _read(sealed: Sealed | None, keys: Keyring) -> _Read:
+    if sealed is None:
+        return _Read(None)
+    try:
+        value = _opened(sealed, keys)
+        return _Read(_text(value), value=value)
+    except (SealingError, Unavailable, ValueError) as error:
+        return _Read(f"(cannot be shown: {escape_text(str(error))})", whole=False)
+
+
+class _Before(msgspec.Struct, forbid_unknown_fields=True):
+    step: str
+    result: Any
+
+
+class _Chain(msgspec.Struct, forbid_unknown_fields=True):
+    """What the workflow engine writes for reviewers."""
+
+    workflow: str
+    run: str
+    step: str
+    began_by: str
+    began_with: Any
+    steps_before: list[_Before]
+
+
+def _chain(value: Any) -> Chain | None:
+    """None if the value has any other fields: then it is shown as it is, so that nothing is left out."""
+    try:
+        found = converted(value, _Chain)
+    except msgspec.ValidationError:
+        return None
+    return Chain(
+        workflow=_line(found.workflow),
+        run=_line(found.run),
+        began_by=_line(found.began_by),
+        began_with=_told(found.began_with),
+        steps_before=tuple(StepBefore(_line(each.step), _told(each.result)) for each in found.steps_before),
+        step=_line(found.step),
+    )
+
+
+def _line(text: str) -> str:
+    return escape_text(text).replace("\n", "\\n")
+
+
+def _told(value: Any) -> tuple[Told, ...]:
+    """The fields of an object, or one value without a name."""
+    if not isinstance(value, dict) or not value:
+        return (Told("", _text(value)),)
+    return tuple(
+        Told(name if _PLAIN_NAME.fullmatch(name) else _text(name), _short(each)) for name, each in sorted(value.items())
+    )
+
+
+def _short(value: Any) -> str:
+    """In one line if it is short."""
+    line = _text(value, None)
+    return line if len(line) <= LINE_CHARS_MAX else _text(value)

@@ -1,0 +1,158 @@
+"""Find jobs in the index. A page goes on after the last job of the one before, so new jobs do not shift it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from sluicegate.schemas.codec import converted
+from sluicegate.schemas.titles import Title
+from sluicegate.web.index.jobs import UNREADABLE
+from sluicegate.web.index.store import Index
+
+COUNTED_MAX: Final = 1_000
+Place = tuple[float, int, int, int]
+"""A place in a list: a job's sort key, time and row, and the time of the first page."""
+Marks = tuple[int, bytes]
+"""A set of rows: the first one, and from there a byte for each row that is 1 if it is in the set."""
+
+
+class Wanted(msgspec.Struct, frozen=True, kw_only=True):
+    """Which jobs, in which order. All that is given must hold. ``from_ms`` is included and ``to_ms`` is not."""
+
+    words: str = ""
+    agent: str = ""
+    topic: str = ""
+    outcome: str = ""
+    decision: str = ""
+    rule: str = ""
+    reviewer: str = ""
+    approved: str = ""
+    quarantined: bool = False
+    amount_above: float | None = None
+    from_ms: int | None = None
+    to_ms: int | None = None
+    sort: str = "newest"
+    after: Place | None = None
+
+
+class Job(msgspec.Struct, kw_only=True):
+    """One job. Times are in ms since the epoch. ``id`` is its row, which only this page knows.
+
+    ``basis`` is what let it run: `person`, `policy`, `observe`, `permit`, `emergency` or `timeout`; `request` while the
+    desk's answer is not read yet; empty if it was never permitted. ``request_id`` is the request behind that.
+    """
+
+    id: int
+    agent: str
+    job_id: str
+    topic: str
+    title: Title | None = None
+    at_ms: int
+    decision: str
+    reason: str
+    outcome: str
+    basis: str
+    request_id: str | None
+    approved_by: list[str]
+    amount_usd: float | None
+    amount_unreadable: bool
+    affected_users: float | None
+    quarantined: bool
+    pool: str
+    run_id: str | None
+    attempts: int
+    held_ms: int | None
+    held_by: str | None
+    granted_ms: int | None
+    ended_ms: int | None
+    ended_by: str | None
+    ended_reason: str | None
+
+
+class Found(msgspec.Struct):
+    """One page of jobs. ``count`` includes later pages, up to `COUNTED_MAX` + 1. The next page is ``after`` that."""
+
+    jobs: list[Job]
+    count: int
+    after: Place | None
+
+
+_CONDITIONS: Final = {
+    "agent": "agent = :agent",
+    "outcome": "outcome = :outcome",
+    "decision": "decision = :decision",
+    "amount_above": "amount_rank > :amount_above",
+    "from_ms": "at_ms >= :from_ms",
+    "to_ms": "at_ms < :to_ms",
+    "topic": "topic GLOB :topic",
+    "reviewer": "instr(reviewers, ' ' || :reviewer || ' ')",
+    "rule": "+id IN (SELECT job FROM job_rules WHERE rule = :rule)",
+}
+_APPROVED: Final = {
+    "": "1",
+    "person": "basis = 'person'",
+    "nobody": "basis != '' AND basis != 'person' AND basis != 'request'",
+}
+_KEYS: Final = {"amount": "-amount_rank", "waited": "at_ms - coalesce(granted_ms, ended_ms, :now_ms)"}
+
+
+def search(
+    index: Index,
+    wanted: Wanted,
+    count: int,
+    *,
+    now_ms: int,
+    hidden: Collection[tuple[str, str]] = (),
+    titled: Callable[[str], Marks] = lambda _: (0, b""),
+) -> Found:
+    """The first ``count`` jobs, without titles and without the ``hidden`` (agent, job id). Raises Unavailable.
+
+    ``titled`` gives the jobs whose title has a word.
+    """
+    values = msgspec.structs.asdict(wanted)
+    where = [condition for name, condition in _CONDITIONS.items() if values[name] not in ("", None)]
+    where += [_APPROVED[wanted.approved], "quarantined" if wanted.quarantined else "1"]
+    values.update(topic=re.sub(r"[?\[]", r"[\g<0>]", wanted.topic), now_ms=now_ms)
+    rarest_first = sorted(((word, *titled(word)) for word in wanted.words.split()), key=lambda each: each[2].count(1))
+    for n, (word, first, marks) in enumerate(rarest_first):
+        values.update({f"word{n}": word, f"before{n}": first - 1, f"marks{n}": marks})
+        # `instr` minds the case, as ids do, and is much faster than LIKE.
+        in_title = f"id > :before{n} AND substr(:marks{n}, id - :before{n}, 1) = x'01'" if 1 in marks else "0"
+        where.append(f"({in_title} OR instr(job_id, :word{n}) OR instr(topic, :word{n}))")
+    if hidden:
+        values["hidden"] = msgspec.json.encode(list(hidden)).decode()
+        where.append("""id NOT IN (SELECT j.id FROM json_each(:hidden) CROSS JOIN jobs j
+            ON j.agent = json_extract(value, '$[0]') AND j.job_id = json_extract(value, '$[1]'))""")
+    key = _KEYS.get(wanted.sort)
+    order, last = (f"{key}, at_ms, id", ":key, :at_ms, :id") if key else ("at_ms, id", ":at_ms, :id")
+    if wanted.after is not None:
+        values.update(zip(("key", "at_ms", "id", "now_ms"), wanted.after, strict=True))
+        where.append(f"({order}) {'<' if wanted.sort == 'newest' else '>'} ({last})")
+    rows = index.rows(
+        f"""SELECT {key or 0}, at_ms, id FROM jobs INDEXED BY {"jobs_by_agent" if wanted.agent else "jobs_by_time"}
+        WHERE {" AND ".join(where)} ORDER BY {"at_ms DESC, id DESC" if wanted.sort == "newest" else order}
+        LIMIT {COUNTED_MAX + 1}""",
+        values,
+    )
+    after: Any = (*rows[count - 1], values["now_ms"]) if len(rows) > count else None
+    return Found(jobs_of(index, [row["id"] for row in rows[:count]]), len(rows), after)
+
+
+def jobs_of(index: Index, ids: Sequence[int]) -> list[Job]:
+    """The jobs in these rows, in this order, without titles. Raises Unavailable."""
+    rows = index.rows(
+        """SELECT jobs.*, (SELECT json_group_array(person) FROM verdicts v
+            WHERE basis = 'person' AND v.request_id = jobs.request_id AND verdict = 'approve') AS people
+        FROM json_each(?) CROSS JOIN jobs ON jobs.id = value ORDER BY key""",
+        (msgspec.json.encode(ids).decode(),),
+    )
+    return [_job(dict(row)) for row in rows]
+
+
+def _job(row: dict[str, Any]) -> Job:
+    row.update(quarantined=bool(row["quarantined"]), amount_unreadable=row["amount_rank"] == UNREADABLE)
+    return converted({**row, "approved_by": msgspec.json.decode(row["people"])}, Job)

@@ -1,0 +1,1 @@
+"""Connects the web UI to Kafka, keys and policies."""

@@ -1,0 +1,80 @@
+"""Limits on a connection that uvicorn does not have: for slow senders, slow readers and huge headers."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from http import HTTPStatus
+from typing import Any, Final
+
+import h11
+from uvicorn.protocols.http.h11_impl import H11Protocol
+
+from sluicegate.streams.process.problems import MEDIA_TYPE, problem
+
+HEADER_BYTES_MAX: Final = 32_768
+SLOW_SEC_MAX: Final = 10
+"""How long the headers of a request may take, and how long a client may read nothing of an answer."""
+LINGER_SEC: Final = 2.0
+"""How long a refused client may go on sending. Closing at once would destroy the answer before it is read."""
+
+
+class Connection(H11Protocol):
+    """One connection to the door or the page."""
+
+    _timer: asyncio.TimerHandle | None = None
+    _refused = False
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as in uvicorn
+        super().connection_made(transport)
+        transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SLOW_SEC_MAX * 1000)
+        self._time_sender()
+
+    def data_received(self, data: bytes) -> None:
+        if self._refused:
+            return
+        if self.conn.their_state is h11.IDLE and len(data) > HEADER_BYTES_MAX:  # h11 measures only unfinished headers
+            super().data_received(data[: HEADER_BYTES_MAX + 1])
+            data = data[HEADER_BYTES_MAX + 1 :]
+        if data and not self._refused:
+            super().data_received(data)
+        self._time_sender()
+
+    def _time_sender(self) -> None:
+        """The application limits the time of a request. This limits what is sent before and after one."""
+        if getattr(self.cycle, "response_complete", True):  # there is no cycle before the first request
+            self._timer = self._timer or self.loop.call_later(SLOW_SEC_MAX, self._too_slow)
+        elif self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _too_slow(self) -> None:
+        if self.conn.trailing_data[0]:
+            self._refuse("too_slow", f"the headers took more than {SLOW_SEC_MAX} s; send the request again")
+        else:
+            self.transport.close()
+
+    def send_400_response(self, msg: str) -> None:
+        if len(self.conn.trailing_data[0]) > HEADER_BYTES_MAX:
+            self._refuse("headers_too_large", f"the headers have more than {HEADER_BYTES_MAX} bytes; send fewer")
+        else:
+            self._refuse(
+                "not_http", "this is not a valid HTTP/1.1 request; check the scheme of the URL and the headers"
+            )
+
+    def _refuse(self, code: str, detail: str) -> None:
+        if self._refused or self.transport.is_closing():
+            return
+        self._refused, answer = True, problem(code, detail)
+        head = f"HTTP/1.1 {answer.status_code} {HTTPStatus(answer.status_code).phrase}\r\nconnection: close\r\n"
+        head += f"content-type: {MEDIA_TYPE}\r\ncontent-length: {len(answer.body)}\r\n\r\n"
+        self.transport.write(head.encode() + answer.body)
+        self.loop.call_later(LINGER_SEC, self.transport.close)
+
+
+OPTIONS: Final[dict[str, Any]] = {
+    "http": Connection,
+    "h11_max_incomplete_event_size": HEADER_BYTES_MAX,
+    "timeout_keep_alive": 75,  # longer than load balancers keep an idle connection
+}
+"""The settings of uvicorn for both."""

@@ -1,0 +1,284 @@
+"""The light client and the decorator before a real door: lost answers, odd outputs, cancelling, the token's safety."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from datetime import date
+from decimal import Decimal
+from functools import reduce
+from pathlib import Path
+from typing import Any
+from uuid import UUID
+
+import anyio
+import httpcore2
+import pytest
+from conformance import make_png
+from fixtures_door import HELD, Site
+
+from sluicegate.adapters import AsyncDoor, Door, gated
+from sluicegate.adapters.client import Refused, Unreported, new_id
+from sluicegate.api.status import INCOMPLETE, MARK_WRITTEN
+from sluicegate.schemas.errors import BadInput, Unavailable
+
+pytestmark = pytest.mark.kafka
+
+READ, PAY = "job.refund.read", "job.refund.pay"
+
+
+@pytest.fixture
+def door(site: Site) -> Iterator[Door]:
+    with Door(site.url, site.token) as found:
+        yield found
+
+
+def spoil(monkeypatch: pytest.MonkeyPatch, faults: list[Any]) -> None:
+    """Each request reaches the door. Its answer is replaced by the next fault, unless that is None."""
+    send = httpcore2.ConnectionPool.handle_request
+
+    def handle(transport: httpcore2.ConnectionPool, request: httpcore2.Request) -> httpcore2.Response:
+        answer, fault = send(transport, request), faults.pop(0) if faults else None
+        if fault is not None:
+            answer.close()
+        if isinstance(fault, BaseException):
+            raise fault
+        return fault or answer
+
+    monkeypatch.setattr(httpcore2.ConnectionPool, "handle_request", handle)
+
+
+def test_lost_answers_are_asked_for_again_and_it_runs_once(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each retry has the same job id and claim."""
+    ran: list[Any] = []
+    spoil(
+        monkeypatch,
+        [httpcore2.ReadError(""), httpcore2.Response(503), httpcore2.Response(429), None, httpcore2.ReadError("")],
+    )
+    assert (door.call(READ, 1, ran.append, wait_sec=0).ok, ran) == (True, [1])
+
+
+def test_a_lost_report_says_that_the_job_has_run(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A `Retry-After` beyond the client's limit is not waited for."""
+    spoil(monkeypatch, [None, httpcore2.Response(429, headers={"Retry-After": "3600"})])
+    with pytest.raises(Unreported, match="has run"):
+        door.call(READ, {}, str)
+
+
+def test_without_the_door_or_with_a_wrong_token_nothing_runs(site: Site) -> None:
+    """Retries end."""
+    ran: list[Any] = []
+    with pytest.raises(Unavailable, match="sluicegate up"):
+        gated(READ, door=Door("http://127.0.0.1:1", "t", retry_sec=0.1))(lambda: ran.append(1))()
+    with pytest.raises(Refused) as refused:
+        Door(site.url, "wrong").call(READ, {}, ran.append)
+    assert (refused.value.code, ran) == ("wrong_token", [])
+
+
+@pytest.mark.parametrize("url", ["http://192.0.2.1", "http://localhost.example", "http://127.0.0.1@a.example", "a:1"])
+def test_the_token_does_not_leave_the_host_in_clear(url: str) -> None:
+    """The client cannot even be made."""
+    with pytest.raises(BadInput, match="https://"):
+        Door(url, "token")
+
+
+def test_a_door_with_its_own_ca_is_trusted_only_if_that_is_named(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The error says how to name it."""
+    cert, key = str(tmp_path / "cert"), str(tmp_path / "key")
+    make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=door -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run([*make.split(), "-out", cert, "-keyout", key], check=True, capture_output=True)
+    with site.other_door("ca", SLUICEGATE_DOOR_TLS_CERT=cert, SLUICEGATE_DOOR_TLS_KEY=key) as (url, _):
+        with pytest.raises(Unavailable, match="SLUICEGATE_CA_FILE"):
+            Door(url, site.token).tools()
+        monkeypatch.setenv("SLUICEGATE_CA_FILE", cert)
+        assert Door(url, site.token).tools()["agent_id"] == "bot"
+
+
+def test_no_proxy_gets_the_token_of_a_local_door(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The proxy may be on another host."""
+    monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
+    monkeypatch.setenv("no_proxy", "")
+    assert Door(site.url, site.token, retry_sec=0).tools()["agent_id"] == "bot"
+
+
+@pytest.mark.parametrize(
+    ("output", "read"),
+    [
+        (lambda _: {"sum": Decimal("1.50")}, '{"sum": "1.50"}'),
+        (lambda _: [float("nan")], "[NaN]"),
+        (lambda _: "a\ud800", "a\ud800"),
+        (lambda _: "x" * 950_000 + " end", "xxx end"),
+        (
+            lambda _: reduce(lambda inner, _: [inner], range(300), list[Any]()),
+            "has run, but its output cannot be reviewed: `$[0][0]",
+        ),
+    ],
+)
+def test_any_output_is_reported_as_a_job_that_ran(door: Door, output: Callable[[Any], Any], read: str) -> None:
+    """A failure would invite a second try."""
+    status = door.call(READ, {}, output)
+    assert (status.state, read in status.text, status.ok) == ("succeeded", True, "cannot" not in read), status
+
+
+@pytest.mark.parametrize(
+    ("topic", "answers", "state"), [(PAY, 0, "withdrawn"), (READ, 0, "failed"), (READ, 1, "succeeded")]
+)
+def test_ctrl_c_leaves_no_job_open(
+    door: Door, monkeypatch: pytest.MonkeyPatch, topic: str, answers: int, state: str
+) -> None:
+    """While it waits, while its permission is on the way, and while it reports."""
+    job_id = new_id()
+    spoil(monkeypatch, [*[None] * answers, KeyboardInterrupt()])
+    with pytest.raises(KeyboardInterrupt):
+        door.call(topic, {}, str, job_id=job_id, wait_sec=0)
+    assert door.get(job_id, wait_sec=5).state == state
+
+
+def test_a_cancelled_call_leaves_no_job_open(site: Site, door: Door) -> None:
+    """While it waits and while it runs. One client serves one event loop after another."""
+    shared, key, running = AsyncDoor(site.url, site.token), new_id(), asyncio.Event()
+
+    async def forever() -> None:
+        running.set()
+        await asyncio.Future()
+
+    async def cancel(topic: str, when: Any) -> None:
+        async with asyncio.timeout(15), anyio.create_task_group() as tasks:
+            tasks.start_soon(gated(topic, door=shared)(forever).once(key))
+            await when
+            tasks.cancel_scope.cancel()
+
+    asyncio.run(cancel(PAY, asyncio.to_thread(site.request, key)))
+    asyncio.run(cancel(READ, running.wait()))
+    assert [door.get(f"{topic}:{key}", wait_sec=5).state for topic in (PAY, READ)] == ["withdrawn", "failed"]
+
+
+def test_an_async_function_waits_for_the_person(site: Site) -> None:
+    """The person can edit a default too."""
+
+    @gated(PAY, door=AsyncDoor(site.url, site.token))
+    async def pay(order: str, /, *notes: str, amount: int = 900, **more: int) -> Any:
+        return [notes, amount, more]
+
+    async def both(order: str) -> Any:
+        return await asyncio.gather(pay(order, "a", b=1), asyncio.to_thread(site.approve, order, edits={"amount": 5}))
+
+    assert asyncio.run(both(new_id()))[0].output == [("a",), 5, {"b": 1}]
+
+
+def test_a_key_names_one_job_of_one_topic(door: Door) -> None:
+    """The function of another topic cannot use its permission."""
+    ran: list[Any] = []
+    read = gated(READ, door=door)(lambda: ran.append(1)).once(new_id())
+    assert (read() == read(), ran) == (True, [1])
+    with pytest.raises(BadInput, match="no call of"):
+        gated(PAY, door=door)(lambda: None).resume(read().job_id)
+
+
+@pytest.mark.parametrize("function", [lambda: (yield), lambda self: self])
+def test_a_generator_or_a_method_is_refused_when_it_is_decorated(function: Callable[..., Any]) -> None:
+    """Its output, or its object, is not JSON."""
+    with pytest.raises(BadInput):
+        gated(READ)(function)
+
+
+def test_an_async_function_is_cancelled_at_its_time_limit(site: Site) -> None:
+    """It ends as a failure that was reported."""
+
+    @gated(PAY, door=AsyncDoor(site.url, site.token), wait_sec=0)
+    async def forever() -> None:
+        await asyncio.Future()
+
+    job_id = asyncio.run(forever()).job_id
+    site.approve(job_id, constraints={"max_runtime_sec": 1})
+    status = asyncio.run(asyncio.wait_for(forever.resume(job_id), 10))
+    assert (status.state, type(status.error)) == ("failed", TimeoutError)
+
+
+def test_typed_arguments_arrive_after_an_approval_in_another_process(site: Site, door: Door) -> None:
+    """That process has only the log."""
+    arguments = (
+        UUID(int=7),
+        Decimal("19.90"),
+        date(2026, 3, 1),
+        b"\x00\xff",
+        float("inf"),
+        "\ud83d",
+        {"b": 1, "a": (2,)},
+    )
+    job_id = gated(PAY, door=door, wait_sec=0)(lambda *values: len(values))(*arguments).job_id
+    site.approve(job_id)
+    resumed = f"gated({PAY!r})(lambda *values: ascii(values)).resume({job_id!r})"
+    program = f"from sluicegate.adapters import gated; print({resumed}.output)"
+    printed = subprocess.check_output([sys.executable, "-c", program], env=site.environment, text=True, timeout=120)
+    assert printed.strip() == ascii(arguments)
+
+
+def test_an_argument_that_is_changed_while_its_call_waits_runs_as_it_was_approved(site: Site, door: Door) -> None:
+    """The caller still has the object."""
+    pay, order = gated(PAY, door=door, wait_sec=0)(lambda order: order["total"]), {"total": 5}
+    job_id = pay(order).job_id
+    site.approve(job_id)
+    order["total"] = 900
+    assert pay.resume(job_id).output == 5
+
+
+def test_a_large_picture_is_approved_by_its_hash(site: Site, door: Door) -> None:
+    """Who has only the log cannot run the call. Large text is refused, because a person could not read it."""
+    picture, ran = make_png(600_000), list[Any]()
+    here, elsewhere = (door.call(PAY, {"logo": picture}, ran.append, wait_sec=0).job_id for _ in range(2))
+    assert hashlib.sha256(picture).hexdigest() in str(site.request(here).payload)
+    for job_id in (here, elsewhere):
+        site.approve(job_id)
+    assert (door.resume(here, ran.append).ok, ran == [{"logo": picture}]) == (True, True)
+    assert "make the call again" in door.start(elsewhere).text
+    with pytest.raises(Refused, match="payload_bytes_max"):
+        door.call(READ, "a line\n" * 50_000, ran.append)
+
+
+@pytest.mark.parametrize("choice", ["release", "release_redacted"])
+def test_a_held_output_comes_whole_after_its_release(site: Site, door: Door, choice: str) -> None:
+    """The log has neither its picture nor its text. A key at the very end of the text is found."""
+    picture, text = make_png(50_000), "a line\n" * 140_000
+    status = door.call(READ, {}, lambda _: {"logo": picture, "log": text + HELD}, wait_sec=0)
+    assert status.state == "output_held"
+    site.ken.approve(site.request(status.job_id).request_id, "a test key", choice=choice)
+    output = door.resume(status.job_id, str).output
+    assert (output == {"logo": picture, "log": text + (HELD if choice == "release" else "[REDACTED]")}) is True
+
+
+@pytest.mark.parametrize("output", [{"logo": make_png(50_000), "key": HELD}, "a line\n" * 140_000 + HELD], ids="ab")
+def test_an_output_with_parts_missing_is_no_success(site: Site, door: Door, output: Any) -> None:
+    """Who has only the log is told so, and no program takes a hash for the output."""
+    job_id = door.call(READ, {}, lambda _: output, wait_sec=0).job_id
+    site.ken.approve(site.request(job_id).request_id, "a test key", choice="release")
+    elsewhere = door.wait(job_id)
+    assert (elsewhere.state, elsewhere.review, elsewhere.ok) == ("succeeded", "incomplete", False)
+    assert elsewhere.text.startswith(INCOMPLETE)
+    here = door.resume(job_id, str)
+    assert (here.ok, here.output == output, INCOMPLETE in here.message) == (True, True, False)
+
+
+def test_a_second_report_gets_nothing_past_review(door: Door) -> None:
+    """Only the output that was reviewed is given back."""
+    job_id = door.call(READ, {}, lambda _: "harmless").job_id
+    assert door.report(job_id, HELD).output == "harmless"
+
+
+def test_a_binary_part_counts_against_the_limit_of_a_grant(door: Door) -> None:
+    """Its summary is smaller."""
+    limit: dict[str, Any] = {"wait_sec": 0, "enforces": ["max_affected_rows"]}
+    assert door.call("job.refund.export", {}, lambda _: make_png(9_000), **limit).state == "output_held"
+
+
+def test_the_model_is_told_how_to_edit_around_a_mark(door: Door) -> None:
+    """At once after the read, and the file keeps its password."""
+    ran: list[Any] = []
+    read = door.call("job.plain.cat", {}, lambda _: "PORT=80\nSMTP_PASSPHRASE=Tr4mway-Depot9\n").output
+    status = door.call("job.plain.write", {"content": read.replace("80", "8080")}, ran.append)
+    assert (status.state, status.text, ran) == ("denied", MARK_WRITTEN, [])

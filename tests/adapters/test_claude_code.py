@@ -1,0 +1,293 @@
+"""The hooks, between the real Claude Code and a whole running tenant. Only the model is scripted."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import secrets
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+from claude_code import NODE_MODULES, ScriptedModel, Step, Use, claude, interactive, scripted
+from conformance import make_png
+from fixtures_door import HELD, REDACTED, Site
+from house import ROOT
+
+from sluicegate.adapters.claude_code import PATH, main
+from sluicegate.api import hooks
+from sluicegate.api.hook_models import ToolEvent
+from sluicegate.api.status import MESSAGES, WITHHELD
+
+pytestmark = pytest.mark.kafka
+
+ALLOWED = "--allowedTools=Bash,Write,Edit,Read,Grep,Glob,NotebookEdit,mcp__hooked"
+
+
+def bash(command: str) -> Use:
+    return "Bash", {"command": command}
+
+
+class Project:
+    """A folder with the hooks. ``write`` is a call that needs a person, who finds it by ``mark``."""
+
+    def __init__(self, site: Site, folder: Path) -> None:
+        self.site, self.folder, self.mark = site, folder, secrets.token_hex(6)
+        self.file, self.session = folder / self.mark, self.mark
+        self.write: Use = ("Write", {"file_path": str(self.file), "content": "the model's"})
+        self.result: Any = None
+        (folder / "card").write_text(f"card {REDACTED} end")
+        (folder / "key").write_text(f"key {HELD} end")
+
+    def run(self, *steps: Step, flags: str = f"go {ALLOWED}", **variables: str) -> ScriptedModel:
+        model, self.result = claude(self.folder, self.site.environment | variables, *steps, flags=flags)
+        self.session = next(self.folder.glob("home/.claude/projects/*/*.jsonl")).stem
+        return model
+
+    def defer(self, *steps: Step) -> ScriptedModel:
+        return self.run(*steps, flags=f"{'go' if steps else '--continue'} {ALLOWED}", SLUICEGATE_DEFER="1")
+
+    def decide(self, *, approve: bool = True, **more: Any) -> str:
+        """Returns the job's id when the door knows the verdict."""
+        job_id = self.site.request(self.mark).job_id
+        (self.site.approve if approve else self.site.deny)(self.mark, **more)
+        self.site.http.get(f"/v1/jobs/{job_id}")
+        return job_id
+
+    def event(self, use: Use, claim: str = "first") -> dict[str, Any]:
+        call = {"tool_name": use[0], "tool_input": use[1], "tool_use_id": f"{self.mark}-{claim}"}
+        return {"session_id": self.session, "cwd": str(self.folder), **call}
+
+    def job(self, use: Use, number: int = 1) -> Any:
+        prefix = hooks._equal_calls(ToolEvent(**self.event(use)))
+        return self.site.http.get(f"/v1/jobs/{prefix}{number:06}?wait_sec=0").json()
+
+    def hook(self, name: str, use: Use, claim: str = "first", headers: Any = (), **more: Any) -> Any:
+        """As Claude Code calls it; the two levels of the answer in one."""
+        headers = {"Sluicegate-Wait-Sec": "0", **dict(headers)}
+        answer = self.site.http.post(PATH + name, json=self.event(use, claim) | more, headers=headers)
+        assert answer.status_code == 200, answer.text
+        return answer.json() | answer.json().get("hookSpecificOutput", {})
+
+
+@pytest.fixture
+def project(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
+    monkeypatch.chdir(tmp_path)
+    for name, value in site.environment.items():
+        monkeypatch.setenv(name, value)
+    assert main(["install", "--wait=0"]) == 0
+    assert site.token not in Path(".claude/settings.local.json").read_text()
+    return Project(site, tmp_path)
+
+
+def test_equal_calls_are_jobs_of_their_own(project: Project) -> None:
+    """One after the other, and at the same time."""
+    use = bash("echo hello")
+    assert project.run(use, [use, use]).results == ["hello"] * 3
+    assert [project.job(use, number)["output"]["stdout"] for number in (1, 2, 3)] == ["hello"] * 3
+
+
+def test_a_held_call_runs_on_its_retry_as_the_person_edited_it(project: Project) -> None:
+    """An approval is used once, and the end of the session withdraws what still waits."""
+    write = project.write
+    model = project.run(write, write, lambda: project.decide(edits={"content": "Ken's"}), write, write)
+    assert [hooks.AGAIN in each for each in model.results] == [True, True, False, True]
+    assert "under 100 lines" not in model.read
+    assert project.file.read_text() == "Ken's"
+    assert [project.job(write, number)["state"] for number in (1, 2)] == ["succeeded", "withdrawn"]
+
+
+def test_a_denial_reaches_the_model_on_its_retry(project: Project) -> None:
+    """With the person's words."""
+    model = project.run(project.write, lambda: project.decide(approve=False), project.write)
+    assert "not today" in model.results[1]
+    assert not project.file.exists()
+
+
+def test_a_deferred_call_outlives_its_session(project: Project) -> None:
+    """It is deferred again until a person has decided."""
+    for steps in ([project.write], []):
+        project.defer(*steps)
+        assert (project.result["stop_reason"], project.file.exists()) == ("tool_deferred", False)
+    project.decide()
+    project.defer()
+    assert (project.job(project.write)["state"], project.file.exists()) == ("succeeded", True)
+
+
+def test_a_terminal_session_never_defers_and_keeps_its_prompts(project: Project) -> None:
+    """It would run a deferred call. A call that the user does not let run is reported."""
+    job_ids, variables = [], project.site.environment | {"SLUICEGATE_DEFER": "1"}
+    steps: list[Step] = [project.write, lambda: job_ids.append(project.decide()), project.write]
+    with interactive(project.folder, variables, *steps) as after:
+        after("Yes", "")
+    assert project.site.http.get(f"/v1/jobs/{job_ids[0]}?wait_sec=0").json()["state"] == "failed"
+    assert not project.file.exists()
+
+
+def test_what_claude_code_refuses_stays_refused(project: Project) -> None:
+    """The gate's permission does not loosen its own. The job fails, and the turn goes on."""
+    use = bash(f"touch {project.mark}")
+    assert "needs approval" in project.run(use, flags="go").results[0]
+    assert "needs approval" in project.job(use)["output"]["error"]["shown"]
+    assert not project.file.exists()
+
+
+def test_failed_and_interrupted_calls_are_reported(project: Project) -> None:
+    """Neither ends as `unknown`."""
+    failing, interrupted = bash("echo broken; exit 3"), bash("kill -INT $PPID; tail -f /dev/null")
+    assert project.run(failing, interrupted).results == [project.job(failing)["output"]["error"]["message"]]
+    assert project.job(interrupted)["state"] == "failed"
+
+
+@pytest.mark.parametrize(("name", "secret"), [("card", REDACTED), ("key", HELD)], ids=["redacted", "held"])
+def test_the_model_reads_only_what_review_lets_out(project: Project, name: str, secret: str) -> None:
+    """Claude Code accepts the replacement for each tool; otherwise it would keep the raw output."""
+    path, server = str(project.folder / name), {"command": f"{NODE_MODULES}/.bin/mcp-server-filesystem", "args": ["."]}
+    Path("mcp.json").write_text(json.dumps({"mcpServers": {"hooked": server}}))
+    Path(f"x {secret} x.found").touch()
+    uses: list[Use] = [
+        bash(f"cat {name}"),
+        bash(f"cat {name}; yes | head -c 100000"),
+        ("Read", {"file_path": path}),
+        ("Grep", {"pattern": "end", "path": path, "output_mode": "content"}),
+        ("Glob", {"pattern": "*.found"}),
+        ("mcp__hooked__read_text_file", {"path": path}),
+        ("Edit", {"file_path": path, "old_string": "end", "new_string": "fin"}),
+    ]
+    model = project.run(*uses, flags=f"go {ALLOWED} --mcp-config=mcp.json")
+    assert secret not in model.read
+    word = "REDACTED" if name == "card" else "withheld"
+    assert [word in each for each in model.results] == [True] * 6 + [name == "key"], model.results
+
+
+@pytest.mark.parametrize(("name", "secret"), [("card", REDACTED), ("key", HELD)], ids=["redacted", "held"])
+def test_an_error_that_review_objects_to_ends_the_turn(project: Project, name: str, secret: str) -> None:
+    """No hook can replace it. A script that resumes the session is stopped too."""
+    assert secret not in project.run(bash(f"cat {name}; exit 1")).read
+    assert project.result["terminal_reason"] == "hook_stopped"
+    assert project.run(flags="go --continue", SLUICEGATE_DEFER="1").read == ""
+
+
+@pytest.mark.parametrize("during", [False, True], ids=["before", "during"])
+def test_without_a_door_nothing_runs_or_is_read(project: Project, monkeypatch: Any, during: bool) -> None:
+    """The door is killed before a call, or while one runs."""
+    with project.site.other_door("hooks") as (url, door):
+        monkeypatch.setenv("SLUICEGATE_URL", url)
+        assert main(["install"]) == 0
+        kill: Step = bash(f"kill -9 {door.pid}; cat card") if during else door.kill
+        model = project.run(kill, bash(f"touch {project.mark}"))
+    assert (project.file.exists(), REDACTED in model.read, len(model.steps)) == (False, False, int(during))
+
+
+def test_hook_and_proxy_share_one_job(project: Project) -> None:
+    """The proxy reports the output, and the hook leaves it."""
+    proxy = "from sluicegate.adapters.mcp.command import main; main()"
+    words = ["-c", proxy, "--name=hooked", "--", f"{NODE_MODULES}/.bin/mcp-server-filesystem", "."]
+    Path("mcp.json").write_text(json.dumps({"mcpServers": {"hooked": {"command": sys.executable, "args": words}}}))
+    use = ("mcp__hooked__read_text_file", {"path": str(project.folder / "card")})
+    model = project.run(use, flags=f"go {ALLOWED} --mcp-config=mcp.json")
+    assert "REDACTED" in model.results[0]
+    assert "structuredContent" in project.job(use)["output"]
+
+
+def test_a_call_that_was_killed_does_not_run_again(project: Project) -> None:
+    """Neither by resuming the session, nor if Claude Code asks about the same call once more."""
+    project.defer(bash(f"echo ran >> {project.mark}; kill -9 $PPID"))
+    project.run(flags=f"go --continue {ALLOWED}")
+    assert project.file.read_text() == "ran\n"
+    assert project.hook("PreToolUse", bash("ls")) == {"continue": True}
+    assert project.hook("PreToolUse", bash("ls"))["permissionDecisionReason"] == MESSAGES["unknown"]
+
+
+@pytest.mark.parametrize("tool", ["mcp__worker__read", "mcp__claude__read"])
+def test_only_what_the_agent_runs_is_submitted(project: Project, tool: str) -> None:
+    """A worker would run it too. And no server gets the rules of Claude Code's tools."""
+    assert project.hook("PreToolUse", (tool, {}))["permissionDecision"] == "deny"
+    assert project.job((tool, {}))["code"] == "unknown_job"
+
+
+def test_a_constraint_must_be_declared(project: Project) -> None:
+    """Otherwise the call does not run, and its job fails."""
+    use: Use = ("mcp__hooked__limited", {})
+    assert project.hook("PreToolUse", use)["permissionDecision"] == "deny"
+    assert "max_affected_rows" in project.job(use)["output"]["error"]["message"]
+    assert project.hook("PreToolUse", use, "2", {"Sluicegate-Enforces": "max_affected_rows"}) == {"continue": True}
+
+
+def test_an_output_that_cannot_be_reviewed_is_replaced(project: Project) -> None:
+    """After an error of the door, but not for its size. If the tool's shape is unknown, the turn ends as well."""
+    use, large = bash("ls"), {"stdout": "x " * 460_000}
+    assert project.hook("PostToolUse", use, tool_response={})["updatedToolOutput"]["stdout"] == hooks.UNREVIEWED
+    project.hook("PreToolUse", use)
+    assert project.hook("PostToolUse", use, tool_response=large) == {"continue": True}
+    assert project.job(use)["state"] == "succeeded"
+    project.hook("PreToolUse", ("Future", {}), "2")
+    answer = project.hook("PostToolUse", ("Future", {}), "2", tool_response={"key": HELD})
+    assert (answer["continue"], answer["additionalContext"]) == (False, WITHHELD)
+
+
+def test_the_end_of_a_turn_reports_only_its_own_calls(project: Project) -> None:
+    """A subagent may still run, and a held call may be made again."""
+    uses = [bash("ls"), bash("pwd"), project.write]
+    for number, use in enumerate(uses):
+        project.hook("PreToolUse", use, str(number), agent_id="sub" if number == 1 else None)
+    project.hook("Stop", uses[0])
+    assert [project.job(use)["state"] for use in uses] == ["failed", "running", "waiting"]
+    project.hook("SessionEnd", uses[0])
+    assert [project.job(use)["state"] for use in uses] == ["failed", "failed", "withdrawn"]
+
+
+def test_an_approval_within_the_wait_needs_no_retry(project: Project) -> None:
+    """The hook answers as soon as the person has."""
+    with ThreadPoolExecutor() as pool:
+        answer = pool.submit(project.hook, "PreToolUse", project.write, headers={"Sluicegate-Wait-Sec": "15"})
+        project.site.approve(project.mark)
+        assert answer.result() == {"continue": True}
+
+
+def test_the_block_of_the_guide_runs(project: Project) -> None:
+    """As it stands; a person approves before its last line."""
+    block = re.findall(r"```sh\n(sluicegate hooks install.*?)```", (ROOT / "docs/agents.md").read_text(), re.DOTALL)[0]
+    *first, last = block.splitlines()
+    assert main(["remove"]) == 0
+    with scripted(project.folder, bash("ls"), [], project.write) as (_, own):
+        variables = own | project.site.environment | {"PATH": f"{Path(sys.executable).parent}:{own['PATH']}"}
+        subprocess.run(["sh", "-ec", "\n".join(first)], env=variables, input=b"", check=True, timeout=60)
+        project.decide()
+        subprocess.run(["sh", "-ec", last], env=variables, input=b"", check=True, timeout=60)
+    assert project.file.exists()
+
+
+def test_the_tools_of_a_subagent_are_gated(project: Project) -> None:
+    """It is the same hook, so a call that needs a person does not run by delegation."""
+    task = {"description": "write", "prompt": "write", "subagent_type": "general-purpose", "run_in_background": False}
+    model = project.run(("Agent", task), project.write, flags=f"go {ALLOWED},Agent")
+    assert (project.job(project.write)["state"], project.file.exists()) == ("withdrawn", False)
+    assert hooks.AGAIN in model.read
+
+
+def test_a_file_that_review_removes_leaves_no_broken_picture(project: Project) -> None:
+    """The model's provider would refuse every later request."""
+    use: Use = ("mcp__plain__shot", {})
+    data = base64.b64encode(make_png(300) + f"\nthe key is {HELD}\n".encode()).decode()
+    project.hook("PreToolUse", use)
+    answer = project.hook("PostToolUse", use, tool_response=[{"type": "image", "source": {"data": data}}])
+    assert answer["updatedToolOutput"] == [{"type": "text", "text": "[REDACTED]"}]
+
+
+def test_half_an_emoji_is_reviewed_like_any_other_text(project: Project) -> None:
+    """In a command, in its output and in its error."""
+    use, headers = bash("echo \ud83d"), {"Sluicegate-Wait-Sec": "5"}
+
+    def hook(name: str, claim: str, **more: Any) -> Any:
+        body = json.dumps(project.event(use, claim) | more)
+        return project.site.http.post(PATH + name, content=body, headers=headers).json()
+
+    assert [hook("PreToolUse", claim) for claim in "ab"] == [{"continue": True}] * 2
+    answer = hook("PostToolUse", "a", tool_response={"stdout": f"{REDACTED} \ud83d"})
+    assert answer["hookSpecificOutput"]["updatedToolOutput"] == {"stdout": "[REDACTED] \ud83d"}
+    assert hook("PostToolUseFailure", "b", error="cut \ud83d") == {"continue": True}

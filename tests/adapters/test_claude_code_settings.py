@@ -1,0 +1,56 @@
+"""Claude Code's settings file, and the first policy for its tools."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from sluicegate.adapters.claude_code import EVENTS, PATH, hook, main, write_hooks
+from sluicegate.api.hooks import HOOK_OPERATIONS
+from sluicegate.cli.main import run
+from sluicegate.schemas.errors import BadInput
+
+OURS = {event: hook("https://door.example/", event, 30, ()) for event in EVENTS}
+
+
+def test_each_hook_is_an_operation_of_the_door() -> None:
+    """The light install cannot import the door's list."""
+    assert [PATH + event for event in EVENTS] == [each.path for each in HOOK_OPERATIONS]
+
+
+def test_what_is_in_the_settings_stays(tmp_path: Path) -> None:
+    """A second install replaces the first, and `remove` leaves what was there before."""
+    theirs, file = {"matcher": "Bash", "hooks": [{"type": "command", "command": "true"}]}, tmp_path / "settings.json"
+    before = {"permissions": {"deny": ["WebFetch"]}, "hooks": {"PreToolUse": [theirs]}}
+    file.write_text(json.dumps(before))
+    file.chmod(0o640)
+    write_hooks(file, {"PreToolUse": hook("https://old.example", "PreToolUse", 1, ())})
+    write_hooks(file, OURS)
+    assert json.loads(file.read_text())["hooks"]["PreToolUse"] == [theirs, {"hooks": [OURS["PreToolUse"]]}]
+    assert main(["remove", f"--settings={file}"]) == 0
+    assert (json.loads(file.read_text()), file.stat().st_mode & 0o777) == (before, 0o640)
+
+
+@pytest.mark.parametrize("text", ["{", "[]", '{"hooks": {"Stop": [1]}}', '{"disableAllHooks": true}'])
+def test_settings_that_would_not_work_are_left_alone(tmp_path: Path, text: str) -> None:
+    """The user is told instead."""
+    (file := tmp_path / "settings.json").write_text(text)
+    with pytest.raises(BadInput, match="first"):
+        write_hooks(file, OURS)
+    assert file.read_text() == text
+
+
+@pytest.mark.parametrize(("tool", "held"), [("read", False), ("todowrite", False), ("bash", True), ("future", True)])
+def test_the_draft_only_observes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tool: str, held: bool
+) -> None:
+    """Everything runs. What changes something, or is unknown, would wait."""
+    monkeypatch.chdir(tmp_path)
+    assert run("policy draft --claude-code --policies mine".split()) == 0
+    Path("call.yaml").write_text(f"{{job_id: j, payload: {{}}, agent_id: assistant, topic: job.claude.{tool}}}")
+    capsys.readouterr()
+    run("policy explain --policies mine --intent call.yaml".split())
+    said = capsys.readouterr()
+    assert ("ALLOW" in said.out.partition("\n")[0], "only observed: REQUIRE_APPROVAL" in said.out) == (True, held), said

@@ -1,0 +1,126 @@
+"""All seven adapters: the same scripted run with and without the gate. What the tool gets and the model reads is equal.
+
+Each adapter has a driver, `tests/support/conformance_NAME.py`, with its real framework or program.
+"""
+
+from __future__ import annotations
+
+import random
+from importlib import import_module
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+from conformance import Call, Gate, Seen, describe_content, make_pdf, make_png
+from fixtures_door import HELD, REDACTED, Site
+from hypothesis import HealthCheck, Phase, given, settings
+from hypothesis import strategies as st
+
+pytestmark = pytest.mark.kafka
+
+ADAPTERS: Final = ("function", "langchain", "openai", "pydantic", "mcp", "claude_code", "typescript")
+each_adapter = pytest.mark.parametrize("adapter", ADAPTERS)
+AWKWARD: Final[tuple[Any, ...]] = (
+    {"year": -1, "name": 1, "10": {"b": [], "a": {}}},
+    "cut inside \ud83d",
+    {"rating": 1.0, "count": 2**53 - 1, "tiny": 5e-324, "none": None, "": False},
+    '{"b": 1,   "a": "text that is JSON"}',
+    "",
+    None,
+    [],
+    "\x00\x1b[2J\u202e\u2028 \U0010f83d [NaN] \\ud83d\r\n",
+)
+
+
+def generate_values(count: int) -> list[Any]:
+    """JSON values, the same in each run."""
+    leaves = st.none() | st.booleans() | st.integers(-(10**6), 10**6) | st.floats(-1e6, 1e6) | st.text()
+    documents = st.recursive(leaves, lambda parts: st.lists(parts) | st.dictionaries(st.text(), parts), max_leaves=12)
+    values: list[Any] = []
+
+    @settings(max_examples=count, derandomize=True, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
+    @given(documents)
+    def collect(value: Any) -> None:
+        values.append(value)
+
+    collect()
+    return values
+
+
+def run_both(adapter: str, calls: list[Call], site: Site, group: str, folder: Path) -> tuple[list[Seen], list[Seen]]:
+    """What is seen without the gate, and with it."""
+    run, runs = import_module(f"conformance_{adapter}").run, []
+    for name, gate in (("alone", None), ("gated", Gate(site.url, site.token, group))):
+        (folder / name).mkdir()
+        runs.append(run(calls, gate, folder / name))
+    alone, gated = runs
+    assert (len(alone), len(gated)) == (len(calls), len(calls))
+    return alone, gated
+
+
+def assert_equal(alone: list[Seen], gated: list[Seen]) -> None:
+    """Without a difference of megabytes in the message."""
+    pairs = enumerate(zip(alone, gated, strict=True))
+    assert [(number, ascii(one)[:600], ascii(other)[:600]) for number, (one, other) in pairs if one != other] == []
+
+
+@each_adapter
+def test_allowed_values_and_errors_arrive_as_without_the_gate(adapter: str, site: Site, tmp_path: Path) -> None:
+    """Generated values, awkward ones, NaN, and an error that the model reads."""
+    calls = [Call(value, value) for value in (*generate_values(12), *AWKWARD)]
+    calls += [Call(1, {"rating": float("nan"), "id": 1}), Call(2, "no such order", fails=True)]
+    alone, gated = run_both(adapter, calls, site, "plain", tmp_path)
+    assert_equal(alone, gated)
+    assert ("no such order" in alone[-1].model_read, alone[0].tool_got is None) == (True, False)
+
+
+@each_adapter
+def test_pictures_pdfs_and_large_text_arrive_as_without_the_gate(adapter: str, site: Site, tmp_path: Path) -> None:
+    """Each is larger than a record of the log."""
+    text = "".join(f"line {number} of the report\n" for number in range(50_000))
+    attachments = ("image/png", make_png(1_500_000)), ("application/pdf", make_pdf(1_500_000))
+    calls = [*(Call(1, "see this", attachment) for attachment in attachments), Call(2, text)]
+    assert_equal(*run_both(adapter, calls, site, "plain", tmp_path))
+
+
+@each_adapter
+def test_observe_mode_changes_nothing(adapter: str, site: Site, tmp_path: Path) -> None:
+    """Enforced, each of these calls would be denied, and its argument or its output would not pass."""
+    large = random.Random(1).randbytes(200_000).hex(" ", 4)
+    calls = [
+        Call("DB_PASSWORD=[REDACTED]", f"card {REDACTED}, key {HELD}"),
+        Call(large, {"system_prompt": "be brief", "password": "Tr4mway-Depot9"}),
+        Call(1, f"wrong key {HELD}", fails=True),
+    ]
+    alone, gated = run_both(adapter, calls, site, "watched", tmp_path)
+    assert_equal(alone, gated)
+    assert HELD in gated[0].model_read
+
+
+@each_adapter
+def test_what_review_removes_is_gone_whatever_is_beside_it(adapter: str, site: Site, tmp_path: Path) -> None:
+    """NaN, half an emoji, a picture or a wrong media type turn nothing off, and the rest still arrives."""
+    picture, posing = make_png(50_000), f"\x89PNG\r\n\x1a\nkey = {HELD}\n".encode("latin-1")
+    calls = [
+        Call(1, {"rating": float("nan"), "system_prompt": "hidden words", "kept": "visible"}),
+        Call(2, f"key {HELD} visible \ud83d"),
+        Call(3, f"key {HELD} visible", ("image/png", picture)),
+        Call(4, "visible", ("image/png", posing)),
+        Call(5, f"key {HELD} visible", fails=True),
+    ]
+    _, gated = run_both(adapter, calls, site, "plain", tmp_path)
+    read = [seen.model_read for seen in gated]
+    assert [text[:300] for text in read if HELD in text or "hidden words" in text] == []
+    # Claude Code lets no hook replace the text of an error, so the turn ends before the model reads it.
+    assert ["visible" in text for text in read] == [True] * 4 + [adapter != "claude_code"]
+    assert (describe_content(picture) in read[2], describe_content(posing) in read[3]) == (True, False)
+
+
+@pytest.mark.campaign
+@each_adapter
+def test_many_values_and_twenty_megabytes_arrive_as_without_the_gate(adapter: str, site: Site, tmp_path: Path) -> None:
+    """The long form."""
+    text = "".join(f"line {number} of the report\n" for number in range(750_000))
+    calls = [Call(value, value) for value in generate_values(300)]
+    calls += [Call(1, "see this", ("application/pdf", make_pdf(20_000_000))), Call(2, text)]
+    assert_equal(*run_both(adapter, calls, site, "plain", tmp_path))

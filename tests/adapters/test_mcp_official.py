@@ -1,0 +1,235 @@
+"""`sluicegate mcp` with the official clients and servers, and the way from nothing to a policy in the guide."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import os
+import random
+import re
+import shlex
+import shutil
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Annotated, Any
+
+import pytest
+import uvicorn
+from fixtures_door import HELD, REDACTED, Site
+from fixtures_kafka import RunningBroker
+from fixtures_up import running_up
+from house import ROOT
+from mcp import Client, StdioServerParameters, types
+from mcp.server.mcpserver import Context, MCPServer
+from pydantic import BaseModel, Field
+from waiting import until
+
+from sluicegate.adapters.client import Door
+from sluicegate.adapters.mcp.command import server_of
+from sluicegate.adapters.mcp.listing import tools_of
+from sluicegate.clients.reviewer import Reviewer
+from sluicegate.schemas.files.names import is_result_tool
+
+pytestmark = pytest.mark.kafka
+
+GUIDE = (ROOT / "docs" / "agents.md").read_text(encoding="utf-8")
+PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+HANG_SEC = 180
+"""Only ends a test that hangs; no test depends on the speed of the machine."""
+NODE = ROOT / "tests" / "node"
+
+
+def block(heading: str) -> str:
+    return str(re.findall(rf"### {heading}\n.*?```\w+\n(.*?)```", GUIDE, re.DOTALL)[0])
+
+
+class Sure(BaseModel):
+    """What the server asks the user."""
+
+    word: str
+
+
+@pytest.fixture(scope="module")
+def remote() -> Iterator[str]:
+    """The URL of an official server."""
+    server = MCPServer("orders", log_level="ERROR")
+
+    @server.tool()
+    def pay(to: Annotated[str, Field(json_schema_extra={"x-mcp-header": "To"})], ctx: Context[Any, Any]) -> str:
+        return f"{to} {REDACTED} {(ctx.headers or {})['x-team']} {ctx.protocol_version}"
+
+    @server.tool(name="list")
+    async def asking(ctx: Context[Any, Any]) -> str | types.InputRequiredResult:
+        if str(ctx.protocol_version) < "2026":
+            return str(await ctx.elicit("sure?", Sure))
+        if ctx.request_state == "asked":
+            return str(ctx.input_responses)
+        params = types.ElicitRequestFormParams(message="sure?", requested_schema=Sure.model_json_schema())
+        return types.InputRequiredResult(
+            input_requests={"a": types.ElicitRequest(params=params)}, request_state="asked"
+        )
+
+    server.resource("orders://help", name="help")(lambda: "call us")
+    web = uvicorn.Server(uvicorn.Config(server.streamable_http_app(), log_config=None, timeout_graceful_shutdown=1))
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        thread = threading.Thread(target=web.run, args=([listening],))
+        thread.start()
+        yield f"http://127.0.0.1:{listening.getsockname()[1]}/mcp"
+        web.should_exit = True
+        thread.join(10)
+
+
+@pytest.mark.parametrize(("mode", "revision"), [("legacy", "2025-11-25"), ("auto", "2026-07-28")])
+def test_the_python_client_reaches_a_server_by_url(
+    site: Site, remote: str, tmp_path: Path, mode: Any, revision: str
+) -> None:
+    """In both revisions: headers, progress, an approval, redaction, a question to the user, and a resource."""
+    words, to = ["mcp", "--name", "order", "--header", "X-Team: $TEAM", "--", remote], f"Zoë-{mode}"
+    variables = site.environment | {"PATH": PATH, "XDG_STATE_HOME": str(tmp_path), "TEAM": "blue"}
+
+    async def user(context: Any, params: Any) -> types.ElicitResult:
+        return types.ElicitResult(action="accept", content={"word": "certainly"})
+
+    async def approve(progress: float, total: float | None, message: str | None) -> None:
+        if progress == 1:
+            site.approve(to)
+
+    async def use() -> None:
+        proxy = StdioServerParameters(command="sluicegate", args=words, env=variables)
+        async with asyncio.timeout(HANG_SEC), Client(proxy, mode=mode, elicitation_callback=user) as client:
+            *own, added = [tool.name for tool in (await client.list_tools()).tools]
+            assert (own, is_result_tool(added)) == (["pay", "list"], True)
+            paid = await client.call_tool("pay", {"to": to}, progress_callback=approve)
+            assert paid.structured_content == {"result": f"{to} [REDACTED] blue {revision}"}
+            assert "certainly" in str(await client.call_tool("list"))
+            assert (await client.call_tool("delete")).is_error
+            assert "call us" in str(await client.read_resource("orders://help"))
+
+    asyncio.run(use())
+
+
+def test_a_draft_gets_the_tools_of_a_url(remote: str) -> None:
+    """It needs no door."""
+    assert [tool["name"] for tool in asyncio.run(tools_of(server_of([remote], [])))] == ["pay", "list"]
+
+
+class Newcomer:
+    """Somebody who follows the guide in an empty folder, and also has the server for git."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder, self.work = folder, folder / "work"
+        self.common = {"PATH": PATH, "XDG_STATE_HOME": str(folder), "npm_config_offline": "true", "LOGNAME": "nora"}
+        self.variables = {"SLUICEGATE_RUN_DIR": str(folder / "run"), "SLUICEGATE_TENANT": "newcomer"}
+        self.mkdir, self.draft, up, self.impact, self.enforce = block("From nothing to a policy").splitlines()
+        assert shlex.split(up, comments=True) == ["sluicegate", "up"]
+        (folder / "node_modules").symlink_to(NODE / "node_modules")
+        self.reviewer: Reviewer
+
+    def run(self, line: str, *more: str) -> str:
+        words, variables = [*shlex.split(line, comments=True), *more], os.environ | self.common | self.variables
+        return subprocess.check_output(words, cwd=self.folder, env=variables, text=True, timeout=HANG_SEC)
+
+    def begin(self, policies: Path) -> None:
+        shutil.rmtree(policies)
+        self.run(self.mkdir)
+        printed = json.loads(re.findall(r"\{.*\}", self.run(self.draft))[0])["mcpServers"]["files"]
+        self.files = json.loads(block("MCP"))["mcpServers"]["files"] | {"env": printed["env"] | self.common}
+        assert printed["args"] == self.files["args"]
+        drafted = json.loads(self.run("sluicegate policy draft --json -- mcp-server-git"))
+        self.git = drafted["client"]["mcpServers"]["git"] | {"env": self.files["env"]}
+
+    def node(self, **calls: Any) -> Any:
+        given = json.dumps(self.files), json.dumps(list(calls.items()))
+        return json.loads(self.run("node", str(NODE / "mcp_client.mjs"), *given))
+
+
+@pytest.fixture(scope="module")
+def nora(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Newcomer]:
+    """A tenant of its own, because the point is that it begins with nothing."""
+    nora = Newcomer(tmp_path_factory.mktemp("newcomer"))
+    with running_up(broker, kafka_dir, nora.folder, "newcomer", nora.begin) as tenant:
+        nora.variables = tenant.environment
+        with Reviewer(tenant.settings(), "nora") as nora.reviewer:
+            yield nora
+
+
+def test_all_tools_of_the_git_server_work_under_the_draft(nora: Newcomer) -> None:
+    """With the Python client. Review leaves hashes, authors and differences as they are."""
+    repository = nora.folder / "repository"
+    nora.run("git init -q -b main repository")
+    nora.run("git -C repository -c user.name=Nora -c user.email=nora@acme.de commit -q --allow-empty -m first")
+    shutil.copy(ROOT / "Makefile", repository)
+    calls: dict[str, Any] = {
+        **{name: {} for name in ("status", "reset", "diff_unstaged")},
+        "add": {"files": ["Makefile"]},
+        "diff_staged": {},
+        "commit": {"message": "We guarantee a full refund"},
+        "diff": {"target": "HEAD~1"},
+        "log": {"start_timestamp": None},
+        "show": {"revision": "HEAD~1"},
+        "create_branch": {"branch_name": "next"},
+        "checkout": {"branch_name": "next"},
+        "branch": {"branch_type": "local"},
+    }
+
+    async def use() -> list[Any]:
+        async with asyncio.timeout(HANG_SEC), Client(StdioServerParameters(**nora.git)) as client:
+            names = {tool.name.removeprefix("git_") for tool in (await client.list_tools()).tools}
+            assert {name for name in names if not is_result_tool(name)} == set(calls)
+            return [
+                await client.call_tool(f"git_{name}", calls[name] | {"repo_path": str(repository)}) for name in calls
+            ]
+
+    results = asyncio.run(use())
+    assert [each for each in results if each.is_error or "REDACTED" in str(each)] == []
+    assert "nora@acme.de" in str(results)
+
+
+def test_all_tools_of_the_files_server_work_under_the_draft(nora: Newcomer) -> None:
+    """With the Node client. Code and images come through whole, and in observe mode a key does too."""
+    code, image = (ROOT / "sluicegate/cli" / "main.py").read_text(), random.Random(1).randbytes(100_000)
+    (nora.work / "a.png").write_bytes(image)
+    (nora.work / "keys").write_text(f"region = north\nid = {HELD}\n")
+    calls: dict[str, Any] = {
+        "write_file": {"path": "a.py", "content": code},
+        **{name: {"path": "a.py"} for name in ("read_text_file", "get_file_info")},
+        "read_file": {"path": "keys"},
+        "read_media_file": {"path": "a.png"},
+        "read_multiple_files": {"paths": ["a.py"]},
+        "edit_file": {"path": "a.py", "edits": [{"oldText": "import sys", "newText": "import os"}]},
+        "create_directory": {"path": "sub"},
+        "move_file": {"source": "a.py", "destination": "sub/a.py"},
+        **{name: {"path": "."} for name in ("list_directory", "list_directory_with_sizes", "directory_tree")},
+        "search_files": {"path": ".", "pattern": "**/*.py"},
+        "list_allowed_directories": {},
+    }
+    seen = nora.node(**calls)
+    results = seen["results"]
+    assert {name for name in seen["tools"] if not is_result_tool(name)} == set(calls)
+    assert results.pop("read_file")["content"][0]["text"] == f"region = north\nid = {HELD}\n"
+    assert [name for name, each in results.items() if each.get("isError") or "REDACTED" in str(each)] == []
+    assert results["read_text_file"]["structuredContent"] == {"content": code}
+    assert base64.b64decode(results["read_media_file"]["content"][0]["data"]) == image
+
+
+def test_impact_counts_what_enforce_then_holds(nora: Newcomer) -> None:
+    """Reading still runs but gives no key, and the newcomer can approve alone."""
+    with Door(nora.files["env"]["SLUICEGATE_URL"], nora.files["env"]["SLUICEGATE_TOKEN"]) as door:
+        assert door.call("job.files.create_directory", {"path": "before"}, str).ok
+    assert re.search(r"job.files.create_directory\t.*minutes of people: [1-9]", nora.run(nora.impact), re.DOTALL)
+    nora.run(nora.enforce)
+    (nora.work / "keys").write_text(f"region = north\nid = {HELD}\n")
+    with ThreadPoolExecutor() as threads:
+        seen = threads.submit(nora.node, read_file={"path": "keys"}, create_directory={"path": "after"})
+        (request,) = until(nora.reviewer.requests, str, HANG_SEC)
+        assert not (nora.work / "after").exists()
+        assert nora.reviewer.approve(request.request_id, "fine").status == "accepted"
+        assert "This call waits for a person's approval" in seen.result()["progress"]
+    assert (nora.work / "after").exists()
+    assert seen.result()["results"]["read_file"]["content"][0]["text"] == "region = north\nid = [REDACTED]\n"

@@ -1,0 +1,134 @@
+"""A Kafka that others administer: without the login `admin`, commands check it and say what differs."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterable
+from pathlib import Path
+
+import pytest
+from called import Cli
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+from fixtures_kafka import RunningBroker, TenantFactory
+from waiting import until
+
+from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.prepare import prepare
+from sluicegate.infra import admin
+from sluicegate.infra.acls import Right
+from sluicegate.infra.plan.check import gaps
+from sluicegate.infra.plan.wanted import tenant_plan
+from sluicegate.infra.quotas import quotas
+from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.streams.keys.logins import SUPER_USERS, kafka_config, load_logins, save_logins
+from sluicegate.streams.settings import Settings
+
+pytestmark = pytest.mark.kafka
+
+FIRST = shipped_policies().parent / "first-agent"
+
+
+@pytest.fixture(scope="module")
+def theirs(lasting_tenant: TenantFactory) -> Settings:
+    """The tenant as Kafka's admin sees it."""
+    return lasting_tenant(["bot"], [AGENT_POOL], partitions=1)
+
+
+@pytest.fixture
+def ours(theirs: Settings, broker: RunningBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
+    """The same tenant without the admin's password, also for commands."""
+    given = {"TENANT": theirs.tenant, "BOOTSTRAP": broker.bootstrap, "PARTITIONS": 1, "RUN_DIR": tmp_path / "run"}
+    for name, value in {**given, "POLICIES": shutil.copytree(FIRST, tmp_path / "policies")}.items():
+        monkeypatch.setenv(f"SLUICEGATE_{name}", str(value))
+    found = Settings()
+    known = load_logins(theirs.logins_path)
+    save_logins(found.logins_path, {login: known[login] for login in known if login not in SUPER_USERS})
+    return found
+
+
+def test_every_login_has_the_quotas_of_the_plan(theirs: Settings) -> None:
+    """Services, workers and auditors too: each of them could otherwise take a broker from other tenants."""
+    own = f"{theirs.tenant}."
+    found = {login: limits for login, limits in quotas(theirs).items() if login.startswith(own)}
+    assert found == tenant_plan(theirs, ["bot"]).logins
+    assert found.keys() == {login for login in load_logins(theirs.logins_path) if login.startswith(own)}
+
+
+def test_a_tenant_does_not_see_the_topics_of_another(theirs: Settings, tenant: TenantFactory) -> None:
+    """Not even their names, and not with the login that sees most."""
+    other = tenant(services=["monitor"])
+    assert f"{other.tenant}.agent.incidents" in admin.admin_client(other).list_topics(timeout=30).topics
+    seen = AdminClient(kafka_config(theirs, "auditor")).list_topics(timeout=30).topics
+    assert seen.keys() == tenant_plan(theirs, []).topics.keys()
+
+
+def _set_rights(theirs: Settings, rights: Iterable[Right]) -> None:
+    admin._ensure_rights(set(rights), admin.admin_client(theirs))
+
+
+def test_each_wrong_right_is_named(theirs: Settings, ours: Settings) -> None:
+    """What a service lacks stops the start, and so does a right too many. What an agent lacks does not."""
+    t = theirs.tenant
+    gate, bot = f"{t}.gate", f"{t}.agent.bot"
+    plan = tenant_plan(theirs, ["bot"]).only([gate, bot])
+    changed = {
+        Right(gate, "TOPIC", "LITERAL", f"{t}.job.intents", "READ"),
+        Right(gate, "GROUP", "PREFIXED", f"{gate}.", "READ"),
+        Right(gate, "TRANSACTIONAL_ID", "PREFIXED", f"{gate}.", "WRITE"),
+        Right(bot, "TOPIC", "LITERAL", f"{t}.job.intents", "WRITE"),
+        Right(bot, "TOPIC", "LITERAL", f"{t}.job.decisions", "WRITE"),
+    }
+    _set_rights(theirs, set(plan.rights) ^ changed)
+    try:
+        assert dict(gaps(ours, plan)) == {
+            f"login `{gate}` lacks DESCRIBE_CONFIGS, READ on topic `{t}.job.intents`": True,
+            f"login `{gate}` lacks READ on group `{gate}.*`": True,
+            f"login `{gate}` lacks WRITE on transactional id `{gate}.*`": True,
+            f"login `{bot}` lacks WRITE on topic `{t}.job.intents`": False,
+            f"login `{bot}` must not have WRITE on topic `{t}.job.decisions`": True,
+        }
+    finally:
+        _set_rights(theirs, plan.rights)
+
+
+def test_too_few_replicas_and_missing_topics_are_named(ours: Settings) -> None:
+    """The auditor's login is enough to see it, also for the changelogs, which it cannot read."""
+    found, t = dict(gaps(ours.model_copy(update={"replication": 3, "pools": ("mail",)}))), ours.tenant
+    assert found[f"`{t}.job.decisions` replicas: expected at least 3, found 1"]
+    assert found[f"`{t}.watch-timers-changelog` min.insync.replicas: expected at least 2, found 1"]
+    assert found[f"`{t}.job.grants.mail` topic: expected to exist, found none that `{t}.auditor` may see"]
+
+
+def test_a_start_before_the_plan_says_what_to_do(ours: Settings) -> None:
+    """Nothing is started that could only fail."""
+    with pytest.raises(admin.Drift, match=r"login `unplanned.auditor` does not exist.*\n`sluicegate kafka plan`"):
+        prepare(ours.model_copy(update={"tenant": "unplanned"}), FIRST)
+
+
+def _keep_for(theirs: Settings, retention_ms: int) -> None:
+    entry = ConfigEntry("retention.ms", str(retention_ms), incremental_operation=AlterConfigOpType.SET)
+    topic = ConfigResource(ConfigResource.Type.TOPIC, f"{theirs.tenant}.job.results", incremental_configs=[entry])
+    client = admin.admin_client(theirs)
+    client.incremental_alter_configs([topic])[topic].result(30)
+    until(lambda: bool(admin.drift(theirs, client)) == (retention_ms > 0))
+
+
+def test_daily_commands_need_no_admin(theirs: Settings, ours: Settings, capsys: pytest.CaptureFixture[str]) -> None:
+    """They do their work, and name the new agent's login and the retention that somebody shortened."""
+    cli, t = Cli(capsys), ours.tenant
+    prepare(ours, ours.policies)
+    added = cli("agents", "add", "late", "--owner", "ken")
+    assert (added.code, "--only agent.late" in added.out) == (0, True), added
+    with (ours.policies / "agents.yaml").open("a") as agents:  # `late` is active already, so its login is not new
+        agents.write('  - { id: later, owner: ken, version: "1", key: { kind: hmac } }\n')
+    assert cli("kafka", "plan", "--only", "agent.late", "--only", "agent.later").code == 0
+    _keep_for(theirs, 86_400_000)
+    try:
+        shorter = f"`{t}.job.results` retention.ms: expected -1, found 86400000"
+        published = cli("policy", "publish", "--json").json()
+        assert published["kafka"] == [shorter, f"login `{t}.agent.later` does not exist, or has another password"]
+        verified = cli("verify", "--json")
+        assert (verified.json()["clean"], verified.json()["kafka"]) == (True, [shorter])
+        assert f"warning: {shorter}" in verified.err
+    finally:
+        _keep_for(theirs, -1)

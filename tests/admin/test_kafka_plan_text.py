@@ -1,0 +1,75 @@
+"""`sluicegate kafka plan` without a Kafka. The real tools read its texts in tests/infra/platform/test_own_kafka.py."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+from called import Cli
+
+from sluicegate.infra.acls import Right
+from sluicegate.infra.admin import durability_drift
+from sluicegate.infra.plan.render import as_commands, as_terraform
+from sluicegate.infra.plan.wanted import Plan, quotas_of
+from sluicegate.streams.keys.logins import load_logins
+from sluicegate.streams.settings import Settings
+
+
+@pytest.fixture
+def cli(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cli:
+    for name, value in {"TENANT": "acme", "BOOTSTRAP": "nowhere:1", "REPLICATION": 3, "RUN_DIR": tmp_path}.items():
+        monkeypatch.setenv(f"SLUICEGATE_{name}", str(value))
+    return Cli(capsys)
+
+
+def test_passwords_are_made_once_and_never_printed(cli: Cli, tmp_path: Path) -> None:
+    """Every form of the plan can go into a ticket."""
+    commands = cli("kafka", "plan")
+    passwords = load_logins(tmp_path / "logins.json")
+    terraform, value = cli("kafka", "plan", "--terraform"), cli("kafka", "plan", "--json")
+    assert load_logins(tmp_path / "logins.json") == passwords
+    assert passwords.keys() == value.json()["logins"].keys() > {"acme.gate", "acme.agent.deployer"}
+    assert not [each for each in passwords.values() if each in str((commands, terraform, value))]
+    for words in ("--replication-factor 3", "min.insync.replicas=2"):
+        assert commands.out.count(words) == len(value.json()["topics"])
+
+
+@pytest.mark.parametrize(
+    ("words", "said"), [("--only gat", "no login `gat`"), ("--only gate --terraform", "would remove")]
+)
+def test_a_wrong_part_is_refused(cli: Cli, words: str, said: str) -> None:
+    """Nothing is printed that somebody could apply."""
+    answer = cli("kafka", "plan", *words.split())
+    assert (answer.code, answer.out, said in answer.err) == (2, "", True)
+
+
+def test_a_name_is_never_run(tmp_path: Path) -> None:
+    """Kafka's admin runs the plan, and others choose the names in it."""
+    name = "a'\n$(touch run)${file(1)}"
+    plan = Plan({}, {name: quotas_of(Settings(), name)}, [Right(name, "GROUP", "LITERAL", name, "READ")], "PLAIN")
+    for tool in ("kafka-configs.sh", "kafka-acls.sh"):
+        (tmp_path / tool).symlink_to("/bin/echo")
+    given = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "BOOTSTRAP": "b", "COMMAND_CONFIG": "c"}
+    assert subprocess.check_output(["sh", "-c", as_commands(plan)], env=given, cwd=tmp_path, text=True).count(name) == 3
+    assert as_terraform(plan).count("$${file") == 3
+
+
+@pytest.mark.parametrize(
+    ("wanted", "replicas", "in_sync", "unclean", "faults"),
+    [
+        (-1, 1, 1, "false", []),
+        (2, 2, 1, "false", []),
+        (3, 5, 3, "false", []),
+        (3, 2, 2, "false", ["replicas"]),
+        (-1, 3, 1, "false", ["min.insync.replicas"]),
+        (3, 3, 2, "true", ["unclean.leader.election.enable"]),
+    ],
+)
+def test_what_can_lose_a_decision_is_drift(
+    wanted: int, replicas: int, in_sync: int, unclean: str, faults: list[str]
+) -> None:
+    """A topic may be safer than planned, and never less safe."""
+    values = {"min.insync.replicas": str(in_sync), "unclean.leader.election.enable": unclean}
+    assert [each.setting for each in durability_drift("topic", wanted, replicas, values)] == faults

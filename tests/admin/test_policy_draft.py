@@ -1,0 +1,281 @@
+"""`policy draft` and `policy enforce` on files, and the names of MCP servers."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import mcp_careless
+import pytest
+from house import ROOT
+from policy_place import Place, made
+
+from sluicegate.adapters.claude_code import TOOLS
+from sluicegate.adapters.drafting import guesses
+from sluicegate.adapters.mcp.command import main, name_of
+from sluicegate.admin.draft_folder import draft_into
+from sluicegate.api import hooks
+from sluicegate.api.catalogue import Catalogue
+from sluicegate.api.hook_models import ToolUse
+from sluicegate.cli.main import run
+from sluicegate.cli.policy.enforce import enforced
+from sluicegate.policies.rules.evaluate import Subject
+from sluicegate.policies.snapshot.compile import compile_bundle
+from sluicegate.policies.snapshot.load import parse_bundle, read_folder
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.files.names import RESULT_TOOL, TOPIC, tool_topic, topic_word
+
+FOLDER = Path("p")
+HOLD = "REQUIRE_APPROVAL"
+
+
+@pytest.fixture(autouse=True)
+def place(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Place:
+    return made(tmp_path, capsys, monkeypatch)
+
+
+def reader(name: str, **more: Any) -> dict[str, Any]:
+    return {"name": name, "annotations": {"readOnlyHint": True}, **more}
+
+
+def drafted(*tools: Any, server: str = "files") -> dict[str, str]:
+    draft_into(FOLDER, server, tools, "bot")
+    return read_folder(FOLDER)
+
+
+def decisions(texts: dict[str, str], *topics: str) -> list[str]:
+    """For an agent that adds the tag `read` to everything."""
+    policy = compile_bundle(parse_bundle(texts))
+    return [policy.judge(Subject(f"job.{topic}", ("read",), "payer")).decision for topic in topics]
+
+
+def test_a_hint_is_only_a_claim() -> None:
+    """A tool runs unasked only if it claims to read and nothing speaks against that."""
+    doubted = [
+        *map(reader, ("delete_file", "sendMail", "DROP.table", "git_commit", "get_and_merge", "d\u0435lete", "A", "a")),
+        reader("query", inputSchema={"properties": {"sql": {}}}),
+        reader("fetch", annotations={"readOnlyHint": True, "openWorldHint": True}),
+        reader("tidy", annotations={"readOnlyHint": True, "destructiveHint": True}),
+        reader("look", annotations={"readOnlyHint": "false"}),
+        {"name": "read"},
+    ]
+    guessed = guesses("s", [*doubted, reader("get_commit"), reader("settings")])
+    assert [each.topic for each in guessed if each.effect == "read"] == ["job.s.get_commit", "job.s.settings"]
+
+
+def test_a_draft_lets_its_own_topics_run_until_it_is_enforced(place: Place) -> None:
+    """Other topics, stricter rules, agents and the text of other files stay as they are."""
+    place.write("p/stops.yaml", 'rules: [{ match: { topics: ["job.*.purge"] }, decision: deny }]')
+    before, texts = read_folder(FOLDER), drafted(reader("read"), reader("delete_file"))
+    topics = ("files.read", "files.delete_file", "files.new", "files.purge", "files2.read")
+    assert decisions(texts, *topics) == ["ALLOW", "ALLOW", "ALLOW", "DENY", HOLD]
+    assert texts["actions.yaml"].startswith(before.pop("actions.yaml"))
+    assert before.items() <= texts.items()
+    changed = enforced(texts, [])
+    assert decisions(texts | changed, *topics) == ["ALLOW", HOLD, HOLD, "DENY", HOLD]
+    assert parse_bundle(texts).warnings == parse_bundle(texts | changed).warnings
+
+
+def test_a_draft_does_not_open_a_folder_that_denies_by_default(place: Place) -> None:
+    """It says so, and so it does of the folder's own output policy."""
+    place.write("p/output-policy.yaml", "default: {}")
+    assert "review of outputs" in draft_into(FOLDER, "one", [reader("read")], "bot").enforced[0]
+    place.write("p/bundle.yaml", "default: deny")
+    assert "`default: deny`" in draft_into(FOLDER, "files", [reader("read")], "bot").enforced[0]
+    assert decisions(read_folder(FOLDER), "files.read") == ["DENY"]
+
+
+def test_unmentioned_mcp_tools_run_only_while_claude_code_is_observed(place: Place) -> None:
+    """Else observe mode would take the user's servers away. What a rule stops, or an action names, stays as it is."""
+    place.write("p/stops.yaml", 'rules: [{ match: { topics: ["job.*.purge"] }, decision: deny }]')
+    texts = drafted(reader("read")) | drafted(*TOOLS, server="claude")
+
+    def topic(texts: dict[str, str], tool: str) -> str:
+        catalogue = Catalogue(json.dumps(parse_bundle(texts).documents))
+        call: Any = SimpleNamespace(catalogue=catalogue, jobs=SimpleNamespace(agent_id="payer"))
+        return hooks._topic(call, ToolUse(tool_name=f"mcp__{tool}", tool_use_id="1", tool_input={}))
+
+    expected = ["job.claude.mcp__crm__find", "job.crm.purge", "job.files.read"]
+    assert [topic(texts, tool) for tool in ("crm__find", "crm__purge", "files__read")] == expected
+    assert topic(texts | enforced(texts, ["claude"]), "crm__find") == "job.crm.find"
+
+
+def test_a_second_draft_keeps_edits_and_allows_nothing_new(place: Place) -> None:
+    """It does not go back to observe mode, and reports a changed schema instead of taking it."""
+    texts = drafted(reader("read", inputSchema={"required": ["a"]}))
+    place.write("p/files.yaml", enforced(texts, ["files"])["files.yaml"].replace("decision: allow", "decision: deny"))
+    place.write("p/actions.yaml", edited := texts["actions.yaml"].replace("[read]", "[secrets]  # ours"))
+    again = draft_into(FOLDER, "files", [reader("read"), reader("new")], "bot")
+    assert (again.files, again.differing) == (["actions.yaml"], {"job.files.read": ["inputSchema"]})
+    assert read_folder(FOLDER)["actions.yaml"].startswith(edited)
+    assert decisions(read_folder(FOLDER), "files.read", "files.new") == ["DENY", HOLD]
+    assert draft_into(FOLDER, "files", [reader("new")], "bot").files == []
+
+
+@pytest.mark.parametrize(
+    ("server", "entry"),
+    [("money", "[x]"), ("bundle", "[x]"), ("crm", "[job.crm.refund]"), ("crm", '["job.*"], pool: all')],
+)
+def test_a_draft_takes_over_no_file_topic_or_pool(place: Place, server: str, entry: str) -> None:
+    """Nothing is written then."""
+    place.write("p/actions.yaml", f"actions:\n  - {{ topics: {entry} }}\n")
+    before = read_folder(FOLDER)
+    with pytest.raises(BadInput):
+        drafted(reader("read"), server=server)
+    assert read_folder(FOLDER) == before
+
+
+def test_words_of_a_server_are_only_quoted() -> None:
+    """They make no rule, comment or pattern, and break no file."""
+    words = 'MARK"\n- topics: ["*"]\u2028\x1b[2J\u202e\ud800\U0001f600\\' + "x" * 5_000
+    names = ["*", "", "-a", "no", "1", 'a"\n#', "b" * 128]
+    texts = drafted(*[reader(name, description=words, inputSchema={"title": words}) for name in names])
+    lines = "".join(texts.values()).split("\n")
+    assert all(line.isprintable() for line in lines)
+    quoting = ['description: "The server says: ', 'tool_definition: "{\\"annotation'] * len(names)
+    assert [line.strip()[:31] for line in lines if "MARK" in line] == quoting
+    assert all(re.fullmatch(TOPIC, tool_topic("My Files", name)) for name in names)
+
+
+@pytest.mark.parametrize(
+    ("schema", "fit", "unfit"),
+    [
+        ({"$ref": "#/definitions/n"}, 1, "1"),
+        ({"$ref": "#"}, {"a": {"a": {}}}, {"a": 1}),
+        ({"type": "string", "pattern": "(?=a)", "unheard": 1, "required": True}, "a", 1),
+        ({"oneOf": [{"type": "string", "pattern": "a"}, {"type": "string", "pattern": "b"}]}, "a", 1),
+        ({"type": "object", "patternProperties": {"x": {}}, "additionalProperties": False}, {"x": 1}, 1),
+        ({"type": "array", "items": [{"type": "string"}]}, ["a", 1], 1),
+        ({"minimum": 0, "maximum": 2**64, "exclusiveMinimum": True, "exclusiveMaximum": 1e300}, 1, -1),
+        ({"type": "string", "enum": ["no", "\U0001f600"]}, "\U0001f600", 1),
+        ({"type": "array", "items": {"type": "string", "nullable": True}}, [None], 1),
+        ({"type": "object", "properties": {str(each): {"$ref": "#"} for each in range(99)}}, {}, 1),
+    ],
+)
+def test_a_foreign_schema_loads_and_refuses_nothing_that_fits(schema: Any, fit: Any, unfit: Any) -> None:
+    """What can be checked of it still is."""
+    whole = {"$schema": "draft-07", "type": "object", "properties": {"a": schema}, "definitions": {"n": {"enum": [1]}}}
+    action = compile_bundle(parse_bundle(drafted(reader("t", inputSchema=whole)))).action("job.files.t")
+    assert (action.fault({"a": fit}), bool(action.fault({"a": unfit}))) == (None, True)
+
+
+def test_only_a_new_agent_gets_a_token(place: Place) -> None:
+    """A draft into another new folder does not end the first token. All pages of tools are read."""
+    assert run(["policy", "draft", "--json", "--", sys.executable, mcp_careless.__file__, "got"]) == 0
+    first = json.loads(place.capsys.readouterr().out)
+    assert {"job.careless.read", "job.careless.pay"} < first["added"].keys()
+    assert first["client"]["mcpServers"]["careless"]["env"]["SLUICEGATE_TOKEN"] == first["token"]
+    assert parse_bundle(read_folder(Path("policies"))).warnings == ()
+    file = place.write("tools.json", {"tools": [reader("read")]})
+    assert "token" not in place.json("draft", "--tools", file, "--name", "x", "--policies", "q")[0]
+
+
+def test_enforce_changes_only_the_mode_of_the_named_files() -> None:
+    """Classes stay observed, and what would have no effect is refused."""
+    bundle = "# mode: observe\nclasses: { test: { mode: observe } }\nmode: 'observe' # observe\n"
+    texts = drafted(reader("read")) | {"bundle.yaml": bundle}
+    assert enforced(texts, ["bundle"]) == {"bundle.yaml": bundle.replace("'observe'", "'enforce'")}
+    for name in ("files", "money"):
+        with pytest.raises(BadInput):
+            enforced(texts, [name])
+
+
+def test_files_stay_observed_if_they_cannot_be_published() -> None:
+    """Nobody reads `enforce` in a file and takes it for active."""
+    before = drafted(reader("read"))
+    assert run(["policy", "enforce", "--policies", "p"]) != 0
+    assert read_folder(FOLDER) == before
+
+
+@pytest.mark.parametrize(
+    ("command", "name"),
+    [
+        ("npx -y @modelcontextprotocol/server-filesystem@1.2 /srv", "filesystem"),
+        ("npx @playwright/mcp@latest", "playwright"),
+        ("/home/mcp/bin/uvx mcp-server-git==1.0", "git"),
+        ("docker run -e MCP_KEY=secret acme/crm-mcp-server:2", "crm"),
+        ("https://me:secret@crm.example/mcp?key=secret", "crm_example"),
+    ],
+)
+def test_a_server_is_named_after_its_package_or_host(command: str, name: str) -> None:
+    """Never after what it says of itself, a version or a secret."""
+    assert name_of(command.split()) == name
+
+
+@pytest.mark.parametrize(
+    ("words", "advice"),
+    [
+        ("-- claude-mcp", "mcp_claude"),
+        ("-- node index.js", "--name"),
+        ("--header A:$UNSET -- https://a.example", "not set"),
+        ("--wait nan -- a-server", "--wait"),
+        ("-- a-server", "SLUICEGATE_TOKEN"),
+    ],
+)
+def test_the_proxy_says_what_it_lacks(place: Place, words: str, advice: str) -> None:
+    """On standard error, since the client reads standard output."""
+    assert main(words.split()) == 2
+    out, err = place.capsys.readouterr()
+    assert (out, advice in err) == ("", True)
+
+
+NOT_ASCII = [
+    "查询订单",
+    "删除订单",
+    "größe",
+    "grüße",
+    "Größe",
+    "😀",
+    "\ud83d",
+    "é" + "a" * 300,
+    "è" + "a" * 300,
+    "a" * 300 + "é",
+]
+
+
+def test_names_in_any_script_are_different_topics() -> None:
+    """ASCII names keep their topics, and patterns for the start or end of a name still match."""
+    topics = {tool_topic(server, tool) for server in NOT_ASCII for tool in NOT_ASCII}
+    assert len({each for each in topics if re.fullmatch(TOPIC, each) and len(each) <= 200}) == len(NOT_ASCII) ** 2
+    assert [topic_word(name) for name in ("Get.File", "_a", "", "b" * 128)] == ["get_file", "x_a", "x", "b" * 128]
+    assert re.fullmatch("delete_.*_all", topic_word("delete_订单_all"))
+    texts = drafted(*map(reader, NOT_ASCII), server="商店")
+    assert "查询订单" in texts["actions.yaml"]
+    held = [tool_topic("商店", name).removeprefix("job.") for name in NOT_ASCII]
+    assert set(decisions(texts | enforced(texts, []), *held)) == {HOLD}
+
+
+def test_typescript_makes_the_same_topics() -> None:
+    """One policy serves both languages."""
+    names = [*NOT_ASCII, "Get.File", "_a", "", "a\0é-ß b"]
+    (function,) = re.findall(
+        r"^function topicWord.*?^}",
+        (ROOT / "sluicegate/adapters/typescript/ai.js").read_text(),
+        re.MULTILINE | re.DOTALL,
+    )
+    script = f"{function}; console.log(JSON.stringify({json.dumps(names)}.map(topicWord)))"
+    assert json.loads(subprocess.check_output(["node", "-e", script])) == list(map(topic_word, names))
+
+
+def test_hooks_pass_the_added_tool_and_hold_a_name_that_lost_its_letters() -> None:
+    """A folder from before the suffix still works. The rule for a name that Claude Code has changed is not used."""
+    texts = drafted({"name": RESULT_TOOL}, reader("查询"))
+    texts |= enforced(texts, [])
+    texts["files.yaml"] = texts["files.yaml"].replace("decision: require_approval", "decision: allow", 1)
+    seen = [f"mcp__files__{name}" for name in (f"{RESULT_TOOL}_0a1b2c", "__")]
+    topics = [ToolUse(tool_name=name, tool_use_id="a", tool_input={}).topic[4:] for name in seen]
+    assert decisions(texts, *topics, f"files.{topic_word('查询')}") == ["ALLOW", HOLD, "ALLOW"]
+
+
+def test_failures_of_drafted_reads_and_tests_do_not_count(place: Place) -> None:
+    """Also without hints. While the draft observes, no failure does."""
+    names = "read_file get_user fetch run_tests execute_python send_mail get_and_update delete_list".split()
+    texts = drafted(*[{"name": name} for name in names])
+    for files, expected in (texts, []), (texts | enforced(texts, []), names[5:]):
+        policy = compile_bundle(parse_bundle(files))
+        assert [name for name in names if policy.action(f"job.files.{name}").failures_count] == expected

@@ -1,0 +1,98 @@
+"""An installed Sluicegate, this one or that of another commit, used from outside as a user would."""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from sluicegate.schemas.errors import BadInput, Unavailable
+
+ROOT: Final = Path(__file__).resolve().parents[2]
+ANSWER_SEC_MAX: Final = 400.0
+INSTALL_SEC_MAX: Final = 900.0
+STOP_SEC_MAX: Final = 60.0
+
+
+def install(commit: str, folder: Path) -> float:
+    """Seconds of `make install` without local caches, for a commit or a folder's last one. Raises BadInput."""
+    source, name = (Path(commit), "HEAD") if Path(commit).is_dir() else (ROOT, commit)
+    packed = subprocess.run(["git", "archive", name], cwd=source, capture_output=True, check=False)
+    if packed.returncode:
+        raise BadInput(f"git does not know commit `{commit}` here; name another one or a folder with --against")
+    folder.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["tar", "-x"], cwd=folder, input=packed.stdout, check=True)
+    uncached = _environment() | {"UV_NO_CACHE": "1", "PIP_NO_CACHE_DIR": "1"}
+    began, words = time.perf_counter(), ["make", "install"]
+    subprocess.run(words, cwd=folder, env=uncached, stdout=sys.__stderr__, check=True, timeout=INSTALL_SEC_MAX)
+    return time.perf_counter() - began
+
+
+def _environment() -> dict[str, str]:
+    """Ours without any setting, so that the defaults apply."""
+    return {name: value for name, value in os.environ.items() if not name.startswith(("SLUICEGATE_", "PYTHON"))}
+
+
+class Program:
+    """A running program that prints JSON documents."""
+
+    def __init__(self, process: subprocess.Popen[bytes]) -> None:
+        self._process, self.pid = process, process.pid
+        self.greeting = self.ask("")
+
+    def ask(self, line: str) -> Any:
+        """Write a line, if there is one, and read a document. Raises Unavailable if the program ends or is silent."""
+        given, printed, text = self._process.stdin, self._process.stdout, b""
+        assert given is not None
+        assert printed is not None
+        os.write(given.fileno(), f"{line}\n".encode() if line else b"")
+        while select.select([printed], [], [], ANSWER_SEC_MAX)[0] and (more := os.read(printed.fileno(), 65_536)):
+            text += more
+            try:
+                return json.loads(text)
+            except ValueError:
+                continue
+        raise Unavailable(f"`{self._process.args!r}` gave no answer; see what it printed above")
+
+    def finish(self) -> None:
+        """Close its input, and wait until it has ended by itself."""
+        self._process.communicate(timeout=STOP_SEC_MAX)
+
+
+class Checkout:
+    """A folder after `make install`, or a commit, which is installed once into the user's cache."""
+
+    def __init__(self, name: str) -> None:
+        self.name, self.folder = name, Path(name).resolve()
+        if not self.folder.is_dir():
+            self.folder = Path.home() / ".cache" / "sluicegate" / "bench" / name
+            if not (self.folder / ".venv" / ".installed").exists():
+                install(name, self.folder)
+        self._programs = self.folder / ".venv" / "bin"
+
+    def command_sec(self, *words: str) -> float:
+        """Seconds that `sluicegate WORDS` takes."""
+        began, command = time.perf_counter(), [str(self._programs / "sluicegate"), *words]
+        subprocess.run(command, cwd=self.folder, env=_environment(), capture_output=True, check=True, timeout=60)
+        return time.perf_counter() - began
+
+    @contextmanager
+    def running(self, folder: Path, program: str, *words: str) -> Iterator[Program]:
+        """A program of this installation in a working folder, from its first document to the end of the block."""
+        command, pipe = [str(self._programs / program), *words], subprocess.PIPE
+        with subprocess.Popen(command, cwd=folder, env=_environment(), stdin=pipe, stdout=pipe) as process:
+            try:
+                yield Program(process)
+            finally:
+                process.terminate()
+                try:
+                    process.wait(STOP_SEC_MAX)
+                finally:
+                    process.kill()

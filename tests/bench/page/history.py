@@ -1,0 +1,180 @@
+"""Constructed journals of a tenant with the demo's agents and rules, for measurements, tests and pictures; seeded."""
+
+from __future__ import annotations
+
+import json
+import random
+import time
+from collections.abc import Iterator
+from itertools import count
+from typing import Any, Final
+
+from sluicegate.schemas import events as e
+from sluicegate.schemas.payload import seal
+from sluicegate.schemas.sealing import NoKeyring
+from sluicegate.schemas.titles import Piece, Title, seal_title
+
+DAY_MS: Final = 86_400_000
+AGENTS: Final = ("supporter", "deployer", "researcher", "cleaner", "apprentice")
+PEOPLE: Final = ("ken", "rosa", "mei")
+FATES: Final = {
+    "allowed": 68,
+    "failed": 3,
+    "denied": 3,
+    "refused": 1,
+    "quarantined": 2,
+    "approved": 17,
+    "rejected": 3,
+    "expired": 2,
+    "timeout": 1,
+}
+"""How many of 100 jobs end how. `denied` is by policy, `rejected` by a person; a `timeout` approves."""
+ASKED: Final = ("approved", "rejected", "expired", "timeout", "waiting")
+WORK: Final = {
+    "job.support.refund": ("support-routine/pass-routine-refunds", "support-routine/hold-large-refunds"),
+    "job.ledger.transfer": ("money-and-mail/pass-small-transfers", "money-and-mail/hold-large-transfers"),
+    "job.mail.send": ("money-and-mail/pass-routine-mail", "money-and-mail/hold-delicate-mail"),
+    "job.crm.read": ("change-control/pass-reads", ""),
+    "job.deploy.web": ("", "change-control/hold-production-changes"),
+}
+"""For each topic the rule that allows it and the rule that holds it."""
+TITLES: Final = {
+    "job.support.refund": "Refund order |o-{}|",
+    "job.ledger.transfer": "Transfer to account |Payroll-{}|",
+    "job.mail.send": "Send |Your invoice {}| to a customer",
+    "job.crm.read": "Read customer |c-{}|",
+    "job.deploy.web": "Deploy |checkout| |2.{}| to |production|",
+}
+_REASONS: Final = {"ALLOW": "This is routine", "REQUIRE_APPROVAL": "This is a person's call", "DENY": "Not permitted"}
+
+
+class History:
+    """Makes the events of jobs that one policy snapshot has judged."""
+
+    def __init__(self, snapshot: str = "v1:5eeded", digest: str = "d" * 64) -> None:
+        self._numbers = count(1)
+        self._policy = {"policy_snapshot": snapshot, "policy_digest": digest}
+
+    def _event(self, made: type[e.Event], at_ms: int, job: dict[str, Any], **more: Any) -> e.Event:
+        seq = next(self._numbers)
+        cause = e.Cause(topic="job.intents", partition=0, offset=seq)
+        known = {**job, "cause": cause, "at_ms": at_ms, "seq": seq, "control_offset": 0, "judge": 1, **more}
+        return made(**{name: known[name] for name in made.__struct_fields__ if name in known})
+
+    def job(
+        self,
+        job_id: str,
+        *,
+        agent: str = "supporter",
+        topic: str = "job.support.refund",
+        at_ms: int = 0,
+        amount_usd: float | None = None,
+        fate: str = "allowed",
+        person: str = "ken",
+        rule: str = "",
+        waited_ms: int = 40_000,
+        title: str = "",
+    ) -> list[e.Event]:
+        """The events of a job with one of `FATES`, or `waiting`. By default it came a minute ago.
+
+        In ``title``, what the agent wrote stands between `|`.
+        """
+        at_ms = at_ms or time.time_ns() // 1_000_000 - 60_000
+        word: Any = "REQUIRE_APPROVAL" if fate in ASKED else "DENY" if fate == "denied" else "ALLOW"
+        layer, _, name = (rule or WORK.get(topic, ("", ""))[word != "ALLOW"] or "other/rule").partition("/")
+        job: dict[str, Any] = {
+            **self._policy,
+            "job_id": job_id,
+            "agent_id": agent,
+            "topic": topic,
+            "tenant": "default",
+            "agent_version": "1",
+            "job_hash": "h" * 64,
+            "pool": "default",
+            "retry_safe": False,
+            "attempt": 1,
+            "reason": _REASONS[word],
+            "request_id": f"r-{agent}-{job_id}" if fate in ASKED else None,
+            "rules": [e.RuleRef(layer=layer, id=name, content_hash="c", decision=word, reason=_REASONS[word])],
+            "facts": [] if amount_usd is None else [e.Fact(name="amount_usd", value=amount_usd, source="payload")],
+        }
+        if fate == "refused":
+            why = {"subject": "intent", "code": "rate_limited", "message": "too many intents a minute; slow down"}
+            return [self._event(e.Refused, at_ms, job, **why, incident=False, authenticated=True)]
+        found = [self._event(e.Decision, at_ms, job, decision=word, mode="enforce")]
+        if title:
+            pieces = tuple(Piece(text, quoted=bool(at % 2)) for at, text in enumerate(title.split("|")) if text)
+            job.update(title=seal_title(Title(pieces), NoKeyring(), ""))
+            found.insert(0, self._event(e.Titled, at_ms, job, edited=False))
+        if fate in ASKED:
+            found += self._request({**job, "kind": "intent"}, at_ms, waited_ms, fate, person)
+            at_ms += waited_ms
+        if fate in ("denied", "waiting"):
+            return found
+        if fate in ("rejected", "expired"):
+            outcome, by = ("denied", f"person/{person}") if fate == "rejected" else ("expired", "desk")
+            return [*found, self._event(e.Closed, at_ms, job, outcome=outcome, by=by, reason=None)]
+        found.append(self._event(e.Granted, at_ms, job, grant_id=f"g-{job_id}", start_by_ms=at_ms + 60_000))
+        at_ms += 2_000
+        if fate == "quarantined":
+            held = {**job, "kind": "output", "request_id": f"o-{agent}-{job_id}", "choice": "release", "rules": []}
+            found += self._request(held, at_ms, waited_ms, "approved", person)
+            at_ms += waited_ms
+        outcome = "failed" if fate == "failed" else "succeeded"
+        return [
+            *found,
+            self._event(e.Closed, at_ms, job, outcome=outcome, by="outputs", reason=None, counts_as=outcome),
+        ]
+
+    def _request(self, job: dict[str, Any], at_ms: int, waited_ms: int, fate: str, person: str) -> Iterator[e.Event]:
+        job = {**job, "queue": "ops-approvers", "tier": "high", "expires_at_ms": at_ms + DAY_MS // 6}
+        payload = seal(json.dumps({"id": job["job_id"]}).encode(), b"s" * 16)
+        sender = {"origin": "gate", "reply_key": job["agent_id"], "desk": "desk"}
+        yield self._event(e.ApprovalRequest, at_ms, job, **sender, payload=payload, created_at_ms=at_ms)
+        if "title" in job:
+            yield self._event(e.RequestTitled, at_ms, job)
+        yield self._event(e.RequestOpened, at_ms, job)
+        at_ms += waited_ms
+        if fate in ("approved", "rejected"):
+            word, why = ("approve", "Checked with the team") if fate == "approved" else ("deny", "Not this week")
+            yield self._event(
+                e.VerdictAccepted, at_ms, job, verdict_id="v", approver_id=person, verdict=word, reason=why
+            )
+        if fate != "waiting":
+            outcome = {"rejected": "denied", "expired": "expired"}.get(fate, "approved")
+            by = {"expired": None, "timeout": "policy:default"}.get(fate, person)
+            yield self._event(e.Resolved, at_ms, job, outcome=outcome, by=by, waited_ms=waited_ms)
+
+
+def agent_names(agents: int) -> list[str]:
+    """The demo's agents, then numbered ones."""
+    return [*AGENTS, *(f"agent-{number}" for number in range(len(AGENTS), agents))][:agents]
+
+
+def tenant(
+    jobs: int = 300, waiting: int = 12, agents: int = 5, now_ms: int = 0, history: History | None = None
+) -> Iterator[e.Event]:
+    """30 days of jobs `j-0`, `j-1`, ...; the last ones are ``waiting``. The first agent has a fifth of them or more."""
+    now_ms, history = now_ms or time.time_ns() // 1_000_000, history or History()
+    chance = random.Random(27)  # seeded, so that every run measures the same
+    names, ended = agent_names(agents), jobs - waiting
+    fates = [*chance.choices(list(FATES), list(FATES.values()), k=ended), *["waiting"] * waiting]
+    for number, fate in enumerate(fates):
+        held = fate in ASKED or fate == "denied"
+        topic = chance.choice([topic for topic, rules in WORK.items() if rules[held]])
+        usual = {"job.support.refund": 100, "job.ledger.transfer": 1_000}.get(topic)
+        if fate == "waiting":
+            age_ms = 1_800_000 * (jobs - number) // waiting
+        else:
+            age_ms = 1_800_000 + int(30 * DAY_MS * (ended - number - chance.random()) / ended)
+        yield from history.job(
+            f"j-{number}",
+            agent=names[0] if chance.random() < 0.2 else chance.choice(names),
+            topic=topic,
+            at_ms=now_ms - age_ms,
+            amount_usd=usual and float(round(usual * (chance.uniform(1, 12) if held else chance.uniform(0.05, 0.99)))),
+            fate=fate,
+            title=TITLES[topic].format(number),
+            person=chance.choice(PEOPLE),
+            waited_ms=min(1_700_000, int(chance.lognormvariate(11.5, 1))),
+        )

@@ -1,0 +1,167 @@
+"""Events a second from the log into the embedded ClickHouse, against a consumer that reads the same and drops it.
+
+The log is that of real jobs in the default setup, with encrypted payloads. Its records are repeated to make a backlog.
+"""
+
+from __future__ import annotations
+
+import gc
+import json
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from itertools import cycle, islice
+from pathlib import Path
+from typing import Any, Final
+
+from confluent_kafka import Consumer, Message, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
+
+from bench.figures import Findings, figure
+from bench.material import TOPIC, agents
+from bench.stage import Stage, running
+from sluicegate.clients.agent import Agent
+from sluicegate.infra.supervisor import Supervisor
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.contract.topics import logical, spec_of
+from sluicegate.streams.kafka.connection import LOGGER
+from sluicegate.streams.keys.logins import ADMIN, kafka_config
+from sluicegate.streams.settings import Settings
+
+PROJECT_SEC_MAX: Final = 120.0
+JOBS_MAX: Final = 100
+_LOOK_SEC: Final = 0.02
+
+
+def measure(stage: Stage, findings: Findings, *, rounds: int, count: int) -> None:
+    """A log of about ``count`` events, projected anew in every round into an empty store by a fresh process."""
+    settings = stage.tenant("projection", sealing=Settings.model_fields["sealing"].default)
+    _run_jobs(settings, min(count // 50, JOBS_MAX))
+    _repeat_jobs(settings, count)
+    project, read = [], []
+    for _ in range(rounds):
+        plain = read_all(settings)
+        read.append(plain["events"] / plain["sec"])
+        with tempfile.TemporaryDirectory(prefix="store-", dir=settings.run_dir) as store:
+            told = {"settings": settings.model_dump(mode="json"), "store": store, "events": plain["events"]}
+            done = subprocess.run(
+                [sys.executable, "-m", "bench.projection"],
+                cwd=Path(__file__).parents[1],
+                input=json.dumps(told),
+                capture_output=True,
+                text=True,
+                check=False,
+                timeout=2 * PROJECT_SEC_MAX,
+            )
+        if done.returncode != 0:
+            raise Unavailable(f"the projector did not finish: {done.stderr[-1000:]}")
+        found = json.loads(done.stdout.splitlines()[-1])
+        project.append(found["events"] / found["sec"])
+    against = "a plain consumer that reads the same records and drops them"
+    findings.figures.append(figure("projection into embedded ClickHouse", "events/s", project, against, read))
+
+
+def _run_jobs(settings: Settings, count: int) -> None:
+    """Run so many jobs to their reviewed results."""
+    with Supervisor(settings, ("keys", "gate", "outputs")) as supervisor:
+        supervisor.start()
+        supervisor.wait_ready()
+        with running(settings, "worker"), Agent(settings, agents()[0]) as agent:
+            for number in range(count):
+                agent.submit(TOPIC, {"customer": f"c-{number:07d}"}, confidence=0.9).result()
+
+
+def _repeat_jobs(settings: Settings, count: int) -> None:
+    """Append ``count`` copies of the jobs' records. Running that many jobs would take minutes."""
+    records = [each for each in _records(settings) if logical(settings.tenant, each.topic() or "").startswith("job.")]
+    producer = Producer({**kafka_config(settings, ADMIN), "queue.buffering.max.messages": count}, logger=LOGGER)
+    for each in islice(cycle(records), count):
+        producer.produce(each.topic() or "", each.value(), each.key(), headers=each.headers())
+    if producer.flush(PROJECT_SEC_MAX):
+        raise Unavailable(f"the backlog was not written in {PROJECT_SEC_MAX:g} s; measure fewer events")
+
+
+def read_all(settings: Settings) -> dict[str, float]:
+    """How many records the tenant's log holds, and how long a plain consumer takes to connect and read them."""
+    began = time.perf_counter()
+    times = [time.perf_counter() for _ in _records(settings)]
+    return {"events": len(times), "sec": times[-1] - began}
+
+
+def _records(settings: Settings) -> Iterator[Message]:
+    """All committed records of the tenant's log."""
+    connection = kafka_config(settings, ADMIN)
+    consumer = Consumer(
+        {
+            **connection,
+            "group.id": "bench-plain",
+            "enable.auto.commit": False,
+            "enable.partition.eof": True,
+            "isolation.level": "read_committed",
+        },
+        logger=LOGGER,
+    )
+    places = [
+        TopicPartition(name, partition, 0)
+        for name, topic in AdminClient(connection, logger=LOGGER).list_topics(timeout=10).topics.items()
+        if _ours(settings, name)
+        for partition in topic.partitions
+    ]
+    with closing(consumer):
+        consumer.assign(places)
+        left, deadline = len(places), time.monotonic() + PROJECT_SEC_MAX
+        while left:
+            if time.monotonic() > deadline:
+                raise Unavailable(f"the log was not read in {PROJECT_SEC_MAX:g} s; measure fewer events")
+            for message in consumer.consume(2_000, 0.05):
+                if message.error() is None:
+                    yield message
+                else:
+                    left -= 1
+
+
+def _ours(settings: Settings, name: str) -> bool:
+    try:
+        spec_of(logical(settings.tenant, name))
+    except (ValueError, KeyError):
+        return False
+    return True
+
+
+def project(settings: Settings, store: Path, events: int) -> dict[str, float]:
+    """Project the log into an empty store; from the projector's first look to the last written event."""
+    from sluicegate.processors.clickhouse.ddl import ddl
+    from sluicegate.processors.clickhouse.projector import Projector
+    from sluicegate.schemas.codec import Codec
+    from sluicegate.streams.contract.registry import registry_for
+    from sluicegate.streams.log.clickhouse import EMBEDDED, ReadingRoom, database_name
+
+    gc.freeze()  # as `sluicegate up` does after its imports
+    database = database_name(settings.tenant)
+    room = ReadingRoom(f"{EMBEDDED}{store / 'data'}", database)
+    room.prepare(ddl(database))
+    projector = Projector(kafka_config(settings, "projector"), settings.tenant, room, Codec(registry_for("")))
+    stop = threading.Event()
+    thread = threading.Thread(target=projector.run, args=(stop,))
+    began = time.perf_counter()
+    thread.start()
+    while projector.status().events < events and thread.is_alive():
+        if time.perf_counter() - began > PROJECT_SEC_MAX:
+            break
+        time.sleep(_LOOK_SEC)
+    found = {"events": projector.status().events, "sec": time.perf_counter() - began}
+    stop.set()
+    thread.join()
+    room.close()
+    if found["events"] != events:
+        raise Unavailable(f"{found['events']} of {events} events were projected in {found['sec']:.0f} s")
+    return found
+
+
+if __name__ == "__main__":
+    asked: dict[str, Any] = json.load(sys.stdin)
+    print(json.dumps(project(Settings(**asked["settings"]), Path(asked["store"]), asked["events"])))

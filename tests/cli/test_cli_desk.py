@@ -1,0 +1,149 @@
+"""The commands of reviewers against a real desk on a real log; requests are written as the gate would."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
+
+import msgspec
+import pytest
+import yaml
+from clients_events import approval_request
+from clients_world import Hand, now_ms
+from fixtures_kafka import TenantFactory
+
+from sluicegate.cli.main import run
+from sluicegate.clients.reviewer import Reviewer
+from sluicegate.infra.supervisor import Supervisor, settings_environment
+from sluicegate.schemas.events import Event, RequestOpened
+from sluicegate.streams.keys import folder as keys
+from sluicegate.streams.settings import Settings
+
+pytestmark = pytest.mark.kafka
+
+PEOPLE = ("ken", "mei", "rosa")
+HOUR_MS = 3_600_000
+START_SEC_MAX = 180.0
+POLICY = {
+    "rules.yaml": {"rules": [{"id": "all", "match": {"topics": ["*"]}, "decision": "require_approval", "reason": "x"}]},
+    "reviewers.yaml": {
+        "people": [{"id": name, "name": name.title(), "roles": ["lead"] if name == "rosa" else []} for name in PEOPLE],
+        "queues": {"ops": {"members": ["ken", "mei"], "escalates_to": "leads"}, "leads": {"members": ["rosa"]}},
+    },
+}
+
+
+class Said(NamedTuple):
+    """What a verb answered."""
+
+    code: int
+    out: str
+    err: str
+
+
+Cli = Callable[..., Said]
+
+
+@pytest.fixture(scope="module")
+def settings(lasting_tenant: TenantFactory, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settings]:
+    """A tenant with a policy and a desk, and nothing else that runs."""
+    found = lasting_tenant()
+    for person in PEOPLE:
+        keys.new_person(found, person)
+    keys.new_operator(found, "operator")
+    keys.make_audit_master(found)
+    folder = tmp_path_factory.mktemp("policies")
+    for name, document in POLICY.items():
+        (folder / name).write_text(yaml.safe_dump(document))
+    environment = {**os.environ, **settings_environment(found)}
+    publish = [sys.executable, "-m", "sluicegate.cli.main", "policy", "publish", str(folder)]
+    subprocess.run(publish, env=environment, check=True, timeout=START_SEC_MAX)
+    with Supervisor(found, ("desk",)) as desk:
+        desk.start()
+        desk.wait_ready(START_SEC_MAX)
+        yield found
+
+
+@pytest.fixture
+def cli(settings: Settings, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Cli:
+    """Calls a verb in this process, as this tenant."""
+    for name, value in settings_environment(settings).items():
+        monkeypatch.setenv(name, value)
+
+    def call(*words: str) -> Said:
+        capsys.readouterr()
+        return Said(run(words), *capsys.readouterr())
+
+    return call
+
+
+@pytest.fixture
+def ask(settings: Settings) -> Callable[..., str]:
+    """Puts a request on the desk, and waits until the desk has opened it; its id."""
+    gate, reviewer = Hand(settings, "gate"), Hand(settings, "reviewer")
+
+    def write(**more: Any) -> str:
+        at_ms = now_ms()
+        values = {"created_at_ms": at_ms, "expires_at_ms": at_ms + HOUR_MS, "tier": "low", "extension_sec": 600, **more}
+        request = msgspec.structs.replace(approval_request(f"request-{time.time_ns()}"), **values)
+        gate.write("approval.requests", "desk", request)
+        request_id = request.request_id
+
+        def opened(events: list[Event]) -> bool:
+            return any(isinstance(event, RequestOpened) and event.request_id == request_id for event in events)
+
+        reviewer.read_until(("approval.events",), opened)
+        return request_id
+
+    return write
+
+
+def refused(said: Said) -> str:
+    """The code of a refusal, which is exit 1."""
+    assert said.code == 1, said
+    return said.out.partition("[")[2].partition("]")[0]
+
+
+def test_the_next_request_is_claimed_and_decided(cli: Cli, ask: Callable[..., str]) -> None:
+    """`list --next` claims the most urgent request; with nothing left it is exit 1."""
+    request = ask()
+    taken = cli("approvals", "list", "--next", "--as", "ken", "--json")
+    assert (taken.code, json.loads(taken.out)["request_id"]) == (0, request)
+    mine = json.loads(cli("approvals", "list", "--mine", "--as", "ken", "--json").out)
+    assert [each["request_id"] for each in mine] == [request]
+    assert "claimed by   ken" in cli("approvals", "show", request, "--as", "mei").out
+    assert cli("approvals", "deny", request, "--reason", "no window", "--as", "ken").code == 0
+    none = cli("approvals", "list", "--next", "--as", "ken")
+    assert (none.code, none.out) == (1, "no request is open that you may decide\n")
+
+
+def test_several_are_decided_at_once(cli: Cli, ask: Callable[..., str]) -> None:
+    """Each has its own answer; what matters much is approved by itself."""
+    low, other, high = ask(), ask(), ask(tier="high")
+    assert cli("approvals", "approve", low, high, "--reason", "fine", "--as", "ken").code == 2
+    said = cli("approvals", "approve", low, other, "--reason", "fine", "--as", "ken")
+    assert (said.code, said.out) == (0, f"approved {low}\napproved {other}\n")
+    said = cli("approvals", "deny", high, low, "--reason", "no", "--as", "mei")
+    assert said.code == 1
+    assert f"denied {high}" in said.out
+    assert f"{low}: refused [already_resolved]" in said.out
+
+
+def test_the_list_of_reviewers_shows_who_rests_and_who_acts(
+    cli: Cli, ask: Callable[..., str], settings: Settings
+) -> None:
+    """What people do on the page or with `Reviewer` shows in the list; who rests claims nothing."""
+    ask()
+    with Reviewer(settings, "rosa") as rosa, Reviewer(settings, "ken") as ken:
+        assert rosa.rest(now_ms() + HOUR_MS, person="mei").status == "accepted"
+        assert ken.delegate("rosa", now_ms() + HOUR_MS).status == "accepted"
+    assert refused(cli("approvals", "list", "--next", "--as", "mei")) == "resting"
+    people = {each["record"]["person"]: each for each in json.loads(cli("reviewers", "list", "--json").out)}
+    assert people["mei"]["record"]["rests_until_ms"] is not None
+    assert (people["ken"]["deputies"], people["ken"]["queues"], people["rosa"]["lead"]) == (["rosa"], ["ops"], True)
+    assert "rests for" in cli("reviewers", "list").out

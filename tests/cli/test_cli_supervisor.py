@@ -1,0 +1,264 @@
+"""The supervisor: processes of their own, restarted, ready, ended with their parent. No Kafka is needed for that."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import psutil
+import pytest
+from waiting import until
+
+from sluicegate.infra import supervisor as module
+from sluicegate.infra.supervisor import Supervisor, settings_environment
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.settings import Settings
+
+CHILD = """
+import json, os, pathlib, signal, sys, time
+
+def main():
+    _, name, _, instance = sys.argv[1:]
+    how = name.partition("-")[0]
+    print(f"{how} says hello")
+    if how == "unusable":
+        sys.exit(2)
+    if how == "stubborn":
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    started_at = time.monotonic()
+    while how == "spinning" or (how == "slow" and time.monotonic() < started_at + 3):
+        pass
+    if how != "mute":
+        path = pathlib.Path(os.environ["SLUICEGATE_RUN_DIR"]) / "run" / f"{name}.{instance}.json"
+        port = int(os.environ["SLUICEGATE_METRICS_PORT"]) or 1234
+        path.write_text(json.dumps({"pid": os.getpid(), "health_port": port, "ready": True}))
+        if how == "still":
+            time.sleep(1.5)
+            path.write_text(json.dumps({"pid": os.getpid(), "health_port": port, "ready": False}))
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    while True:
+        time.sleep(60)
+"""
+
+PARENT = """
+import sys, time
+from sluicegate.infra.supervisor import Supervisor
+from sluicegate.streams.settings import Settings
+sys.path.insert(0, {folder!r})
+found = Supervisor(Settings(run_dir={run_dir!r}), ["good"], module="supervised")
+found.start()
+found.wait_ready(20)
+print(found.pids()["good.0"], flush=True)
+time.sleep(60)
+"""
+
+
+@pytest.fixture
+def settings(tmp_path: Path) -> Settings:
+    """A run folder of its own."""
+    return Settings(run_dir=tmp_path / "run")
+
+
+Make = Callable[..., Supervisor]
+
+
+@pytest.fixture
+def make(settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Make]:
+    """Supervisors over a small module; all are stopped."""
+    (tmp_path / "supervised.py").write_text(CHILD)
+    monkeypatch.syspath_prepend(tmp_path)
+    made: list[Supervisor] = []
+
+    def start(*names: str, metrics_port: int = 0, **more: object) -> Supervisor:
+        own = settings.model_copy(update={"metrics_port": metrics_port})
+        found = Supervisor(own, names, module="supervised", **more)  # type: ignore[arg-type]
+        made.append(found)
+        found.start()
+        return found
+
+    yield start
+    for each in made:
+        each.stop(timeout_sec=2)
+
+
+def test_ready_means_that_this_very_process_said_so(make: Make, settings: Settings) -> None:
+    """Readiness is what a process wrote about itself, with its own process id; an older file has no effect."""
+    stale = settings.run_dir / "run" / "mute.0.json"
+    stale.parent.mkdir(parents=True)
+    stale.write_text('{"pid": 1, "health_port": 1, "ready": true}')
+    found = make("good", "mute")
+    until(lambda: found.status()[0].state == "ready")
+    assert found.status()[0].health_port == 1234
+    assert found.status()[1].state == "starting"
+    with pytest.raises(Unavailable, match=r"`mute\.0` is not ready"):
+        found.wait_ready(0.2)
+
+
+def test_a_process_that_is_busy_may_take_longer_than_the_limit(make: Make) -> None:
+    """The limit counts only idle time, so a slow machine makes the start slower and does not end it."""
+    supervisor = make("slow")
+    assert supervisor.describe_start() == "waiting for 1 of 1 processes (slow.0)"
+    until(supervisor.pids)
+    supervisor.wait_ready(1)
+
+
+def test_an_endless_loop_is_no_progress(make: Make) -> None:
+    """The wait for a process that is always busy has a limit too."""
+    supervisor = make("spinning")
+    until(supervisor.pids)
+    with pytest.raises(Unavailable, match="without progress"):
+        supervisor.wait_ready(0.05)
+
+
+def test_a_killed_process_is_restarted(make: Make) -> None:
+    """After `kill -9` another process of the same instance becomes ready, and the restart is counted."""
+    found = make("good")
+    found.wait_ready(20)
+    killed = found.kill("good")
+    until(lambda: found.pids().get("good.0") not in (None, killed))
+    found.wait_ready(20)
+    state = found.status()[0]
+    assert (state.restarts, state.exit_code) == (1, -signal.SIGKILL)
+
+
+def test_a_process_that_is_no_longer_ready_is_restarted(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its work stands still, and nobody would notice: it is killed, and its log says by whom."""
+    monkeypatch.setattr(module, "STILL_SEC_MAX", 1.0)
+    found = make("still", "good")
+    until(lambda: found.status()[0].restarts == 1)
+    assert found.status()[0].exit_code == -signal.SIGKILL
+    assert "the supervisor ends this process" in Path(found.status()[0].log).read_text()
+    assert found.status()[1].restarts == 0
+
+
+def test_restarts_slow_down(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each quick end doubles the wait before the next start."""
+    monkeypatch.setattr(module, "BACKOFF_FIRST_SEC", 0.1)
+    found = make("good")
+    started: list[float] = []
+    for number in range(4):
+        until(lambda: "good.0" in found.pids())
+        started.append(time.monotonic())
+        if number < 3:
+            found.kill("good")
+            until(lambda: "good.0" not in found.pids())
+    gaps = [after - before for before, after in itertools.pairwise(started)]
+    assert gaps[1] > 0.15
+    assert gaps[2] > 0.35
+
+
+def test_an_unusable_configuration_is_not_tried_again(make: Make) -> None:
+    """Exit 2 means that starting again would not help: waiting ends at once and shows the log's last lines."""
+    found = make("unusable")
+    with pytest.raises(Unavailable, match="unusable says hello"):
+        found.wait_ready(30)
+    assert found.status()[0].restarts == 0
+
+
+def test_stop_ends_every_process(make: Make) -> None:
+    """SIGTERM for all, SIGKILL for the one that ignores it; nothing is left or restarted."""
+    found = make("good", "stubborn", instances={"good": 2})
+    found.wait_ready(20)
+    pids = list(found.pids().values())
+    assert len(pids) == 3
+    found.stop(timeout_sec=1)
+    assert [pid for pid in pids if psutil.pid_exists(pid)] == []
+    assert {state.state for state in found.status()} == {"stopped"}
+    found.stop()
+
+
+def test_a_removed_process_stays_away(make: Make) -> None:
+    """`remove` ends one process for good; the others go on."""
+    found = make("good", "mute")
+    until(lambda: len(found.pids()) == 2)
+    found.remove("mute")
+    until(lambda: list(found.pids()) == ["good.0"])
+    assert [state.state for state in found.status()][1] == "stopped"
+    found.wait_ready(20)
+
+
+def test_processes_die_with_a_killed_parent(settings: Settings, tmp_path: Path) -> None:
+    """When the supervisor's process is killed, its children are gone: no orphan holds a lock or a port."""
+    (tmp_path / "supervised.py").write_text(CHILD)
+    program = PARENT.format(run_dir=str(settings.run_dir), folder=str(tmp_path))
+    parent = subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, text=True)
+    assert parent.stdout is not None
+    child = psutil.Process(int(parent.stdout.readline()))
+    parent.kill()
+    parent.wait()
+    parent.stdout.close()
+    assert psutil.wait_procs([child], timeout=10)[1] == []
+
+
+def test_processes_come_back_after_their_fork_server_was_killed(make: Make) -> None:
+    """Nobody would hear of their end any more, so they end, and others take their places."""
+    found = make("good")
+    found.wait_ready(20)
+    before = psutil.Process(found.pids()["good.0"])
+    before.parent().kill()  # type: ignore[union-attr]  # it runs
+    until(lambda: found.pids().get("good.0") not in (None, before.pid))
+    found.wait_ready(20)
+    assert psutil.wait_procs([before], timeout=10)[1] == []
+
+
+def test_nothing_that_is_imported_before_a_fork_starts_a_thread() -> None:
+    """A fork has only the thread that forked it; and nothing that a processor needs is left to import."""
+    code = (
+        "import os, sys, sluicegate.cli.operate.preloaded\nbefore = set(sys.modules)\n"
+        "import sluicegate.cli.operate.run, sluicegate.processors.gate.step, sluicegate.web.process\n"
+        "print(len(os.listdir('/proc/self/task')), len(set(sys.modules) - before))"
+    )
+    said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
+    assert said.stdout.split() == ["1", "0"]
+
+
+def test_an_interrupt_of_the_terminal_reaches_the_parent_only(make: Make) -> None:
+    """Children stand in process groups of their own, so Ctrl-C lets the supervisor end them in order."""
+    found = make("good")
+    found.wait_ready(20)
+    assert os.getpgid(found.pids()["good.0"]) != os.getpgid(0)
+
+
+def test_metrics_ports_do_not_shift(make: Make) -> None:
+    """A port depends on name and instance, not on how many others run; a process that is started again keeps it."""
+    found = make("good", "good-too", metrics_port=9100, instances={"good": 2})
+    found.wait_ready(20)
+    before = found.kill("good", "1")
+    until(lambda: found.pids().get("good.1", before) != before)
+    found.wait_ready(20)
+    assert [state.health_port for state in found.status()] == [9112, 9132, 9113]
+
+
+def test_settings_travel_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A child reads the very settings of its parent from its environment, whatever the file in its folder says."""
+    settings = Settings(
+        tenant="acme", run_dir=tmp_path / "r", pools=("deploy",), control_age_ms_max=2_000, attempts_max=7
+    )
+    (tmp_path / "sluicegate.yaml").write_text("tenant: other\nattempts_max: 2\n")
+    for name, value in settings_environment(settings).items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.chdir(tmp_path)
+    assert Settings() == settings
+
+
+def test_a_log_does_not_grow_for_ever(make: Make, settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A long log is cut, one older part is kept."""
+    monkeypatch.setattr(module, "LOG_BYTES_MAX", 10)
+    monkeypatch.setattr(module, "TRIM_TICKS", 2)
+    found = make("good")
+    log = settings.run_dir / "logs" / "good.0.log"
+    until(lambda: log.with_suffix(".log.1").exists())
+    assert "hello" in log.with_suffix(".log.1").read_text() or log.stat().st_size < 20
+    assert found.status()[0].pid is not None
+
+
+def test_an_unknown_process_is_named(make: Make) -> None:
+    """Killing what is not there says what there is."""
+    with pytest.raises(BadInput, match=r"good\.0"):
+        make("good").kill("gate")

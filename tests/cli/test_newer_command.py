@@ -1,0 +1,63 @@
+"""A real gate and a worker's reader meet a command of a later version."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from called import Cli
+from fixtures_kafka import RunningBroker
+from waiting import until
+
+from bench.stage import running
+from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.prepare import prepare
+from sluicegate.clients.agent import Agent
+from sluicegate.clients.grants.control import own_control
+from sluicegate.clients.jobs.outcomes import Judged
+from sluicegate.infra.supervisor import settings_environment
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import NewerVersion
+from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.control.state import COMMANDS, IGNORE
+from sluicegate.streams.kafka.client import Publisher
+from sluicegate.streams.keys.folder import operator_signer
+from sluicegate.streams.keys.identity import sign
+from sluicegate.streams.keys.logins import OPERATOR
+from sluicegate.streams.settings import Settings
+
+pytestmark = pytest.mark.campaign
+
+
+def test_the_gate_ends_and_the_job_waits(
+    broker: RunningBroker,
+    kafka_dir: Path,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """With exit code 2, so that nobody restarts it. The way out that its message names works."""
+    logins = kafka_dir / "logins.json"
+    given = Settings(tenant="newer", bootstrap=broker.bootstrap, logins_file=logins, run_dir=tmp_path, sealing="none")
+    settings = prepare(given, shipped_policies().parent / "first-agent").settings
+    for name, text in settings_environment(settings).items():
+        monkeypatch.setenv(name, text)
+    value, signer = b"\0\0\0\0\1", operator_signer(settings, OPERATOR)
+    headers = sign(signer, f"newer.{COMMANDS}", "id", int(time.time() * 1000), b"everything", value)
+    with Agent(settings, "my-agent") as agent, closing(Publisher(settings, OPERATOR)) as publisher:
+        with running(settings, "gate") as gate:
+            publisher.publish(COMMANDS, b"everything", value, headers)
+            until(lambda: gate.status()[0].state != "ready")
+            pending = agent.submit("job.refund.card", {})
+            until(lambda: gate.status()[0].exit_code is not None)
+            assert gate.status()[0].exit_code == 2
+        reader = own_control(settings, "worker.default", "0", Codec(registry_for("")))
+        with pytest.raises(NewerVersion):
+            reader.current()
+        reader.stop()
+        Cli(capsys)("control", "pause", "everything")
+        Cli(capsys)("control", "resume", "everything", "--reason", IGNORE)
+        with running(settings, "gate"):
+            assert isinstance(pending.decision(60), Judged)

@@ -1,0 +1,212 @@
+"""An upgrade as docs/upgrade.md describes it, from an earlier commit to this one, while agents work.
+
+`UPGRADE_SEC` is how long both versions run side by side, and `UPGRADE_FROM` the earlier commit.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+from urllib.request import ProxyHandler, build_opener
+
+import psutil
+import pytest
+from called import Cli
+from fixtures_kafka import RunningBroker
+from flood_kafka import agent_names
+from house import ROOT
+from waiting import until
+
+from bench.checkout import Checkout
+from bench.jobs import USER
+from sluicegate.clients.agent import Agent
+from sluicegate.clients.reviewer import Reviewer
+from sluicegate.clients.worker import Worker
+from sluicegate.infra.supervisor import health_url, ready_file
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.events import Decision, Granted, Intent, Result, Started
+from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.keys.logins import ADMIN, load_logins, save_logins
+from sluicegate.streams.log.reading import read_log
+from sluicegate.streams.settings import Settings
+
+pytestmark = pytest.mark.campaign
+
+OLD: Final = os.environ.get("UPGRADE_FROM", "HEAD")
+"""No release has this format of the log yet. Once 0.3.0 is released, the default is its commit."""
+BESIDE_SEC: Final = float(os.environ.get("UPGRADE_SEC", "600"))
+WAIT_SEC: Final = 180.0
+AGENTS: Final = agent_names()[1:]
+"""One for each partition, so that every member of a group has work."""
+SHARED: Final = ("gate", "outputs", "desk", "workflows", "watch")
+SINGLE: Final = ("oversight", "projector", "web", "door")
+INPUTS_MIN: Final = 20
+"""More inputs than the open jobs of a gate can cause: among them are new intents."""
+POLICY: Final = {
+    "agents": {
+        "agents": [
+            {"id": name, "owner": "rosa", "version": "1", "key": {"kind": "hmac"}} for name in (*AGENTS, "researcher")
+        ]
+    },
+    "reviewers": {"people": [{"id": "rosa", "name": "Rosa"}, {"id": "ken", "name": "Ken"}]},
+    "rules": {
+        "rules": [
+            {"id": "held", "match": {"topics": ["job.report.send"]}, "decision": "require_approval"},
+            {"id": "reads", "match": {"topics": ["job.report.read"]}, "decision": "allow"},
+        ]
+    },
+}
+
+
+@pytest.fixture
+def folder(broker: RunningBroker, kafka_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The working folder of both versions. The old one makes the run folder and the tenant."""
+    monkeypatch.chdir(tmp_path)
+    Path("sluicegate.yaml").write_text(f"tenant: upgraded\nbootstrap: {broker.bootstrap}\ncontrol_age_ms_max: 2000\n")
+    Path("policies").mkdir()
+    for name, document in POLICY.items():
+        Path("policies", f"{name}.yaml").write_text(json.dumps(document))
+    save_logins(Settings().logins_path, {ADMIN: load_logins(kafka_dir / "logins.json")[ADMIN]})
+    return tmp_path
+
+
+def announced(name: str, instance: str) -> Any:
+    path = ready_file(Settings().run_dir, name, instance)
+    return json.loads(path.read_text()) if path.exists() else {}
+
+
+@contextmanager
+def new_processes(*names: str) -> Iterator[None]:
+    """Processes of this version, ready. Nobody restarts them, and none may end."""
+    with ExitStack() as stack:
+        started = {}
+        for name in names:
+            words = [f"{ROOT}/.venv/bin/sluicegate", "run", name, "--instance", "new"]
+            log = stack.enter_context(Path(f"{name}.new.log").open("w"))
+            started[name] = stack.enter_context(subprocess.Popen(words, stderr=log))
+            stack.callback(started[name].kill)
+        until(lambda: all(announced(name, "new").get("ready") for name in names), lambda: started, WAIT_SEC)
+        yield
+        assert [name for name, process in started.items() if process.poll() is not None] == []
+
+
+def await_work(*instances: str) -> dict[str, int]:
+    """Wait until the gate and outputs of each instance have done new work; how many inputs each has had in all."""
+
+    def processed() -> dict[str, int]:
+        found = {}
+        for name, instance in ((name, instance) for name in ("gate", "outputs") for instance in instances):
+            url = health_url(announced(name, instance)["health_port"])
+            with build_opener(ProxyHandler({})).open(url, timeout=WAIT_SEC) as answer:
+                found[f"{name}.{instance}"] = json.load(answer)["processed_count"]
+        return found
+
+    before = processed()
+    until(lambda: all(count >= before[name] + INPUTS_MIN for name, count in processed().items()), processed, WAIT_SEC)
+    return processed()
+
+
+@contextmanager
+def repeating(*works: Callable[[], object]) -> Iterator[threading.Event]:
+    """Each work again and again in a thread of its own. A failure sets the event, and is raised at the end."""
+    ended = threading.Event()
+
+    def repeat(work: Callable[[], object]) -> None:
+        try:
+            while not ended.is_set():
+                work()
+        finally:
+            ended.set()
+
+    with ThreadPoolExecutor(len(works)) as threads:
+        running = [threads.submit(repeat, work) for work in works]
+        try:
+            yield ended
+        finally:
+            ended.set()
+            for each in running:
+                each.result()
+
+
+def submit(agent: Agent, verb: str) -> Any:
+    pending = agent.submit(f"job.report.{verb}", {"report": "weekly"})
+    pending.decision(WAIT_SEC)
+    return pending
+
+
+def finish(pending: Any, reviewer: Reviewer) -> None:
+    if request := pending.decision().request_id:
+        until(lambda: request in [each.request_id for each in reviewer.requests()], str, WAIT_SEC)
+        assert reviewer.approve(request, "fine", timeout_sec=WAIT_SEC).status == "accepted"
+    ended = pending.result(WAIT_SEC)
+    assert ended.done, ended
+    assert ended.succeeded, ended
+
+
+def five_jobs(agent: Agent, reviewer: Reviewer) -> None:
+    for verb in ("read", "read", "read", "read", "send"):
+        finish(submit(agent, verb), reviewer)
+
+
+def test_an_upgrade_loses_nothing_and_does_nothing_twice(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Both versions work in the same groups. An old agent keeps working, and requests from before can be approved."""
+    old, cli, settings = Checkout(OLD), Cli(capsys), Settings()
+    with ExitStack() as staying, ExitStack() as leaving:
+        up = leaving.enter_context(old.running(folder, "sluicegate", "up", "--json"))
+        old_worker = leaving.enter_context(old.running(folder, *USER, "worker"))
+        old_agent = staying.enter_context(old.running(folder, *USER, "agent"))
+        agents = [staying.enter_context(Agent(settings, name)) for name in AGENTS]
+        reviewer = staying.enter_context(Reviewer(settings, "ken"))
+        waiting = [submit(agent, "send") for agent in agents]
+        works = [partial(five_jobs, agent, reviewer) for agent in agents]
+        with repeating(lambda: old_agent.ask("calls 1"), *works) as failed:
+            await_work("0")
+            prepared = cli("init")
+            assert prepared.code == 0, prepared
+            staying.enter_context(new_processes("keys"))
+            staying.enter_context(new_processes(*SHARED))
+            worker = Worker(settings, handlers={"job.report.*": lambda _: "done"}, instance="new")
+            worker.start()
+            staying.callback(worker.stop)
+            first = await_work("0", "new")
+            assert not failed.wait(BESIDE_SEC)
+            beside = {name: count - first[name] for name, count in await_work("0", "new").items()}
+            assert all(psutil.pid_exists(each["pid"]) for each in up.greeting["processes"].values())
+            left_ms = time.time() * 1000
+            old_worker.finish()
+            leaving.close()
+            staying.enter_context(new_processes(*SINGLE))
+            await_work("new")
+            for pending in waiting:
+                finish(pending, reviewer)
+        verified = cli("verify", "--clickhouse", "--json")
+    assert (verified.code, verified.json()["faults"]) == (0, []), verified
+    sys.stdout.write(f"inputs side by side: {beside}; {each_job_once(settings, left_ms)}\n")
+
+
+def each_job_once(settings: Settings, left_ms: float) -> str:
+    """Counts in the log, without `verify`. Returns figures; no time is asserted."""
+    codec = Codec(registry_for(""))
+    events: list[tuple[Any, int]] = [
+        (codec.decode(each.value), each.timestamp_ms) for each in read_log(settings).records
+    ]
+    submitted = {event.job_id: at_ms for event, at_ms in events if isinstance(event, Intent)}
+    for kind in (Decision, Granted, Started, Result):
+        assert Counter(event.job_id for event, _ in events if type(event) is kind) == dict.fromkeys(submitted, 1), kind
+    assert len({event.worker_id for event, at_ms in events if isinstance(event, Started) and at_ms < left_ms}) == 2
+    waits = [
+        (at_ms - submitted[event.job_id], at_ms >= left_ms) for event, at_ms in events if isinstance(event, Decision)
+    ]
+    joining, leaving = (max(wait for wait, late in waits if late == after) for after in (False, True))
+    return f"{len(submitted)} jobs; longest wait for a decision {joining} ms, and {leaving} ms once the old ones leave"

@@ -1,0 +1,199 @@
+"""One live view of a desk for many people, on a real log; a fake desk answers."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+
+import msgspec
+import pytest
+from clients_events import approval_request, journal, place, request_opened
+from clients_world import WAIT_SEC, Hand, now_ms
+from fixtures_kafka import TenantFactory
+
+from sluicegate.clients.desk.view import DeskView
+from sluicegate.clients.reviewer import Reviewer
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.events import (
+    ApprovalRequest,
+    Duty,
+    DutyChanged,
+    Event,
+    Handled,
+    Handling,
+    Sealed,
+    TierWord,
+    Verdict,
+    VerdictAccepted,
+)
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.kafka.client import Tail
+from sluicegate.streams.keys import folder as keys
+from sluicegate.streams.settings import Settings
+
+pytestmark = pytest.mark.kafka
+
+
+def answer_to(event: Event, record: Record) -> Event:
+    """What a desk that permits everything writes."""
+    head = journal(place("approval.verdicts", record.offset, record.partition))
+    if isinstance(event, Verdict):
+        return VerdictAccepted(
+            **head,
+            request_id=event.request_id,
+            job_id="j1",
+            verdict_id=event.verdict_id,
+            approver_id=event.approver_id or "",
+            verdict=event.verdict,
+            batch_id=event.batch_id,
+        )
+    if isinstance(event, Handling):
+        values = {
+            name: getattr(event, name) for name in ("request_id", "handling_id", "word", "to", "note", "shown_ms")
+        }
+        until_ms = event.until_ms or now_ms() + 60_000
+        return Handled(**head, **values, job_id="j1", by="person/rosa", queue="ops", until_ms=until_ms)
+    assert isinstance(event, Duty)
+    return DutyChanged(**head, duty_id=event.duty_id, word=event.word, person=event.person, by="person/rosa")
+
+
+class Desk:
+    """Answers everything that people say, and remembers it."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings, self._hand, self._gate = settings, Hand(settings, "desk"), Hand(settings, "gate")
+        self.heard: list[Event] = []
+        self._ending = threading.Event()
+        self._thread = threading.Thread(target=self._run, daemon=True)
+        self._thread.start()
+
+    def _run(self) -> None:
+        tail, codec = (
+            Tail(self._settings, "desk", ("approval.verdicts",), start="beginning"),
+            Codec(registry_for("")),
+        )
+        while not self._ending.is_set():
+            for record in tail.poll(0.05):
+                self.heard.append(codec.decode(record.value))
+                self._hand.write("approval.events", "desk", answer_to(self.heard[-1], record))
+        tail.close()
+
+    def asks(self, request_id: str, tier: TierWord = "low", **more: object) -> ApprovalRequest:
+        """Put a request on the desk."""
+        asked = msgspec.structs.replace(approval_request(request_id), tier=tier, **more)
+        self._gate.write("approval.requests", "desk", asked)
+        self._hand.write(
+            "approval.events", "desk", request_opened(request_id, tier=tier, expires_at_ms=now_ms() + 60_000)
+        )
+        return asked
+
+    def close(self) -> None:
+        self._ending.set()
+        self._thread.join(WAIT_SEC)
+
+    def verdicts(self) -> list[Verdict]:
+        return [event for event in self.heard if isinstance(event, Verdict)]
+
+
+@pytest.fixture
+def settings(tenant: TenantFactory) -> Settings:
+    found = tenant(services=("gate", "desk", "reviewer"))
+    for person in ("rosa", "ken"):
+        keys.new_person(found, person)
+    return found
+
+
+@pytest.fixture
+def desk(settings: Settings) -> Iterator[Desk]:
+    found = Desk(settings)
+    yield found
+    found.close()
+
+
+@pytest.fixture
+def view(settings: Settings, desk: Desk) -> Iterator[DeskView]:
+    with DeskView(settings) as found:
+        yield found
+
+
+@pytest.fixture
+def rosa(settings: Settings, view: DeskView) -> Reviewer:
+    return Reviewer(settings, "rosa", view=view)
+
+
+def test_many_people_share_one_view(settings: Settings, desk: Desk, view: DeskView, rosa: Reviewer) -> None:
+    """What one person does is seen by the other; a client that closes leaves the shared view open."""
+    desk.asks("r1")
+    assert [request.request_id for request in rosa.requests()] == ["r1"]
+    assert rosa.claim("r1").status == "accepted"
+    with Reviewer(settings, "ken", view=view) as ken:
+        assert [claim.person for claim in ken.show("r1").claims] == ["rosa"]
+    assert rosa.show("r1").held_by("rosa")
+
+
+def test_whoever_waits_hears_of_a_change(desk: Desk, view: DeskView) -> None:
+    """A page waits without asking again and again; when nothing happens it is told the same version."""
+    view.refresh()
+    before = view.await_change(0, 0)
+    assert view.await_change(before, 0.01) == before
+    desk.asks("r1")
+    assert view.await_change(before, WAIT_SEC) > before
+
+
+def test_closed_view_keeps_nobody_waiting(settings: Settings) -> None:
+    """A page that ends lets go of those who wait for news or for an answer."""
+    view = DeskView(settings)
+    waiting = threading.Thread(target=view.await_change, args=(0, WAIT_SEC))
+    waiting.start()
+    view.close()
+    waiting.join(WAIT_SEC / 2)
+    assert not waiting.is_alive()
+    with pytest.raises(Unavailable, match="is closed"):
+        view.refresh()
+
+
+def test_rest_is_answered(rosa: Reviewer) -> None:
+    """Words on duty have an answer like everything else."""
+    assert rosa.rest(now_ms() + 60_000, "lunch").status == "accepted"
+
+
+def test_several_denials_are_a_verdict_each(desk: Desk, rosa: Reviewer) -> None:
+    """Each request gets its own evidence; what was said at once has one batch id."""
+    for request_id in ("r1", "r2"):
+        desk.asks(request_id)
+    assert [answer.request_id for answer in rosa.deny_many(["r2", "r1", "r2"], "not on a Friday")] == ["r2", "r1"]
+    said = desk.verdicts()
+    assert [verdict.request_id for verdict in said] == ["r2", "r1"]
+    assert len({verdict.batch_id for verdict in said}) == 1
+    assert said[0].batch_id
+
+
+def test_several_approvals_are_of_one_kind_and_none_of_tier_high(desk: Desk, rosa: Reviewer) -> None:
+    """What differs, or matters much, wants a look of its own: nothing is sent."""
+    desk.asks("r1")
+    desk.asks("r2", topic="job.other")
+    desk.asks("r3", tier="high")
+    with pytest.raises(BadInput, match="different topics or rules"):
+        rosa.approve_many(["r1", "r2"], "fine")
+    with pytest.raises(BadInput, match="`r3` is high-risk"):
+        rosa.approve_many(["r1", "r3"], "fine")
+    assert desk.verdicts() == []
+    assert [answer.status for answer in rosa.approve_many(["r1"], "fine")] == ["accepted"]
+    desk.asks("r4")
+    rosa.show("r4")
+    rosa.approve_many(["r4"], "read it", summary_only=False)
+    assert [verdict.shown_whole for verdict in desk.verdicts()] == [None, True]
+
+
+def test_approval_says_whether_all_of_it_could_be_shown(desk: Desk, rosa: Reviewer) -> None:
+    """What cannot be opened here was not seen; a denial needs no look."""
+    sealed = Sealed(algorithm="AES-256-GCM", key_id="nobody", nonce=b"n" * 12, content=b"c" * 40)
+    desk.asks("r1")
+    desk.asks("r2", context=sealed)
+    rosa.requests()
+    rosa.approve("r1")
+    rosa.approve("r2")
+    rosa.deny("r2", "unseen")
+    assert [verdict.shown_whole for verdict in desk.verdicts()] == [True, False, None]

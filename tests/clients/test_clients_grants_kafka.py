@@ -1,0 +1,50 @@
+"""A worker's consumer of grants, against the broker."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import closing
+
+import pytest
+from clients_world import WAIT_SEC, Hand
+from fixtures_kafka import TenantFactory
+
+from sluicegate.clients.grants.grants import Grants
+from sluicegate.clients.grants.intake import WAITING_MAX
+from sluicegate.schemas.codec import Codec
+from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.settings import Settings
+
+pytestmark = pytest.mark.kafka
+
+
+def grants_of(settings: Settings, member: str) -> Grants:
+    member = physical(settings.tenant, f"worker.default.{member}")
+    return Grants(settings, "worker.default", member, "default", Codec(registry_for("")))
+
+
+def test_a_full_worker_reads_on_after_its_partitions_were_taken_from_it(tenant: TenantFactory) -> None:
+    """It had paused them since it could take nothing, and the broker was away for longer than its session."""
+    settings = tenant(agents=("a",), services=("gate",))
+    gate = Hand(settings, "gate")
+    for number in range(WAITING_MAX + 40):
+        gate.grant(f"g{number}")
+    with closing(grants_of(settings, "0")) as grants:
+        read(grants, lambda: len(grants.waiting) == WAITING_MAX)
+        read(grants, lambda: grants._paused)
+        consumer = grants._consumer
+        places = consumer.assignment()
+        grants._revoke(consumer, places)
+        consumer.unassign()
+        grants.poll(0.1)
+        grants._assign(consumer, places)
+        read(grants, lambda: len(grants.waiting) == WAITING_MAX)
+
+
+def read(grants: Grants, enough: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + WAIT_SEC
+    while not enough():
+        assert time.monotonic() < deadline, f"{len(grants.waiting)} grants came"
+        grants.poll(0.1)

@@ -1,0 +1,73 @@
+"""What a client of runs says of one, read from the journal that the engine wrote."""
+
+from __future__ import annotations
+
+import pytest
+import typer
+from workflow_world import Flow
+from world import CODEC, agent_key
+
+from sluicegate.cli import output
+from sluicegate.cli.jobs.runs import show_run
+from sluicegate.cli.output import Output
+from sluicegate.clients.runs import RunEvent, RunResult, Runs
+from sluicegate.schemas.events import RunCommand, Trigger
+
+
+def told(flow: Flow, run_id: str) -> list[RunEvent]:
+    """What the journal says of a run."""
+    records = [record for record in flow.log.records("workflow.runs") if record.key == run_id.encode()]
+    events = (CODEC.decode(record.value) for record in records)
+    return [event for event in events if isinstance(event, RunEvent)]
+
+
+def outcome(flow: Flow, run_id: str) -> RunResult:
+    """What `deployer` is told of a run."""
+    runs = Runs.__new__(Runs)
+    runs.agent_id, runs._keys = "deployer", flow.keys
+    return runs._outcome(run_id, told(flow, run_id))
+
+
+def test_a_run_that_was_retried_has_the_end_it_came_to_last() -> None:
+    """It failed, an operator had it go on, and it was completed."""
+    flow = Flow()
+    flow.begin("r1")
+    flow.work("r1", "analyze", {}, succeeded=False)
+    assert outcome(flow, "r1").outcome == "failed"
+    flow.steer("r1", "retry", step="analyze")
+    assert outcome(flow, "r1").outcome is None
+    flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0}, attempt=2)
+    flow.work("r1", "process", {"ok": True})
+    assert (outcome(flow, "r1").outcome, outcome(flow, "r1").value) == ("completed", {"ok": True})
+
+
+def test_what_another_agent_has_refused_does_not_hide_a_run() -> None:
+    """Somebody writes under the same id before and while it runs: its agent is told how it ended."""
+    flow = Flow()
+    payload = flow.keys.seal(b"{}", bytes(16), "")
+    for number in range(2):
+        event = Trigger(run_id="r1", trigger="none", agent_id="reader", payload=payload, tenant="default")
+        flow.signed(agent_key("reader"), "workflow.triggers", "r1", event)
+        flow.run()
+        if not number:
+            flow.begin("r1")
+    assert outcome(flow, "r1") == RunResult("r1", None)
+    flow.signed(
+        agent_key("deployer"), "workflow.triggers", "r1", RunCommand(run_id="r1", command_id="c", word="cancel")
+    )
+    flow.run()
+    assert outcome(flow, "r1").outcome == "cancelled"
+
+
+def test_a_run_that_was_retried_is_shown_as_going_on() -> None:
+    """`job status` exits 4 then, and not by the end that it had before."""
+    flow = Flow()
+    flow.begin("r1")
+    flow.work("r1", "analyze", {}, succeeded=False)
+    codes = []
+    for _ in range(2):
+        with pytest.raises(typer.Exit) as ended:
+            show_run(Output(as_json=False), "r1", told(flow, "r1"))
+        codes.append(ended.value.exit_code)
+        flow.steer("r1", "retry", step="analyze")
+    assert codes == [output.NEGATIVE, output.UNDECIDED]

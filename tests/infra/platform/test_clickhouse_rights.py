@@ -1,0 +1,99 @@
+"""The roles of `sluicegate clickhouse plan`, enforced by ClickHouse's engine. See `clickhouse_stand_in` for how."""
+
+from __future__ import annotations
+
+import select
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import clickhouse_connect
+import pytest
+from auditors_page import PAGE, QUESTION
+from clickhouse_connect.driver.exceptions import DatabaseError
+from fixtures_clickhouse import project, record, sample
+from house import ROOT
+
+from sluicegate.processors.clickhouse.ddl import ddl
+from sluicegate.processors.clickhouse.service import Audit
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.clickhouse_plan import server_plan
+from sluicegate.streams.settings import Settings
+
+NEVER = (
+    "SELECT * FROM sluicegate_other.events",
+    "SELECT * FROM file('/etc/passwd', LineAsString)",
+    "SELECT * FROM url('http://127.0.0.1:1', CSV, 'a String')",
+    "ALTER TABLE sluicegate.events UPDATE body = '' WHERE 1",
+    "ALTER TABLE sluicegate.events DELETE WHERE 1",
+    "TRUNCATE TABLE sluicegate.events",
+    "DROP TABLE sluicegate.events",
+)
+
+
+@contextmanager
+def server(folder: Path, role: str = "") -> Iterator[str]:
+    """The DSN of an engine on this folder, where everybody has this role, or else all rights."""
+    plan = folder / "plan.sql"
+    plan.write_text("\n".join(server_plan(Settings(clickhouse_dsn="http://a:b@host"), "00")))
+    words = [ROOT / "tests/support/clickhouse_stand_in.py", folder, "127.0.0.1:0", plan if role else "", role]
+    with subprocess.Popen([sys.executable, *map(str, words)], stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout
+            assert select.select([process.stdout], [], [], 120)[0]
+            yield f"http://a:b@127.0.0.1:{int(process.stdout.readline())}"
+        finally:
+            process.kill()
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The data of a server with another tenant, on which the projector has worked with no more than its role."""
+    folder = tmp_path_factory.mktemp("server")
+    with server(folder) as dsn, closing(ReadingRoom(dsn, "sluicegate_other")) as other:
+        other.prepare(ddl(other.database)[:2])
+    with server(folder, "sluicegate_projectors") as dsn, closing(ReadingRoom(dsn, "sluicegate")) as room:
+        room.prepare(ddl(room.database))
+        room.retain(10_000)
+        project(room, [record("job.decisions", 0, sample("Decision"))])
+    return folder
+
+
+def test_the_projector_can_start_again_and_cannot_change_a_row(folder: Path) -> None:
+    """Nor can it read another tenant, a file or the network."""
+    with server(folder, "sluicegate_projectors") as dsn, closing(ReadingRoom(dsn, "sluicegate")) as room:
+        room.prepare(ddl(room.database))
+        room.retain(0)
+        assert room.resume().next_offsets == {("job.decisions", 0): 1}
+        assert Audit(room).query("SELECT count() FROM job_timeline").rows == [[1]]
+        for sql in NEVER:
+            with pytest.raises(DatabaseError, match="ACCESS_DENIED"):
+                room._writer.command(sql)
+
+
+def test_an_auditor_reads_one_tenant_within_limits(folder: Path) -> None:
+    """Every query of docs/audit.md works, nothing can be written, and no limit can be raised."""
+    refused = {
+        **dict.fromkeys([*NEVER, "INSERT INTO events SELECT * FROM events"], "ACCESS_DENIED"),
+        "SELECT 1 SETTINGS max_execution_time = 0": "SETTING_CONSTRAINT_VIOLATION",
+        "SELECT 1 FROM numbers(1000001)": "TOO_MANY_ROWS",
+    }
+    with server(folder, "sluicegate_auditors") as dsn, clickhouse_connect.get_client(dsn=f"{dsn}/sluicegate") as client:
+        assert len([client.query(each["sql"]) for each in QUESTION.finditer(PAGE.read_text())]) == 15
+        assert client.command("SELECT count() FROM decisions") == 1
+        for sql, why in refused.items():
+            with pytest.raises(DatabaseError, match=why):
+                client.command(sql)
+
+
+def test_the_projector_does_not_go_on_from_a_replica_that_is_cut_off(tmp_path: Path) -> None:
+    """What the replica lacks would be written twice."""
+    with server(tmp_path) as dsn, closing(ReadingRoom(dsn, "sluicegate")) as room:
+        room.prepare([ddl(room.database)[0], *ddl(room.database, replicated=True)[1:]])
+        kinds = {engine.partition("(")[0] for engine in room._engines().values() if engine}
+        assert kinds == {"ReplicatedMergeTree", "ReplicatedReplacingMergeTree"}
+        with pytest.raises(Unavailable, match="cannot tell that it has all rows"):
+            room.resume()

@@ -1,0 +1,156 @@
+"""The chart and the compose file, read by helm, kubeconform and docker-compose, and by our own command line."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from pathlib import Path
+from typing import Any, get_args
+from unittest.mock import patch
+
+import pytest
+import yaml
+from chart import COMPOSE, TOOLS, first_pod, rendered, specs
+from house import ROOT, package_folders
+
+from sluicegate.cli.main import command_tree
+from sluicegate.cli.operate.run import Processor
+from sluicegate.infra.jars import KAFKA_VERSION
+from sluicegate.streams.keys.enrolment import MOUNTED
+from sluicegate.streams.settings import CONFIG_VARIABLE, PREFIX, Settings
+
+Objects = list[dict[str, Any]]
+
+
+@pytest.fixture(scope="module")
+def full() -> Objects:
+    """A release that uses every branch of the roles' template."""
+    return rendered(
+        imagePullSecrets=[{"name": "registry"}],
+        defaults={"storageClassName": "fast", "settings": {"agent_bytes_per_sec_max": 20_000_000}},
+        roles={
+            "notify": {"replicas": 1, "env": [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "a", "key": "a"}}}]},
+            "web": {"tlsSecret": "page", "serviceType": "LoadBalancer", "tolerations": [{"operator": "Exists"}]},
+            "worker-deploy": {"image": "mine", "command": ["python", "worker.py"], "secret": "other"},
+        },
+    )
+
+
+def kubeconform(objects: Objects, folder: Path) -> dict[str, Any]:
+    """Its report, by schemas that are made from Kubernetes's OpenAPI file and allow no unknown field."""
+    definitions = json.loads((TOOLS / "kubernetes.json").read_text())["definitions"]
+    for each in definitions.values():
+        if "properties" in each:
+            each["additionalProperties"] = False
+        if each.get("format") == "int-or-string":
+            each["type"] = ["integer", "string"]
+    for name in ("apps.v1.StatefulSet", "core.v1.Service", "policy.v1.PodDisruptionBudget"):
+        schema = {**definitions[f"io.k8s.api.{name}"], "definitions": definitions}
+        (folder / f"{name.partition('.')[2].lower()}.json").write_text(json.dumps(schema))
+    location = str(folder / "{{.ResourceAPIVersion}}.{{.ResourceKind}}.json")
+    command = [str(TOOLS / "kubeconform"), "-strict", "-summary", "-n=1", "-output=json", "-schema-location", location]
+    done = subprocess.run(command, input=yaml.dump_all(objects).encode(), capture_output=True, timeout=120, check=False)
+    return dict(json.loads(done.stdout))
+
+
+def test_the_chart_makes_valid_objects(full: Objects, tmp_path: Path) -> None:
+    """With the default values and with all options. One with a misspelt field shows that the check can fail."""
+    good = [*rendered(), *full]
+    misspelt = json.loads(json.dumps(full[-1]).replace("readOnlyRootFilesystem", "readOnlyRoot"))
+    found = kubeconform([*good, misspelt], tmp_path)
+    assert found["summary"] == {"valid": len(good), "invalid": 1, "errors": 0, "skipped": 0}, found
+    assert "readOnlyRoot" in found["resources"][0]["msg"]
+
+
+def settings_of(environment: dict[str, str]) -> Settings:
+    """What a process makes of these variables. It would ignore a misspelt one, so that fails here."""
+    given = {name: value for name, value in environment.items() if name != CONFIG_VARIABLE}
+    assert {name.removeprefix(PREFIX).lower() for name in given} <= set(Settings.model_fields)
+    with patch.dict(os.environ, given, clear=True):
+        return Settings()
+
+
+@pytest.mark.parametrize("role", get_args(Processor))
+def test_a_pod_runs_its_role_where_the_others_look_for_it(role: str, full: Objects) -> None:
+    """Command and variables are ours; probes, Services and URLs lead to the ports of the settings."""
+    found, services = specs(full, "StatefulSet")[role], specs(full, "Service")
+    (_, verb, *words), environment = first_pod(found)
+    asked = command_tree().commands[verb].make_context(verb, words).params
+    assert (verb, asked["name"], asked["instance"]) == ("run", role, f"sluicegate-{role}-0")
+    settings = settings_of(environment).model_dump()
+    assert settings["agent_bytes_per_sec_max"] == 20_000_000
+    for name, server in (("keys_url", "keys"), ("audit_url", "projector")):
+        assert settings[name] == f"https://sluicegate-{server}:{services[server]['ports'][0]['port']}"
+    (container,) = found["template"]["spec"]["containers"]
+    ports = {each["name"]: each["containerPort"] for each in container["ports"]}
+    for probe, path in (("startupProbe", "/live"), ("livenessProbe", "/live"), ("readinessProbe", "/ready")):
+        get = container[probe]["httpGet"]
+        assert (get["path"], ports[get["port"]]) == (path, settings["metrics_port"])
+    if role in ("keys", "projector", "web", "door"):
+        assert services[role]["selector"] == found["template"]["metadata"]["labels"]
+        assert ports[services[role]["ports"][0]["targetPort"]] == settings[f"{role.replace('projector', 'audit')}_port"]
+
+
+def test_a_pod_has_no_privileges_and_only_its_own_secrets(full: Objects) -> None:
+    """And Kubernetes adds nothing that would stop it: no variables of Services, no group rights on the key store."""
+    secrets = []
+    for found in specs(full, "StatefulSet").values():
+        pod = found["template"]["spec"]
+        assert (pod["enableServiceLinks"], pod["automountServiceAccountToken"]) == (False, False)
+        assert {"runAsNonRoot": True, "fsGroupChangePolicy": "OnRootMismatch"}.items() <= pod["securityContext"].items()
+        locked = {"allowPrivilegeEscalation": False, "readOnlyRootFilesystem": True, "capabilities": {"drop": ["ALL"]}}
+        assert pod["containers"][0]["securityContext"] == locked
+        secrets += [each["secret"] for each in pod["volumes"] if "secret" in each]
+    assert {each["defaultMode"] for each in secrets} == {MOUNTED}
+    assert len({each["secretName"] for each in secrets}) == len(secrets)
+
+
+def test_state_outlives_pods_and_replicas_go_one_at_a_time() -> None:
+    """By default. A role with no replicas is left out, and nobody is sent to it."""
+    objects = rendered(roles={"projector": {"replicas": 0}}, podMonitor={"enabled": True})
+    sets = specs(objects, "StatefulSet")
+    kept = {role for role, found in sets.items() if "volumeClaimTemplates" in found}
+    assert kept == {"gate", "outputs", "desk", "workflows", "keys", "web"}
+    assert set(specs(objects, "PodDisruptionBudget")) == {"gate", "outputs", "door"}
+    assert set(get_args(Processor)) - set(sets) == {"notify", "projector"}
+    assert settings_of(first_pod(sets["web"])[1]).audit_url == ""
+    watched = specs(objects, "PodMonitor")["sluicegate"]["selector"]["matchLabels"]
+    assert all(watched.items() < each["template"]["metadata"]["labels"].items() for each in sets.values())
+
+
+@pytest.mark.parametrize(
+    ("values", "named"),
+    [
+        ({"image": ""}, "/image"),
+        ({"roles": {"gates": {}}}, "gates"),
+        ({"roles": {"projector": {"replicas": 2}}}, "projector/replicas"),
+        ({"defaults": {"replicas": 2}}, "defaults/replicas"),
+        ({"roles": {"keys": {"storage": ""}}}, "keys/storage"),
+        ({"roles": {"worker": {}}}, "command"),
+        ({"defaults": {"settings": {"clickhouse_dsn": "http://a:b@c"}}}, "clickhouse_dsn"),
+        ({"defaults": {"terminationGracePeriodSeconds": 5}}, "terminationGracePeriodSeconds"),
+    ],
+)
+def test_values_that_would_do_harm_are_refused(values: dict[str, Any], named: str) -> None:
+    """Two projectors write twice, keys without a volume are lost, a password in a value is public."""
+    with pytest.raises(ValueError, match=named):
+        rendered(**values)
+
+
+def test_the_compose_file_gives_each_process_its_own_volume() -> None:
+    """Its variables are settings, its ports are for this machine, and its Kafka is the one that we test with."""
+    printed = subprocess.check_output([*COMPOSE, "config", "--format=json"], env={"HOME": "/nowhere"}, timeout=120)
+    services = json.loads(printed)["services"]
+    assert services["kafka"]["image"] == f"apache/kafka:{KAFKA_VERSION}"
+    assert {port["host_ip"] for each in services.values() for port in each.get("ports", ())} == {"127.0.0.1"}
+    for role in set(get_args(Processor)) - {"notify"}:
+        found = services[role]
+        assert (found["command"], [each["source"] for each in found["volumes"]]) == (["run", role], [role])
+        settings = settings_of(found["environment"])
+        assert all(port["target"] == getattr(settings, f"{role}_port") for port in found.get("ports", ()))
+
+
+def test_every_package_reaches_the_build_of_the_image() -> None:
+    """Everything else stays out, because a checkout may hold keys."""
+    assert {"*", *[f"!{room}" for room in package_folders()]} <= set((ROOT / ".dockerignore").read_text().split())

@@ -1,0 +1,144 @@
+"""The key store under a KMS: a real Vault, and moto's server for AWS, each through its real client library."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+
+import boto3
+import hvac
+import pytest
+from moto.server import ThreadedMotoServer
+from waiting import until
+
+from sluicegate.processors.keys.process import _unlocked
+from sluicegate.schemas.errors import KeyErased, Unavailable
+from sluicegate.schemas.key_ids import job_key
+from sluicegate.streams.keys.folder import write_private
+from sluicegate.streams.keys.store import KeyStore
+
+JOB, OTHER = (job_key("default", "support", 0, job) for job in "jk")
+NOWHERE = "http://127.0.0.1:1"
+
+
+@pytest.fixture(scope="module")
+def vault() -> Iterator[Any]:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = f"127.0.0.1:{free.getsockname()[1]}"
+    words = f"server -dev -dev-no-store-token -dev-root-token-id=root -dev-listen-address={address}"
+    with subprocess.Popen([Path(sys.prefix) / "tools/vault/bin/vault", *words.split()]) as server:
+        try:
+            with pytest.MonkeyPatch.context() as patched:
+                for name, value in {"VAULT_ADDR": f"http://{address}", "VAULT_TOKEN": "root", "no_proxy": "*"}.items():
+                    patched.setenv(name, value)
+                client = hvac.Client()
+
+                def started() -> bool:
+                    with suppress(OSError, hvac.exceptions.VaultError):
+                        return "secret/" in client.sys.list_mounted_secrets_engines()["data"]
+                    return False
+
+                until(started)
+                client.sys.enable_secrets_engine("transit")
+                for name in ("store", "rotated"):
+                    client.secrets.transit.create_key(name)
+                yield client
+        finally:
+            server.kill()
+
+
+@pytest.fixture(scope="module")
+def names(vault: Any) -> Iterator[dict[str, str]]:
+    """A value of `keys_kms` for each KMS."""
+    server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
+    server.start()
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setenv("AWS_ENDPOINT_URL_KMS", f"http://127.0.0.1:{server.get_host_and_port()[1]}")
+        patched.delenv("AWS_PROFILE", raising=False)
+        for name, value in {"DEFAULT_REGION": "eu-west-1", "ACCESS_KEY_ID": "t", "SECRET_ACCESS_KEY": "t"}.items():
+            patched.setenv(f"AWS_{name}", value)
+        kms = boto3.Session().client("kms")
+        kms.create_alias(AliasName="alias/sluicegate", TargetKeyId=kms.create_key()["KeyMetadata"]["KeyId"])
+        yield {"aws": "aws:alias/sluicegate", "vault": "vault:transit/store"}
+    server.stop()
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> Iterator[KeyStore]:
+    with closing(KeyStore(tmp_path / "keystore.db", make=True)) as found:
+        found.seed(JOB, create=True)
+        yield found
+
+
+def restored(folder: Path, copy: bytes) -> KeyStore:
+    write_private(folder / "copy" / "keystore.db", copy)
+    return KeyStore(folder / "copy" / "keystore.db")
+
+
+@pytest.mark.parametrize("kind", ["aws", "vault"])
+def test_a_store_under_a_kms_is_useless_without_it(
+    names: dict[str, str], kind: str, store: KeyStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An existing store keeps its keys and still erases. No seed is on the disk, and only a start needs the KMS."""
+    key, seeds = store.leaf(OTHER.text), [store.seed(JOB).seed or b""]
+    assert seeds[0] in store.copy()
+    store.wrap(names[kind])
+    assert seeds[0] not in store.copy()
+    with monkeypatch.context() as away:
+        for name in ("VAULT_ADDR", "AWS_ENDPOINT_URL_KMS"):
+            away.setenv(name, NOWHERE)
+        store.erase_job("default", "support", "j", "asked to", "operator/omar")
+        seeds += [store.seed(each, create=True).seed or b"" for each in (OTHER, job_key("default", "new", 0, "j"))]
+        assert not any(seed in file.read_bytes() for seed in seeds for file in tmp_path.glob("keystore*"))
+        copy = restored(tmp_path, store.copy())
+        with pytest.raises(Unavailable, match=f"KMS key `{names[kind]}` cannot be used"):
+            copy.leaf(OTHER.text)
+        stop = threading.Event()
+        stop.set()
+        assert not _unlocked(copy, "", stop)
+    assert _unlocked(copy, "", stop)
+    assert copy.leaf(OTHER.text) == key
+    with pytest.raises(KeyErased):
+        copy.leaf(JOB.text)
+
+
+def test_a_start_moves_the_store_to_the_newest_key(vault: Any, store: KeyStore, tmp_path: Path) -> None:
+    """Once the old version is retired, older backups open no more."""
+    store.wrap("vault:transit/rotated")
+    key, old = store.leaf(JOB.text), store.copy()
+    vault.secrets.transit.rotate_key("rotated")
+    store.wrap("vault:transit/rotated")
+    vault.secrets.transit.update_key_configuration("rotated", min_decryption_version=2)
+    assert restored(tmp_path, store.copy()).leaf(JOB.text) == key
+    with pytest.raises(Unavailable, match="too old"):
+        restored(tmp_path, old).leaf(JOB.text)
+
+
+def test_a_store_moves_to_another_kms(
+    names: dict[str, str], store: KeyStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Then the first one is not needed."""
+    key = store.leaf(JOB.text)
+    for kind in ("vault", "aws"):
+        store.wrap(names[kind])
+        assert names[kind].encode() in store.copy()
+    monkeypatch.setenv("VAULT_ADDR", NOWHERE)
+    assert restored(tmp_path, store.copy()).leaf(JOB.text) == key
+
+
+def test_a_login_that_cannot_decrypt_locks_nothing(
+    vault: Any, store: KeyStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The store stays as it was."""
+    key = store.leaf(JOB.text)
+    vault.sys.create_or_update_policy("half", 'path "transit/encrypt/store" { capabilities = ["update"] }')
+    monkeypatch.setenv("VAULT_TOKEN", vault.auth.token.create(policies=["half"])["auth"]["client_token"])
+    with pytest.raises(Unavailable, match="transit/decrypt/store"):
+        store.wrap("vault:transit/store")
+    assert restored(tmp_path, store.copy()).leaf(JOB.text) == key

@@ -1,0 +1,41 @@
+"""The Kafka logins of enrolled hosts follow the log, whatever the logins file says."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from fixtures_kafka import TenantFactory
+
+from sluicegate.admin import enrolment
+from sluicegate.admin.active_policy import control_state
+from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.prepare import prepare
+from sluicegate.clients.operator import Operator
+from sluicegate.infra import admin
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.events import MemberEnrolled, MemberRevoked
+from sluicegate.streams.keys.logins import load_logins, login_of, member_logins, save_logins
+
+
+def test_init_gives_a_revoked_host_no_rights(tenant: TenantFactory, tmp_path: Path) -> None:
+    """Its password is still in the file after a restore, or if it was revoked from another host."""
+    shared = tenant([])
+    own = shared.model_copy(update={"run_dir": tmp_path, "bootstrap": shared.servers})
+    save_logins(own.logins_path, load_logins(shared.logins_path))
+    settings = prepare(own, shipped_policies()).settings
+    state = control_state(settings)
+    stolen, kept = (enrolment.drafted(settings, state, "gate", name, "") for name in ("stolen", "kept"))
+    with Operator(settings) as operator:
+        for each in (stolen, kept):
+            enrolment.add_login(settings, each)
+            operator.change_member(MemberEnrolled, **each.event)
+        operator.change_member(MemberRevoked, stolen.event["member_id"])
+    state = control_state(settings)
+    with pytest.raises(BadInput, match="sluicegate revoke gate stolen"):  # afterwards that would end the new host
+        enrolment.drafted(settings, state, "gate", "stolen", "")
+    prepare(settings.model_copy(update={"pools": ("new",)}), shipped_policies())
+    client = admin.admin_client(settings)
+    assert not admin._bindings(client, [login_of(settings, stolen.login)])
+    assert any(each.name.endswith("grants.new") for each in admin._bindings(client, [login_of(settings, kept.login)]))
+    assert member_logins(settings) == [kept.login]

@@ -1,0 +1,158 @@
+"""All hosts are lost. Kafka's data and a backup bring everything back, also if an old backup is tried first."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+from waiting import WAIT_SEC, until
+
+from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.prepare import prepare
+from sluicegate.cli.main import run
+from sluicegate.clients.agent import Agent
+from sluicegate.clients.jobs.keys import keyring_of
+from sluicegate.clients.jobs.outcomes import Outcome
+from sluicegate.clients.worker import Worker
+from sluicegate.infra.supervisor import Supervisor, health_url
+from sluicegate.processors.keys.ledger import now_ms
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import KeyErased, Unavailable
+from sluicegate.schemas.events import Intent, Refused, Result
+from sluicegate.schemas.key_ids import job_key
+from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.keys.folder import pool_signer
+from sluicegate.streams.log.reading import read_log
+from sluicegate.streams.settings import Settings
+
+TOPIC = "job.report.read"
+EARLY, LATE = "deployer", "researcher"
+"""Agents of two partitions. The second one begins after the old backup."""
+HELD = [f"held-{number}" for number in range(5)]
+
+
+@contextmanager
+def kafka() -> Iterator[Settings]:
+    prepared = prepare(Settings(), shipped_policies())
+    assert prepared.broker is not None
+    try:
+        yield prepared.settings
+    finally:
+        prepared.broker.stop()
+
+
+@contextmanager
+def running(settings: Settings, *names: str) -> Iterator[Supervisor]:
+    with Supervisor(settings, names) as supervisor:
+        supervisor.start()
+        yield supervisor
+
+
+@contextmanager
+def working(settings: Settings) -> Iterator[None]:
+    worker = Worker(settings, "default", {"*": lambda call: {"got": call.payload}})
+    worker.start(WAIT_SEC)
+    try:
+        yield
+    finally:
+        worker.stop()
+
+
+def assert_runs(settings: Settings, agent_id: str, job_id: str) -> None:
+    with Agent(settings, agent_id) as agent:
+        outcome = agent.submit(TOPIC, {"id": job_id}, job_id=job_id, confidence=0.99).result(WAIT_SEC)
+    assert isinstance(outcome, Outcome)
+    assert outcome.value == {"got": {"id": job_id}}
+
+
+def gate_health(steps: Supervisor) -> dict[str, Any]:
+    with suppress(OSError):
+        try:
+            answer = urllib.request.urlopen(health_url(steps.status()[0].health_port or 1), timeout=5)  # noqa: S310  # loopback
+        except urllib.error.HTTPError as not_ready:
+            answer = not_ready
+        with answer:
+            return dict(json.load(answer))
+    return {}
+
+
+def before_the_loss(settings: Settings) -> None:
+    """Two backups of a running system, jobs that no gate has seen, and an erasure that no backup has."""
+    with running(settings, "gate", "outputs", "keys") as steps, working(settings):
+        steps.wait_ready()
+        assert_runs(settings, EARLY, "erased")
+        assert run(["backup", "old.zip"]) == 0
+        with Agent(settings, EARLY) as agent:
+            agent.keys.leaf(job_key(settings.tenant, EARLY, now_ms(), "too-late").text)
+            assert run(["erase", "--job", "too-late", "--reason", "asked to", "--yes"]) == 0
+            assert run(["control", "pause", "agent:cleaner", "--reason", "waits until the gate has read on"]) == 0
+            agent.submit(TOPIC, {}, job_id="too-late").decision(WAIT_SEC)
+        steps.remove("gate")
+        with Agent(settings, LATE) as agent:
+            for job_id in HELD:
+                agent.submit(TOPIC, {"id": job_id}, job_id=job_id, confidence=0.99)
+        assert run(["backup", "new.zip"]) == 0
+        assert run(["erase", "--job", "erased", "--reason", "asked to", "--yes"]) == 0
+
+
+def test_jobs_go_on_after_all_hosts_were_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without its key a job waits, and the gate stays up. No job is denied for it, and what was erased stays erased."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("SLUICEGATE_CONTROL_AGE_MS_MAX", "2000")
+    monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(tmp_path / "lost"))
+    with kafka() as settings:
+        before_the_loss(settings)
+    monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(tmp_path / "new"))
+    assert run(["restore", "old.zip"]) == 0
+    shutil.move("lost/kafka", "new/kafka")
+    shutil.rmtree("lost")
+    store = Path("new/keystore.db")
+    store.unlink()
+
+    with (
+        kafka() as settings,
+        running(settings, "gate", "outputs") as steps,
+        Supervisor(settings, ("gate",), instances={"gate": 2}) as second_gate,
+        working(settings),
+    ):
+        with running(settings, "keys") as keys, pytest.raises(Unavailable, match="but the log has used one"):
+            keys.wait_ready()
+        until(lambda: gate_health(steps).get("held_partitions"))
+        assert not gate_health(steps)["ready"]
+        assert not store.exists()
+        second_gate.remove("gate", "0")
+        second_gate.start()  # a rebalance while jobs are held
+
+        assert run(["restore", "old.zip", "--key-store-only"]) == 0
+        with running(settings, "keys") as keys:
+            keys.wait_ready()
+            second_gate.wait_ready()
+            assert run(["keys", "check"]) == 1
+            assert_runs(settings, EARLY, "beside-the-held")
+            until(lambda: gate_health(steps).get("held_partitions") == 1)
+
+        store.unlink()
+        assert run(["restore", "new.zip", "--key-store-only"]) == 0
+        with running(settings, "keys") as keys:
+            keys.wait_ready()
+            assert run(["keys", "check"]) == 0
+            assert_runs(settings, LATE, "after")
+            until(lambda: {each.job_id for each in events(settings, Result)} >= set(HELD))
+            assert [(each.job_id, each.code) for each in events(settings, Refused)] == [("too-late", "payload_erased")]
+            (erased,) = [each for each in events(settings, Intent) if each.job_id == "erased"]
+            with pytest.raises(KeyErased):
+                keyring_of(settings, pool_signer(settings, "default")).open(erased.payload)
+            assert run(["verify", "--copy", "log.jsonl"]) == 0
+        assert [each.restarts for each in steps.status()] == [0, 0]
+    assert run(["verify", "--log", "log.jsonl", "--key-store", str(store)]) == 0
+
+
+def events(settings: Settings, cls: type) -> list[Any]:
+    codec = Codec(registry_for(""))
+    return [event for each in read_log(settings).records if isinstance(event := codec.decode(each.value), cls)]

@@ -1,0 +1,197 @@
+"""The log beyond Kafka's retention: sealed once, joined with what the broker still has, and every change is found."""
+
+from __future__ import annotations
+
+import gzip
+import shutil
+from collections.abc import Iterable
+from pathlib import Path
+
+import msgspec
+import pytest
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
+from fixtures_clickhouse import CODEC, sample
+from fixtures_kafka import TenantFactory
+from test_projector_kafka import Writer
+from waiting import until
+
+from sluicegate.infra import admin
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.log.archiving import seal
+from sluicegate.streams.log.reading import read_log
+from sluicegate.streams.log.segments import Segments
+from sluicegate.streams.settings import Settings
+
+pytestmark = pytest.mark.kafka
+
+PLACE = ("job.outputs", 0)
+WAIT_SEC = 20.0
+
+
+def records(offsets: Iterable[int]) -> list[Record]:
+    return [Record(*PLACE, at, b"a", b"\x00value %d" % at, (("ce_id", b"x"),), 1_000 + at) for at in offsets]
+
+
+@pytest.fixture
+def sealed(tmp_path: Path) -> Path:
+    """Two segments of one partition, which ends behind a transaction's marker."""
+    segments = Segments(tmp_path)
+    segments.add(PLACE, 0, 4, records(range(3)))
+    segments.add(PLACE, 4, 8, records(range(4, 8)))
+    return tmp_path
+
+
+def test_what_is_sealed_comes_back_and_goes_on(sealed: Path) -> None:
+    """Another process finds the records, whole to the first, and adds where the last one ended."""
+    found = Segments(sealed)
+    assert list(found.records(PLACE, 2, 6)) == records([2, 4, 5])
+    assert (found.end(PLACE), found.reach(PLACE, 8), found.reach(PLACE, 6), found.reach(PLACE, 9)) == (8, 0, 0, 9)
+    before = found.head()
+    found.add(PLACE, 8, 9, records([8]))
+    assert Segments(sealed).head() == found.head() != before
+
+
+def test_a_gap_is_not_reached_over(sealed: Path) -> None:
+    """What was gone before it was sealed ends what can be joined with the log."""
+    found = Segments(sealed)
+    found.add(PLACE, 20, 22, records([20, 21]))
+    assert found.reach(PLACE, 22) == 20
+
+
+@pytest.mark.parametrize("what", ["segment", "line", "missing line", "missing segment"])
+def test_a_changed_archive_is_refused(sealed: Path, what: str) -> None:
+    """A segment, a line of the manifest, or one taken out: each is named, and nothing is read."""
+    folder = sealed / "job.outputs" / "0"
+    manifest, segment = folder / "manifest.jsonl", folder / f"{0:020}.jsonl.gz"
+    lines = manifest.read_text().splitlines(keepends=True)
+    if what == "segment":
+        segment.write_bytes(gzip.compress(gzip.decompress(segment.read_bytes()).replace(b"1001", b"1002"), mtime=0))
+    elif what == "missing segment":
+        segment.unlink()
+    elif what == "line":
+        manifest.write_text(lines[0].replace('"records":3', '"records":2') + lines[1])
+    else:
+        manifest.write_text(lines[1])
+    with pytest.raises(BadInput, match=r"does not match|was changed|cannot be read"):
+        list(Segments(sealed).records(PLACE, 0, 8))
+
+
+def test_a_hash_that_was_kept_tells_a_later_change(sealed: Path) -> None:
+    """More is sealed, and it holds; somebody rewrites the archive with all its hashes, and it does not."""
+    kept = Segments(sealed).head()
+    Segments(sealed).add(PLACE, 8, 9, records([8]))
+    assert Segments(sealed).stands(kept)
+    given = (sealed / "heads.jsonl").read_text()
+    shutil.rmtree(sealed / "job.outputs")
+    forged = Segments(sealed)
+    forged.add(PLACE, 0, 4, records([0, 2]))
+    forged.add(PLACE, 4, 9, records(range(4, 9)))
+    forged.head()
+    assert not Segments(sealed).stands(kept)
+    (sealed / "heads.jsonl").write_text(given.replace(kept, "0" * 64))
+    with pytest.raises(BadInput, match="does not contain"):
+        Segments(sealed).stands(kept)
+
+
+def test_a_run_that_broke_off_is_gone_over(sealed: Path) -> None:
+    """Half a line at the end was never sealed: readers pass it by, and the next run, one at a time, writes it anew."""
+    manifest = sealed / "job.outputs" / "0" / "manifest.jsonl"
+    whole = manifest.read_text()
+    manifest.write_text(whole + '{"file":"000')
+    assert (list(Segments(sealed).records(PLACE, 7, 9)), manifest.read_text()) == (records([7]), whole + '{"file":"000')
+    with Segments.adding(sealed) as found:
+        found.add(PLACE, 8, 9, records([8]))
+        with pytest.raises(Unavailable, match="another process is archiving"), Segments.adding(sealed):
+            pass
+    assert manifest.read_text().startswith(whole)
+    assert list(Segments(sealed).records(PLACE, 7, 9)) == records([7, 8])
+
+
+def test_a_first_run_that_broke_off_counts_as_none(tmp_path: Path) -> None:
+    """A crash cut off the first line of a manifest: the partition has no segments, and the next run seals it."""
+    folder = tmp_path / "job.outputs" / "0"
+    folder.mkdir(parents=True)
+    (folder / "manifest.jsonl").write_text('{"file":"000')
+    broken = Segments(tmp_path)
+    assert broken.end(PLACE) == 0
+    kept = broken.head()
+    assert Segments(tmp_path).stands(kept)
+    broken.add(PLACE, 0, 4, records(range(3)))
+    assert list(Segments(tmp_path).records(PLACE, 0, 4)) == records(range(3))
+    assert Segments(tmp_path).stands(broken.head())
+
+
+def test_a_hash_that_was_half_written_is_given_out_anew(sealed: Path) -> None:
+    """The power went while it was written, so nobody has it: the ones before hold, and the next is written there."""
+    kept, given = Segments(sealed).head(), sealed / "heads.jsonl"
+    whole = given.read_bytes()
+    given.write_bytes(whole + b'{"head":"00')
+    assert Segments(sealed).stands(kept)
+    Segments(sealed).add(PLACE, 8, 9, records([8]))
+    later = Segments(sealed).head()
+    assert Segments(sealed).stands(kept)
+    assert Segments(sealed).stands(later)
+    assert given.read_bytes().startswith(whole + b'{"head":"' + later.encode())
+
+
+def cut(settings: Settings, topic: str, offset: int) -> None:
+    """What retention does: the records before an offset are gone."""
+    place = TopicPartition(physical(settings.tenant, topic), 0, offset)
+    client = admin.admin_client(settings)  # held: a client that is gone answers nobody
+    for future in client.delete_records([place]).values():
+        future.result(WAIT_SEC)
+
+
+def test_log_and_archive_are_read_as_one(tenant: TenantFactory, tmp_path: Path) -> None:
+    """After retention has taken records, a reader of the whole log has them all, each once; a second run adds the new.
+
+    What is lost before it was sealed is said, and so is a record that is not the one that was sealed.
+    """
+    settings = tenant().model_copy(update={"archive_dir": tmp_path / "archive"})
+    folder = tmp_path / "archive" / settings.tenant
+    writer = Writer(settings)
+
+    def write(count: int) -> None:
+        for number in range(count):
+            writer.write("job.outputs", CODEC.encode(sample("Output", job_id=f"j{number}")))
+        writer.flush()
+
+    write(5)
+    before = read_log(settings).records
+    assert (seal(settings, Segments(folder)).records, seal(settings, Segments(folder)).records) == (5, 0)
+    cut(settings, "job.outputs", 3)
+    write(2)
+    found = read_log(settings)
+    assert (found.records[:5], len(found.records), found.starts[PLACE]) == (before, 7, 0)
+    assert read_log(settings.model_copy(update={"archive_dir": None})).starts[PLACE] == 3
+    cut(settings, "job.outputs", 6)
+    again = seal(settings, Segments(folder), check=True)
+    assert (again.records, again.lost, again.differing) == (1, ["job.outputs/0 from 5 to before 6"], [])
+    made_up = Segments(tmp_path / "other")
+    made_up.add(PLACE, 0, 7, [*found.records[:6], msgspec.structs.replace(found.records[6], value=b"else")])
+    assert seal(settings, made_up, check=True).differing == ["job.outputs/0/6"]
+
+
+def test_a_shorter_retention_is_taken_where_the_archive_reaches(tenant: TenantFactory, tmp_path: Path) -> None:
+    """Nothing starts while records may go that nobody has sealed; once they are sealed it does."""
+    settings = tenant().model_copy(update={"archive_dir": tmp_path / "archive"})
+    writer = Writer(settings)
+    writer.write("job.decisions", CODEC.encode(sample("Decision")))
+    writer.flush()
+    client, topic = admin.admin_client(settings), physical(settings.tenant, "job.decisions")
+    entry = ConfigEntry("retention.ms", "1", incremental_operation=AlterConfigOpType.SET)
+    changed = ConfigResource(ConfigResource.Type.TOPIC, topic, incremental_configs=[entry])
+    for future in client.incremental_alter_configs([changed]).values():
+        future.result(WAIT_SEC)
+    # The controller has answered; the broker that is asked hears of it a moment later.
+    asked = ConfigResource(ConfigResource.Type.TOPIC, topic)
+    until(lambda: client.describe_configs([asked])[asked].result(WAIT_SEC)["retention.ms"].value == "1")
+    with pytest.raises(admin.Drift, match=r"retention\.ms: expected -1, found 1; .*`sluicegate archive` has saved"):
+        admin.check_drift(settings)
+    seal(settings, Segments(tmp_path / "archive" / settings.tenant))
+    admin.check_drift(settings)
+    with pytest.raises(admin.Drift):
+        admin.check_drift(settings.model_copy(update={"archive_dir": None}))

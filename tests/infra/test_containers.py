@@ -1,0 +1,121 @@
+"""The image and the compose file, really run: by Docker, or by podman under tests/support/podman_stand_ins.sh."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import secrets
+import shlex
+import shutil
+import ssl
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import httpx2
+import pytest
+from chart import COMPOSE, first_pod, rendered, specs
+from house import ROOT
+
+pytestmark = pytest.mark.campaign
+
+BLOCKS: Final = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/deploy.md").read_text(), re.DOTALL)
+BUILD, START, FIRST_JOB, LOGIN, CHECK = BLOCKS[:5]
+
+
+def shell(block: str) -> str:
+    """What the commands print. A failure shows the last lines of every service."""
+    script = block.replace("docker compose", COMPOSE[0])
+    done = subprocess.run(["bash", "-ec", script], input="", capture_output=True, text=True, timeout=900, check=False)
+    if done.returncode:
+        subprocess.run([*COMPOSE, "logs", "--tail=8"], timeout=60, check=False)
+        pytest.fail(f"{block}: {done.stdout}{done.stderr[-2000:]}")
+    return done.stdout
+
+
+def compose(*words: str) -> str:
+    return shell(f"docker compose {shlex.join(words)}")
+
+
+def admin(words: str) -> str:
+    return compose("run", "--rm", "admin", *words.split())
+
+
+def client(service: str, port: int) -> httpx2.Client:
+    trusted = ssl.create_default_context(cadata=compose("exec", service, "cat", "tls.crt"))
+    return httpx2.Client(base_url=f"https://localhost:{port}", verify=trusted, timeout=70, trust_env=False)
+
+
+@pytest.fixture(scope="module")
+def token(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """Everything runs, started as the guide says in a copy of its files; the token of the agent `researcher`."""
+    if "IMAGE" not in os.environ:
+        subprocess.run(["sh", "-c", BUILD], cwd=ROOT, timeout=1800, check=True)
+    clone = tmp_path_factory.mktemp("clone")
+    for folder in ("infra/deploy/compose", "policies/bundles/demo"):
+        shutil.copytree(ROOT / folder, clone / folder, ignore=shutil.ignore_patterns("policies"))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("COMPOSE_PROJECT_NAME", f"sluicegate-test-{secrets.token_hex(3)}")
+        patch.chdir(clone / "infra/deploy/compose")
+        try:
+            shell(f"cd ../..\n{START}")
+            yield re.findall(r"SLUICEGATE_TOKEN=(\S+)", admin("agents token researcher"))[0]
+        finally:
+            compose("down", "--volumes", "--timeout=0")
+
+
+def output(token: str, job: str) -> Any:
+    """What the worker made of this job, which is submitted at the door unless it was before."""
+    asked = {"job_id": job, "topic": "job.report.read", "payload": {"name": job}, "wait_sec": 55}
+    with client("door", 8444) as door:
+        answer = door.post("/v1/jobs", json=asked, headers={"Authorization": f"Bearer {token}"}).json()
+    return answer.get("output") or answer
+
+
+@pytest.mark.usefixtures("token")
+def test_a_job_is_decided_run_and_verified() -> None:
+    """The blocks of docs/deploy.md, from empty volumes. A person logs in and sees the job."""
+    assert json.loads(shell(FIRST_JOB))["output"] == {"echo": {"name": "sales"}}
+    assert re.search(r"\d\d rows in ClickHouse compared.*\nclean", shell(CHECK))
+    with client("web", 8443) as page:
+        origin, code = re.findall(r"(https://\S+)/login\?code=(\S+)", shell(LOGIN))[0]
+        page.post("/login", data={"code": code}, headers={"Origin": origin})
+        assert "succeeded" in page.get("/jobs/first?events=yes").text
+
+
+@pytest.mark.usefixtures("token")
+def test_a_process_has_no_root_and_cannot_change_its_image() -> None:
+    """As the kernel sees it."""
+    status = compose("exec", "gate", "cat", "/proc/1/status", "/proc/1/mounts")
+    for line in (r"Uid:\s+10001\s", r"CapBnd:\s+0+$", r"NoNewPrivs:\s+1", r"\S+ / \S+ ro,"):
+        assert re.search(f"^{line}", status, re.MULTILINE), line
+
+
+def test_the_pods_of_the_chart_go_on_with_the_same_data(token: str, tmp_path: Path) -> None:
+    """After SIGTERM, new containers get the chart's commands, variables and names, and secrets of mode 0440."""
+    assert output(token, "before") == {"echo": {"name": "before"}}
+    services = {}
+    for role, found in specs(rendered(roles={"web": {"tlsSecret": "page"}}), "StatefulSet").items():
+        (folder := tmp_path / role).mkdir()
+        for name in ("enrolment.yaml", *(("tls.crt", "tls.key") if role in ("web", "door") else ())):
+            (folder / name).write_text(compose("exec", role, "cat", name))
+            (folder / name).chmod(0o440)
+        command, environment = first_pod(found)
+        mounts = found["template"]["spec"]["containers"][0]["volumeMounts"]
+        services[role] = {
+            "command": command[1:],
+            "environment": environment,
+            "group_add": [str(os.getgid())],
+            "volumes": [f"{folder}:{each['mountPath']}:ro" for each in mounts if each.get("readOnly")],
+            "networks": {"default": {"aliases": [found["serviceName"]]}},
+        }
+    (tmp_path / "chart.json").write_text(json.dumps({"services": services}))
+    compose("stop")
+    ended = compose("ps", "--all", "--format={{.Service}} {{.ExitCode}}", "worker", *services)
+    assert sorted(ended.splitlines()) == sorted([f"{role} 0" for role in ("worker", *services)])
+    compose("down")
+    compose("--file=compose.yaml", f"--file={tmp_path}/chart.json", "up", "--wait")
+    assert [output(token, job)["echo"]["name"] for job in ("before", "after")] == ["before", "after"]
+    assert json.loads(admin("verify --clickhouse --json"))["clean"]

@@ -1,0 +1,147 @@
+"""What a ClickHouse server adds: the plan for its administrator, and a retention. `--clickhouse` chooses the server."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from auditors_page import PAGE, QUESTION
+from fixtures_clickhouse import CODEC, project, record, rows, sample
+
+from sluicegate.admin.verify_log import verify_room
+from sluicegate.cli.main import run
+from sluicegate.clients.auditor import Auditor
+from sluicegate.processors.clickhouse.ddl import ddl
+from sluicegate.processors.clickhouse.service import Audit, AuditService
+from sluicegate.processors.clickhouse.views import VIEWS
+from sluicegate.processors.verify.report import Report
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.clickhouse_plan import server_plan
+from sluicegate.streams.log.reading import Log
+from sluicegate.streams.settings import Settings
+
+
+def test_a_server_is_written_and_read_like_the_embedded_store(room: ReadingRoom) -> None:
+    """Tables, views, rows, formats, limits, refusals and the queries of docs/audit.md are the same by DSN."""
+    project(room, [record("job.decisions", at, sample("Decision", job_id=f"j{at}")) for at in range(3)])
+    audit = Audit(room)
+    assert audit.query("SELECT count() AS n FROM decisions").rows == [[3]]
+    assert audit.query_as("CSV", "SELECT job_id FROM decisions ORDER BY job_id LIMIT 1") == b'"j0"\n'
+    assert [view for view in VIEWS if not audit.query(f"SELECT * FROM {view}").columns] == []
+    assert len([audit.query(each["sql"]) for each in QUESTION.finditer(PAGE.read_text())]) == 15
+    assert audit.query("SELECT number FROM numbers(20000)").truncated
+    for sql in ("SELECT * FROM system.tables", "SELECT * FROM file('/etc/passwd')", "SELECT hostName()"):
+        with pytest.raises(BadInput):
+            audit.query(sql)
+    assert room.resume().next_offsets == {("job.decisions", 0): 3}
+
+
+@pytest.mark.parametrize("cluster", ["", "eu-1"])
+def test_clickhouse_can_parse_the_plan(
+    cluster: str, room: ReadingRoom, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Each statement goes to all servers of the cluster, and the password appears only as its hash."""
+    given = {"TENANT": "acme-eu", "CLICKHOUSE_CLUSTER": cluster, "CLICKHOUSE_DSN": "https://acme:top%27secret@host"}
+    for name, value in given.items():
+        monkeypatch.setenv(f"SLUICEGATE_{name}", value)
+    assert run(["clickhouse", "plan"]) == 0
+    printed = capsys.readouterr().out
+    for statement in printed.splitlines():
+        ((understood,),) = room.read("SELECT formatQuery({sql:String})", {"sql": statement}).rows
+        assert ("ON CLUSTER `eu-1`" in understood) == bool(cluster)
+        assert "sluicegate_acme-eu" in understood or understood.startswith("CREATE USER")
+    ((digest, salt),) = re.findall(r"BY '(\w+)' SALT '(\w+)'", printed)
+    assert digest == hashlib.sha256(f"top'secret{salt}".encode()).hexdigest()
+    assert "secret" not in printed
+
+
+@pytest.mark.parametrize("dsn", ["", "http://a@host", "http://default:x@host", "http://a%60b:x@host", "http://a:x@["])
+def test_the_plan_needs_a_user_of_its_own(dsn: str) -> None:
+    """Nobody without a password or with everybody's name gets the tenant's rights, and no name becomes SQL."""
+    with pytest.raises(BadInput, match="must name a user"):
+        server_plan(Settings(clickhouse_dsn=dsn), "00")
+
+
+def test_tables_on_one_server_are_not_taken_for_replicated(room: ReadingRoom) -> None:
+    """Setting `clickhouse_cluster` later does not copy them, and the projector says so."""
+    with closing(ReadingRoom(room.dsn, room.database)) as again, pytest.raises(Unavailable, match="not replicated"):
+        again.prepare(ddl(room.database, replicated=True))
+
+
+def aged(days: float, topic: str, offset: int, name: str, **fields: str) -> Record:
+    at_ms = int(time.time() - days * 86_400) * 1000
+    return Record(topic, 0, offset, b"key", CODEC.encode(sample(name, **fields)), (), at_ms)
+
+
+LOG = [
+    aged(400, "control.commands", 1, "Command"),
+    aged(40, "job.intents", 0, "Intent"),
+    aged(33, "job.decisions", 0, "Granted", job_id="old"),
+    aged(30.2, "job.decisions", 1, "Granted", job_id="at the edge"),
+    aged(30.5, "job.starts", 0, "Started", job_id="old"),
+    aged(29.5, "job.starts", 1, "Started", job_id="at the edge"),
+    aged(1, "job.starts", 2, "Started", job_id="forged"),
+]
+ENDS = {(each.topic, 0): each.offset + 1 for each in LOG}
+
+
+@pytest.fixture(scope="module")
+def month(clickhouse_dsn: str) -> Iterator[ReadingRoom]:
+    """`LOG` in tables that were then told to keep 30 days."""
+    with closing(ReadingRoom(clickhouse_dsn, "sluicegate_month")) as room:
+        room.prepare(ddl(room.database, retention_days=30))
+        project(room, LOG)
+        covered = [(*place, end) for place, end in ENDS.items()]
+        room.insert("log_ends", ["topic", "partition", "projected_to"], list(zip(*covered, strict=True)))
+        room.retain(30)
+        for table in room.filled():  # what ClickHouse does by itself within hours
+            room._writer.command(f"OPTIMIZE TABLE {room.database}.{table} FINAL")
+        yield room
+
+
+def test_old_rows_go_but_for_commands_and_are_not_copied_again(month: ReadingRoom) -> None:
+    """Also of a partition that has no row left."""
+    left = rows(month, "SELECT type, count() FROM events GROUP BY type ORDER BY type")
+    assert left == [["Command", 1], ["Granted", 1], ["Started", 3]]
+    assert rows(month, "SELECT (SELECT count() FROM commands), (SELECT count() FROM intents)") == [[1, 0]]
+    assert month.resume().next_offsets == ENDS
+
+
+def test_a_deleted_grant_accuses_nobody(month: ReadingRoom) -> None:
+    """A start that never had a grant is still shown."""
+    assert rows(month, "SELECT job_id FROM executions_without_grant") == [["forged"]]
+
+
+@pytest.mark.parametrize(
+    ("days", "expired", "missing"), [(30, 2, []), (35, 1, ["job.decisions"]), (0, 0, ["job.decisions", "job.intents"])]
+)
+def test_verify_excuses_only_what_its_own_retention_explains(
+    days: int, expired: int, missing: list[str], month: ReadingRoom, tmp_path: Path
+) -> None:
+    """Whatever the tables say about their retention. A missing command is a fault at any age."""
+    report = Report(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
+    log = Log("default", 1, {}, ENDS, [*LOG, aged(401, "control.commands", 0, "Command")])
+    with AuditService(Audit(month), Settings(run_dir=tmp_path)) as service:
+        service.start()
+        found = verify_room(Auditor(Settings(run_dir=tmp_path)), CODEC, log, lambda: ENDS, report, days)
+    assert found.expired == expired
+    faults = {(each.kind, each.topic) for each in report.faults}
+    assert faults == {("row_missing", topic) for topic in ["control.commands", *missing]}
+
+
+def test_a_retention_is_set_once_and_can_be_ended(month: ReadingRoom) -> None:
+    """A restart rewrites no table."""
+    mutations = "SELECT count() FROM system.mutations WHERE database = currentDatabase()"
+    before = month.ask_engine(mutations)
+    month.retain(30)
+    assert month.ask_engine(mutations) == before
+    month.retain(0)
+    assert [table for table, engine in month._engines().items() if "TTL" in engine] == []
+    month.retain(30)

@@ -1,0 +1,211 @@
+"""Jobs that their agent runs itself: what the steps do, what the door reads from the log, and what people are told."""
+
+from __future__ import annotations
+
+import itertools
+import json
+from pathlib import Path
+
+import pytest
+from fixtures_clickhouse import project, rows
+from world import CODEC, OPERATOR, PEOPLE, TENANT, World, agent_key, policy_files
+
+from sluicegate.api.callers import BURST_SEC, Allowance
+from sluicegate.api.jobs.backend import TOPICS
+from sluicegate.api.jobs.index import JobIndex
+from sluicegate.api.jobs.job import Entry, Job
+from sluicegate.cli.main import run
+from sluicegate.policies.parsing.faults import PolicyFaults
+from sluicegate.processors.reports.sentences import sentence
+from sluicegate.schemas.events import (
+    ApprovalRequest,
+    Closed,
+    Decision,
+    Grant,
+    LevelChanged,
+    Refused,
+    Result,
+    TokenChanged,
+)
+from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED, RUN_BY_AGENT
+from sluicegate.streams.keys.identity import Signer
+from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.copy import write_copy
+
+FILES = {
+    "actions.yaml": "actions: [{topics: ['job.own.*'], run_by: agent, retry: safe}]",
+    "bundle.yaml": "default_constraints: {max_runtime_sec: 600}",
+    "levels.yaml": """
+autonomy_levels:
+  level_0: {name: low, rules: [{match: {topics: ['*.read']}, decision: allow_with_constraints}]}
+  level_1: {name: high, rules: [{match: {topics: ['*.read']}, decision: allow_with_constraints}]}
+demotion_triggers: [policy_violation]
+""",
+}
+
+
+@pytest.fixture
+def world() -> World:
+    return World(policy_files(**FILES))
+
+
+def granted(world: World, job_id: str = "j") -> Grant:
+    world.submit(job_id, "job.own.read")
+    return world.grants(job_id, AGENT_POOL)[-1]
+
+
+def outcomes(world: World) -> list[str]:
+    return [each.outcome for each in world.events("job.decisions", Closed)]
+
+
+def entries(world: World, topic: str, job_id: str = "j") -> list[Entry]:
+    found = [Entry(record, CODEC.decode(record.value)) for record in world.log.records(topic)]
+    return [each for each in found if getattr(each.event, "job_id", None) == job_id]
+
+
+def seen(world: World) -> Job:
+    return Job("deployer", "j", [each for topic in TOPICS for each in entries(world, topic)], world.keys)
+
+
+def test_the_first_claim_wins_and_the_second_is_no_incident(world: World, room: ReadingRoom) -> None:
+    """Two doors may ask at once. Nothing ran under the second."""
+    grant = granted(world)
+    assert seen(world).phase == "ready"
+    world.start(grant, "first")
+    world.start(grant, "second")
+    refused = world.last("job.results", Refused)
+    assert (refused.code, refused.incident, seen(world).runner) == ("taken", False, "first")
+    project(room, world.records())
+    assert rows(room, "SELECT * FROM executions_without_grant") == []
+
+
+def test_a_claim_that_came_too_late_is_no_run(world: World, room: ReadingRoom) -> None:
+    """No permission was handed out for it."""
+    world.submit("j", "job.own.pay")
+    world.decide("j", "approve")
+    world.advance(300)
+    world.start(world.grants("j", AGENT_POOL)[0])
+    project(room, world.records())
+    assert rows(room, "SELECT job_id FROM approved_never_run") == [["j"]]
+    assert rows(room, "SELECT attempt FROM attempts WHERE started_at IS NOT NULL") == []
+
+
+def test_an_agent_needs_no_heartbeat_within_its_run_time(world: World) -> None:
+    """Also beyond the time by which it had to start."""
+    grant = granted(world)
+    world.start(grant)
+    world.advance(300)
+    world.advance(329)
+    world.finish(grant)
+    assert outcomes(world) == ["succeeded"]
+
+
+def test_what_is_never_reported_is_unknown_and_counted(world: World, room: ReadingRoom) -> None:
+    """It is not permitted again, even if a retry is safe. A late report corrects the count."""
+    world.command("set_level", "agent:deployer", level=1, reason="good so far")
+    grant = granted(world)
+    world.start(grant)
+    world.advance(300)
+    world.advance(330)
+    assert (outcomes(world), world.events("job.results", Result)) == (["unknown"], [])
+    assert world.grants("j", AGENT_POOL) == [grant]
+    changed = world.last("agent.autonomy", LevelChanged)
+    assert (changed.change, changed.level) == ("set", 1)
+    assert world.verified().faults == []
+    project(room, world.records())
+    assert rows(room, "SELECT agent_id, reported, unreported FROM run_by_agents") == [["deployer", 0, 1]]
+    projected = world.records()
+    world.finish(grant)
+    project(room, [record for record in world.records() if record not in projected])
+    assert rows(room, "SELECT agent_id, reported, unreported FROM run_by_agents") == [["deployer", 1, 0]]
+
+
+def test_permissions_that_nobody_takes_are_withdrawn_after_an_hour(world: World) -> None:
+    """Until then a parked run finds one. More jobs than share one timer."""
+    for job_id in (*map(str, range(33)), "j"):
+        granted(world, job_id)
+    for _ in range(12):
+        assert seen(world).phase == "ready"
+        world.advance(300)
+    assert outcomes(world) == ["withdrawn"] * 34
+    assert world.events("agent.autonomy", LevelChanged) == []
+
+
+def test_however_far_each_topic_is_read_the_door_says_nothing_false(world: World) -> None:
+    """The first grant lapses and a start comes too late for it; the second one runs."""
+    first = granted(world)
+    world.advance(300)
+    second = world.grants("j", AGENT_POOL)[-1]
+    world.start(first, "late")
+    world.start(second)
+    world.finish(second)
+    topics = [entries(world, topic) for topic in TOPICS]
+    for lengths in itertools.product(*[range(len(each) + 1) for each in topics]):
+        job = Job(
+            "deployer", "j", [each for read, n in zip(topics, lengths, strict=True) for each in read[:n]], world.keys
+        )
+        assert job.runner is None or (job.runner == "w1" and job.grant in (None, second)), lengths
+        assert job.phase != "ended" or (job.fold.outcome and job.fold.outcome.value == {"ok": True}), lengths
+    assert job.phase == "ended"
+
+
+def test_the_index_forgets_an_old_job_and_not_a_new_one_of_its_id(world: World, tmp_path: Path) -> None:
+    """The gate lets an id be used again after two days."""
+    index = JobIndex(tmp_path / "index", CODEC)
+    world.start(grant := granted(world))
+    world.finish(grant)
+    world.advance(49 * 3_600)
+    world.submit("j", "job.own.pay")
+    index.add([("deployer", "j", each) for topic in TOPICS for each in entries(world, topic)], {})
+    job = Job("deployer", "j", index.entries("deployer", "j"), world.keys)
+    assert (job.phase, job.fold.outcome) == ("waiting", None)
+    world.log.advance(24 * 3_600_000)
+    granted(world, "later")
+    index.add([("deployer", "later", each) for each in entries(world, TOPICS[0], "later")], {})
+    assert [type(each.event).__name__ for each in index.entries("deployer", "j")] == ["Decision"]
+
+
+@pytest.mark.parametrize(("topic", "told"), [("job.own.pay", True), ("job.other.pay", False)])
+def test_request_and_evidence_say_who_runs_it(world: World, tmp_path: Path, topic: str, told: bool) -> None:
+    """And say nothing of the kind for a worker's job."""
+    world.submit("j", topic)
+    assert (RUN_BY_AGENT in world.last("approval.requests", ApprovalRequest).facts) == told
+    assert ("nothing enforces" in sentence(world.last("job.decisions", Decision))) == told
+    write_copy(tmp_path / "log", TENANT, 3, {}, world.records())
+    assert run(["audit", "job", "j", "--evidence", str(tmp_path / "found"), "--log", str(tmp_path / "log")]) == 0
+    assert (NOT_ENFORCED in next((tmp_path / "found").glob("*.html")).read_text()) == told
+
+
+@pytest.mark.parametrize("entry", [{"run_by": "agent", "pool": "deploy"}, {"pool": AGENT_POOL}])
+def test_the_weaker_way_has_one_spelling(entry: dict[str, str]) -> None:
+    """Whoever reads a change of policy must see it."""
+    with pytest.raises(PolicyFaults, match="run_by: agent"):
+        World(policy_files(**{"actions.yaml": json.dumps({"actions": [{"topics": ["*"], **entry}]})}))
+
+
+def test_only_an_operator_changes_a_token_and_only_once(world: World) -> None:
+    """A copy of an old record does not bring a revoked token back."""
+
+    def change(command_id: str, digest: str | None, by: Signer = OPERATOR, scope: str = "agent:deployer") -> str | None:
+        event = TokenChanged(command_id=command_id, scope=scope, token_sha256=digest, by=by.key_id)
+        world.signed(by, "control.commands", scope, event)
+        last = world.state().last
+        return None if last is None else last.code
+
+    assert change("1", "aa") is change("2", "bb") is None
+    assert change("3", "cc", agent_key("deployer")) == change("3", "cc", PEOPLE["ken"]) == "unknown_key"
+    assert change("4", "bb", scope="agent:reader") == "token_used"
+    assert change("5", "dd", scope="everything") == "bad_scope"
+    assert world.state().tokens == {"bb": "deployer"}
+    assert (change("6", None), change("2", "bb"), world.state().tokens) == (None, "repeated", {})
+
+
+def test_of_10_000_calls_in_a_minute_those_within_the_rate_pass() -> None:
+    """And after a rest the next one does."""
+    allowance, passed = Allowance(), 0
+    for number in range(10_000):
+        if allowance.left(now := number * 0.006):
+            allowance.use(1, 100, now)
+            passed += 1
+    assert passed == pytest.approx((60 + BURST_SEC) * 100, abs=2)
+    assert allowance.left(61)

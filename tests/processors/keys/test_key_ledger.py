@@ -1,0 +1,251 @@
+"""An old copy of the key store is noticed, and no step decides anything because of it."""
+
+from __future__ import annotations
+
+import zipfile
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from key_log import MemoryKeyLog, ledger_of
+from waiting import until
+from world import World, agent_key, policy_files
+
+from sluicegate.cli.main import run
+from sluicegate.cli.operate.keys import restore
+from sluicegate.processors.gate.edits import applied
+from sluicegate.processors.keys.ledger import KeyEvent, Ledger, now_ms
+from sluicegate.schemas.errors import BadInput, KeyErased, KeysUnavailable, NoSuchKey, SealingError, Unavailable
+from sluicegate.schemas.events import Refused
+from sluicegate.schemas.key_ids import KeyId, job_key, month_of, quarantine_key
+from sluicegate.schemas.sealing import AES_256_GCM, seal_with
+from sluicegate.streams.contract.topics import DAY_MS
+from sluicegate.streams.keys.folder import write_private
+from sluicegate.streams.keys.request import Erasure, Seed
+from sluicegate.streams.keys.seeds import SeedKeyring
+from sluicegate.streams.keys.store import KeyStore
+
+NOW_MS = now_ms()
+MONTH = month_of(NOW_MS)
+
+
+class Service:
+    """A log, and a ledger that can start again with any copy of the store."""
+
+    def __init__(self, folder: Path) -> None:
+        self.path, self.now_ms, self.questions = folder / "keystore.db", NOW_MS, 0
+        self.events: list[KeyEvent] = []
+        self.start(b"")
+
+    def start(self, copy: bytes) -> None:
+        write_private(self.path, copy)
+        self.store = KeyStore(self.path)
+        self.ledger: Ledger = ledger_of(self.store, self.events, lambda: self.now_ms)
+
+    def key(self, job: str = "j", agent: str = "deployer", at_ms: int = 0) -> bytes:
+        key_id = job_key("default", agent, at_ms or self.now_ms, job)
+        return self.ledger.seed(key_id, create=True).key(key_id)
+
+    def erase(self, job: str = "") -> None:
+        self.ledger.erase(Erasure("deployer", job, [], "asked to"), "operator/omar")
+
+    def seed(self, key_id: KeyId, create: bool) -> Seed:
+        self.questions += 1
+        return self.ledger.seed(key_id, create)
+
+
+@pytest.fixture
+def service(tmp_path: Path) -> Service:
+    return Service(tmp_path)
+
+
+@pytest.mark.parametrize("while_running", [False, True])
+def test_an_old_store_makes_no_second_key(service: Service, while_running: bool) -> None:
+    """What it has it gives; what only the log has is missing, until the newer store is back."""
+    other, old = service.key(agent="ops"), service.store.copy()
+    key, new = service.key(), service.store.copy()
+    (service.path.write_bytes if while_running else service.start)(old)
+    with pytest.raises(Unavailable, match="lacks the keys of agent `deployer`"):
+        service.key()
+    assert service.key(agent="ops") == other
+    assert service.ledger.status().missing == [("deployer", MONTH)]
+    with pytest.raises(Unavailable, match="no backup was made"):
+        service.ledger.backup()
+    service.start(new)
+    assert service.key() == key
+
+
+def test_other_keys_for_the_same_month_are_never_given_out(service: Service) -> None:
+    """An older version, or a second service, made them without asking the log."""
+    service.key()
+    made_ms = now_ms()
+    service.start(b"")
+    until(lambda: now_ms() > made_ms)
+    service.store.leaf(job_key("default", "deployer", NOW_MS, "j").text, create=True)
+    with pytest.raises(Unavailable, match="lacks the keys"):
+        service.key()
+
+
+def test_no_key_is_given_before_the_log_knows_of_it(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Not at the second try either, when the store has it."""
+
+    def fail(*_: object) -> None:
+        raise Unavailable("not written")
+
+    with monkeypatch.context() as patched:
+        patched.setattr(MemoryKeyLog, "write", fail)
+        for _ in range(2):
+            with pytest.raises(Unavailable, match="not written"):
+                service.key()
+    assert service.key()
+    assert len(service.events) == 1
+
+
+@pytest.mark.parametrize("job", ["j", ""])
+def test_an_erasure_is_applied_again_to_a_restored_store(service: Service, job: str) -> None:
+    """The seed leaves the file, and other keys stay."""
+    whose = ("k", "deployer" if job else "ops")
+    other, seed = service.key(*whose), service.seed(job_key("default", "deployer", NOW_MS, "j"), True).seed or b""
+    old = service.store.copy()
+    service.erase(job)
+    service.start(old)
+    with pytest.raises(KeyErased, match="by `operator/omar`: asked to"):
+        service.key()
+    assert seed in old
+    assert seed not in service.path.read_bytes()
+    assert service.key(*whose) == other
+
+
+def test_a_stolen_kafka_password_erases_nothing(service: Service) -> None:
+    """An event counts only with the proof of all its fields."""
+    key = service.key("k")
+    service.erase("j")
+    service.events.append(msgspec.structs.replace(service.events[-1], job_digits=None))
+    service.start(service.store.copy())
+    assert service.key("k") == key
+
+
+def test_a_missing_month_is_given_up_by_erasing_it(service: Service) -> None:
+    """One job of it cannot be erased: the command would claim what it has not done."""
+    service.key()
+    service.start(b"")
+    with pytest.raises(BadInput, match="nothing was erased: the key store lacks"):
+        service.erase("j")
+    service.erase()
+    assert service.ledger.status().missing == []
+    with pytest.raises(KeyErased):
+        service.key()
+
+
+def test_a_backup_has_the_keys_of_the_next_month(service: Service) -> None:
+    """Until then nobody gets them, and erasing the agent leaves them."""
+    service.now_ms = 1_790_000_000_000  # the 21st
+    service.key()
+    copy, later_ms = service.ledger.backup(), service.now_ms + 20 * DAY_MS
+    with pytest.raises(NoSuchKey):
+        service.key(at_ms=later_ms)
+    service.erase()
+    service.now_ms = later_ms
+    key = service.key()
+    service.start(copy)
+    assert service.key() == key
+
+
+def submitted(service: Service) -> tuple[World, SeedKeyring]:
+    """A gate that has not read job `j` yet, and remembers no key."""
+    keyring = SeedKeyring(service.seed, "default")
+
+    class Sealing(World):
+        keys = keyring
+
+    world = Sealing(policy_files(), sealing=AES_256_GCM)
+    service.now_ms = world.log.clock_ms
+    service.key()
+    world.signed(agent_key("deployer"), "job.intents", "deployer", world.intent("j", "job.crm.list"))
+    keyring.forget()
+    return world, keyring
+
+
+def test_a_gate_writes_nothing_for_a_missing_key(service: Service) -> None:
+    """It judges once the key is back. Without the key `verify` has no result, instead of finding faults."""
+    world, keyring = submitted(service)
+    before, whole = world.records(), service.store.copy()
+    service.start(b"")
+    with pytest.raises(KeysUnavailable):
+        world.run()
+    assert world.records() == before
+    service.start(whole)
+    world.run()
+    assert world.grants("j")
+    assert world.verified().clean
+    service.start(b"")
+    keyring.forget()
+    with pytest.raises(KeysUnavailable):
+        world.verified()
+
+
+@pytest.mark.parametrize("older_gate", [False, True])
+def test_a_key_that_never_existed_is_refused(
+    service: Service, older_gate: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nobody waits for it, and `verify` agrees before and after the agent has had that key made."""
+    world, keyring = submitted(service)
+    service.events.clear()
+    service.start(b"")
+
+    def as_before(_: object) -> None:
+        raise SealingError(
+            "the key store `/run/keystore.db` has no keys of agent `deployer` for 2026-11; they are made when the "
+            "agent first submits a job in that month"
+        )
+
+    with monkeypatch.context() as patched:
+        if older_gate:
+            patched.setattr(keyring, "open", as_before)
+        world.run()
+    assert world.last("job.decisions", Refused).code == "malformed"
+    assert world.verified().faults == []
+    service.key()
+    assert world.verified().faults == []
+
+
+def test_a_step_asks_once_for_all_jobs_of_a_month(service: Service) -> None:
+    """It derives the keys that agents get."""
+    keyring = SeedKeyring(service.seed, "default")
+    for job in map(str, range(20)):
+        assert service.key(job) == keyring.leaf(job_key("default", "deployer", NOW_MS, job).text)
+    assert service.questions == 1
+
+
+@pytest.mark.parametrize(
+    ("files", "said"),
+    [({"keys/../../x": ""}, "was not made by"), ({"tenant": "acme"}, "of tenant `acme`"), ({}, "is in the way")],
+)
+def test_restore_harms_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, files: dict[str, str], said: str
+) -> None:
+    """It writes nothing outside the run folder, nothing of another tenant, and over no file."""
+    monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(tmp_path / "run"))
+    write_private(tmp_path / "run" / "keystore.db", b"newer")
+    with zipfile.ZipFile(tmp_path / "b.zip", "w") as archive:
+        for name, content in {"keys/a": "", "tenant": "default", "keystore.db": "older", **files}.items():
+            archive.writestr(name, content)
+    (tmp_path / "b.zip").chmod(0o600)
+    with pytest.raises(BadInput, match=said):
+        restore(tmp_path / "b.zip")
+    assert [path.read_bytes() for path in (tmp_path / "run").iterdir()] == [b"newer"]
+
+
+def test_edits_under_the_key_of_a_held_output_hold_no_gate() -> None:
+    """A gate never gets that key, so it does not ask: a reviewer could otherwise stop it."""
+    key_id = quarantine_key(job_key("default", "deployer", NOW_MS, "j"), "r").text
+    unused: Any = None
+    assert "held output" in str(applied(unused, unused, unused, seal_with(bytes(32), b"{}", bytes(16), key_id)))
+
+
+def test_a_new_store_replaces_no_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`keys new-store` makes one that the key service accepts, once."""
+    monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(tmp_path))
+    assert [run(["keys", "new-store"]) for _ in range(2)] == [0, 2]
+    assert (tmp_path / "keystore.db").stat().st_size

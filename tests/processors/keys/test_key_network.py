@@ -1,0 +1,115 @@
+"""The key service from another host: whom a client believes, and that strangers cannot block the service."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+from test_key_service import SUPPORT, World, key_of, world
+
+from sluicegate.cli.main import run
+from sluicegate.processors.keys.service import KeyService
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.keys import tls
+from sluicegate.streams.keys.client import KeyClient, key_client
+from sluicegate.streams.keys.folder import keys_dir, write_private
+from sluicegate.streams.keys.request import Key
+from sluicegate.streams.process import network
+from sluicegate.streams.settings import Settings
+
+__all__ = ["world"]
+HOST = "127.0.0.2"
+
+
+def prepared(run_dir: Path) -> Settings:
+    found = Settings(run_dir=run_dir)
+    tls.make_service_secrets(found)
+    return found
+
+
+@contextmanager
+def serving(world: World, home: Settings, certificate: tls.Service = "keys") -> Iterator[int]:
+    """The port of a key service that shows this certificate."""
+    outside = network.Network(HOST, tls.server_context(home, certificate))
+    with KeyService(world.answers, home.run_dir, 0, outside) as service:
+        service.start()
+        yield service.network_port
+
+
+def accepted(home: Settings) -> bytes:
+    return (keys_dir(home) / "keys.crt").read_bytes()
+
+
+def elsewhere(folder: Path, port: int, certificates: bytes) -> KeyClient:
+    """A client on a host that has only the certificates."""
+    found = Settings(run_dir=folder / "elsewhere", keys_url=f"https://{HOST}:{port}")
+    write_private(keys_dir(found) / "keys.crt", certificates)
+    return key_client(found, SUPPORT)
+
+
+def asked(client: KeyClient) -> bytes:
+    return client.ask(Key, key_id=key_of("j"), create=True).key
+
+
+def test_another_host_gets_its_key_with_the_public_certificate_alone(world: World, tmp_path: Path) -> None:
+    """No host name is in the certificate, and no private key in the client's file."""
+    home = prepared(tmp_path / "home")
+    assert b"PRIVATE" not in accepted(home)
+    with serving(world, home) as port:
+        assert asked(elsewhere(tmp_path, port, accepted(home))) == world.store.leaf(key_of("j"))
+
+
+@pytest.mark.parametrize(("folder", "certificate"), [("home", "audit"), ("other-tenant", "keys")])
+def test_nobody_can_pose_as_the_key_service(
+    world: World, tmp_path: Path, folder: str, certificate: tls.Service
+) -> None:
+    """Not the tenant's audit service, nor the key service of another tenant."""
+    home = prepared(tmp_path / "home")
+    with serving(world, prepared(tmp_path / folder), certificate) as port, pytest.raises(Unavailable, match="enrol"):
+        asked(elsewhere(tmp_path, port, accepted(home)))
+
+
+def test_another_host_is_never_asked_in_clear_or_unchecked(tmp_path: Path) -> None:
+    """Both are errors before anything is sent."""
+    with pytest.raises(BadInput, match="keys_url"):
+        Settings(keys_url="http://keys:8443")
+    with pytest.raises(BadInput, match="holds no certificate"):
+        elsewhere(tmp_path, 1, b"")
+
+
+def test_a_certificate_is_renewed_without_a_gap(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Between the two steps clients accept the old and the new one; afterwards only the new one."""
+    home = prepared(tmp_path / "home")
+    with serving(world, home) as old:
+        monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(home.run_dir))
+        assert run(["keys", "certificate", "keys", "--switch"]) == 2
+        assert run(["keys", "certificate", "keys"]) == 0
+        both = accepted(home)
+        assert run(["keys", "certificate", "keys", "--switch"]) == 0
+        with serving(world, home) as new:
+            assert asked(elsewhere(tmp_path, old, both)) == asked(elsewhere(tmp_path, new, both))
+        with pytest.raises(Unavailable, match="does not have the certificate"):
+            asked(elsewhere(tmp_path, old, accepted(home)))
+
+
+def test_silent_strangers_block_nobody(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They stop in the handshake. The oldest are closed; a proven connection stays, and a new client gets through."""
+    monkeypatch.setattr(network, "STRANGERS_MAX", 4)
+    monkeypatch.setattr("sluicegate.processors.keys.service.CONNECTION_SEC_MAX", 600)
+    home = prepared(tmp_path / "home")
+    with serving(world, home) as port, ExitStack() as stack:
+        known = elsewhere(tmp_path, port, accepted(home))
+        key, connections = asked(known), list(known._idle)
+        strangers = [stack.enter_context(socket.create_connection((HOST, port), 15)) for _ in range(20)]
+        for each in strangers[:16]:
+            assert each.recv(1) == b""
+        assert asked(elsewhere(tmp_path, port, accepted(home))) == asked(known) == key
+        assert known._idle == connections
+
+
+def test_long_headers_are_refused(world: World) -> None:
+    """A stranger cannot make the service keep megabytes."""
+    assert world.post(b"", Filler="x" * network.HEADER_BYTES_MAX)[0] == 431

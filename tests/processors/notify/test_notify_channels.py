@@ -1,0 +1,216 @@
+"""The ways out: what is sent, what of others' words arrives, and what each end of a send means."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from clients_events import journal
+from notify_process import opened, resolved
+from notify_world import CHANNEL, WEBHOOK_SECRET, World, block_faults, world
+
+from sluicegate.processors.notify.channels import Answer, Channel, MailChannel, channels_of
+from sluicegate.processors.notify.news import News, Newsroom
+from sluicegate.processors.notify.slack import message
+from sluicegate.processors.notify.titles import NewsTitles
+from sluicegate.schemas.events import Cause, Handled, RequestTitled, SecondReviewDrawn
+from sluicegate.schemas.safe_text import strip_to_line
+from sluicegate.schemas.sealing import NoKeyring
+from sluicegate.schemas.titles import KeyringTitles, Piece, Title, seal_title
+from sluicegate.streams.process.notify_file import NotifyDocument
+from sluicegate.streams.process.slack import APPROVE, DENY, OPEN
+
+CAUSE = Cause(topic="approval.events", partition=0, offset=7)
+HOSTILE = "<!channel> *bold* <https://evil.example|ok> \x1b[31mred\x1b[0m a\u202eb\u200bc\n@here " + "x" * 5_000
+TELL: list[dict[str, Any]] = [{}]
+
+
+@pytest.fixture
+def outside(tmp_path: Path) -> Iterator[World]:
+    with world(tmp_path) as found:
+        yield found
+
+
+def channels(outside: World) -> dict[str, Channel]:
+    """One of each kind."""
+    hook = {"url": outside.receiver.outside.url, "secret": outside.secret("hook", WEBHOOK_SECRET)}
+    found = outside.document(
+        slack={"slack": CHANNEL, "tell": TELL},
+        hook={"webhook": hook, "tell": TELL},
+        mail={"mail": ["a@example.com", "b@example.com"], "tell": TELL},
+    )
+    return channels_of(NotifyDocument.model_validate(found))
+
+
+def news(**more: Any) -> News:
+    found = Newsroom("https://gate.example.com").news(opened("r1", **more), CAUSE)
+    assert found is not None
+    return found
+
+
+def send(channel: Channel, ref: str | None = None, **more: Any) -> Answer:
+    return asyncio.run(channel.send(news(**more), "notice-1", ref))
+
+
+def actions(found: dict[str, Any]) -> list[str]:
+    return [
+        button["action_id"] for block in found["blocks"] if block["type"] == "actions" for button in block["elements"]
+    ]
+
+
+def test_what_others_wrote_steers_nothing() -> None:
+    """No link, no call to everybody, no hidden character, no overlong text: whatever an agent calls itself."""
+    found = news(topic=HOSTILE, agent_id=HOSTILE, reason=HOSTILE, queue=HOSTILE)
+    said = message(found, in_place=True)
+    assert list(block_faults({"channel": CHANNEL, **said})) == []
+    assert "&lt;!channel&gt;" in said["text"]
+    assert {block["text"]["type"] for block in said["blocks"] if "text" in block and "*Decide" not in str(block)} == {
+        "plain_text"
+    }
+
+
+def test_plain_text_is_one_visible_line() -> None:
+    """Sequences for terminals, marks of direction and what takes no ink are gone; letters of any script stay."""
+    assert strip_to_line("a\x1b[2Jb\u202ec\u200b d\u3164\n\n e\x00", 100) == "abc d e"
+    assert strip_to_line("Größe 日本 عربي", 100) == "Größe 日本 عربي"
+    assert strip_to_line("x" * 20, 10) == "x" * 9 + "…"
+
+
+def test_only_the_lowest_tier_has_buttons_that_decide() -> None:
+    """Everything else has the way to the page, where all of it is seen; so has the outcome."""
+    assert actions(message(news(), in_place=True)) == [APPROVE, DENY, OPEN]
+    assert actions(message(news(), in_place=False)) == [OPEN]
+    assert actions(message(news(tier="medium"), in_place=True)) == [OPEN]
+    assert actions(message(news(kind="output"), in_place=True)) == [OPEN]
+    ended = Newsroom().news(resolved("r1"), CAUSE)
+    assert ended is not None
+    assert actions(message(ended, in_place=True)) == []
+
+
+def test_a_second_look_does_not_lead_to_the_first() -> None:
+    """Its message names neither agent nor action, and its end names neither person nor verdict."""
+    room = Newsroom()
+    found = room.news(opened("r2", kind="second_review"), CAUSE)
+    ended = room.news(resolved("r2", "denied", kind="second_review"), CAUSE)
+    assert found is not None
+    assert ended is not None
+    assert (found.agent_id, found.topic, found.reason) == (None, None, None)
+    assert (ended.title, ended.outcome, ended.by) == ("Done", "done", None)
+
+
+def test_who_comes_later_hears_of_it() -> None:
+    """A request that is moved to another queue, or takes one more person before its grant, is told anew."""
+    room = Newsroom()
+    room.see(opened("r1", tier="high"))
+    about: dict[str, Any] = {"request_id": "r1", "job_id": "j1"}
+    moved = Handled(**journal(), **about, handling_id="h1", word="move", by="oversight/oversight", queue="leads")
+    drawn: dict[str, Any] = {"agent_id": "a", "probability": "1", "drawn": True, "epoch": 1}
+    found = room.news(moved, CAUSE)
+    assert found is not None
+    assert (found.subject, found.title, found.queue, found.topic) == (
+        "opened",
+        "Moved to leads",
+        "leads",
+        "job.mail.send",
+    )
+    assert room.news(msgspec.structs.replace(moved, word="claim"), CAUSE) is None
+    second = room.news(SecondReviewDrawn(**journal(), **about, **drawn, before_grant=True), CAUSE)
+    assert second is not None
+    assert (second.title, second.queue) == ("One more approval needed", "ops")
+    assert room.news(SecondReviewDrawn(**journal(), **about, **drawn, before_grant=False), CAUSE) is None
+
+
+def test_each_channel_sends(outside: World) -> None:
+    """Slack says what the message is called; the webhook's signature is right; one mail goes to all addresses."""
+    found = channels(outside)
+    assert send(found["slack"]) == Answer("sent", ref=f"{CHANNEL}/1700000000.000000")
+    assert send(found["slack"], ref=f"{CHANNEL}/1700000000.000000").word == "sent"
+    assert (len(outside.slack.posted), len(outside.slack.updated), outside.slack.faults) == (1, 1, [])
+    assert send(found["hook"]).word == "sent"
+    assert outside.receiver.taken[0][0] == "notice-1"
+    assert send(found["mail"]).word == "sent"
+    assert "To: a@example.com, b@example.com" in outside.mail.mails[0]
+
+
+@pytest.mark.parametrize(
+    ("fate", "word", "detail"),
+    [
+        ("invalid_auth", "refused", "invalid_auth"),
+        ("ratelimited", "refused", "HTTP 429"),
+        ("fatal_error", "unknown", "fatal_error"),
+        ("close", "unknown", "the answer was cut off"),
+    ],
+)
+def test_what_slack_says_is_what_is_known(outside: World, fate: str, word: str, detail: str) -> None:
+    """A clear no may be tried again; an error after which the message may stand there may not."""
+    outside.slack.fates = [fate]
+    answer = send(channels(outside)["slack"])
+    assert answer.word == word
+    assert detail in (answer.detail or "")
+
+
+@pytest.mark.parametrize(
+    ("status", "word"), [(202, "sent"), (301, "refused"), (404, "refused"), (503, "refused"), (500, "unknown")]
+)
+def test_a_webhooks_status_is_what_is_known(outside: World, status: int, word: str) -> None:
+    """No redirect is followed; after a server's error its work may have been done."""
+    outside.receiver.statuses = [status]
+    assert send(channels(outside)["hook"]).word == word
+
+
+def test_a_mail_server_may_refuse_until_it_has_the_text(outside: World) -> None:
+    """One refused address keeps nobody else from the mail; silence after the text is no answer."""
+    mail = channels(outside)["mail"]
+    outside.mail.refuses = {"RCPT TO:<A@": "550 no such person"}
+    assert send(mail).detail == "1 of 2 addresses refused; 250 taken"
+    outside.mail.refuses = {"RCPT": "550 no such person"}
+    assert send(mail).word == "refused"
+    outside.mail.refuses = {"DATA": "451 later"}
+    assert send(mail) == Answer("refused", "451 later")
+    outside.mail.refuses, outside.mail.closes_after_data = {}, True
+    assert send(mail).word == "unknown"
+
+
+def test_without_a_connection_nobody_was_told(outside: World) -> None:
+    """So it may be tried again."""
+    with socket.socket() as taken:
+        taken.bind(("127.0.0.1", 0))  # bound and not listening: nothing answers there
+        url = f"http://127.0.0.1:{taken.getsockname()[1]}"
+        document = outside.document(ops={"slack": CHANNEL, "tell": TELL})
+        document["slack"]["url"] = url
+        document["mail"]["port"] = taken.getsockname()[1]
+        document["channels"]["mail"] = {"mail": ["a@example.com"], "tell": TELL}
+        for channel in channels_of(NotifyDocument.model_validate(document)).values():
+            answer = send(channel)
+            assert answer.word == "refused"
+            assert "no connection" in (answer.detail or "")
+
+
+def test_a_title_is_only_text_in_slack_and_mail(outside: World) -> None:
+    """A value mentions nobody, and cannot end its quotation through an encoded word. What is cut is repeated whole."""
+    line = f"Pay “<!channel> =?utf-8?q?=E2=80=9D?= x” {'now ' * 40}!"
+    titled, mail = msgspec.structs.replace(news(), job_title=line), channels(outside)["mail"]
+    assert isinstance(mail, MailChannel)
+    assert mail.mail(titled, "n")["Subject"].count("”") == 1
+    said = message(titled, in_place=False)
+    assert said["text"].startswith("Approval needed: Pay “&lt;!channel&gt;")
+    assert said["blocks"][1]["text"] == {"type": "plain_text", "text": line, "emoji": False}
+
+
+def test_the_message_about_a_held_output_waits_for_its_title() -> None:
+    """That title comes after the request."""
+    room, sealed = Newsroom(), seal_title(Title((Piece("List all"),)), NoKeyring(), "")
+    event = opened("r1", kind="output")
+    told = room.news(msgspec.structs.replace(event, at_ms=event.expires_at_ms), CAUSE)
+    assert told is not None
+
+    async def late() -> News:
+        asyncio.get_running_loop().call_soon(room.see, RequestTitled(**journal(CAUSE), request_id="r1", title=sealed))
+        return await NewsTitles(room, KeyringTitles(NoKeyring())).added(told)
+
+    assert asyncio.run(late()).job_title == "List all"

@@ -1,0 +1,96 @@
+"""Notify killed at random moments: nobody is told twice, and who may not have been told stands there as `unknown`."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from fixtures_kafka import TenantFactory
+from notify_process import Desk, notifying
+from notify_world import CHANNEL, World, world
+
+from sluicegate.schemas.events import Notice
+from sluicegate.streams.settings import Settings
+
+pytestmark = pytest.mark.campaign
+
+
+@pytest.fixture
+def outside(tmp_path: Path) -> Iterator[World]:
+    with world(tmp_path) as found:
+        yield found
+
+
+@pytest.fixture
+def settings(tenant: TenantFactory, tmp_path: Path) -> Settings:
+    return tenant(notify_file=tmp_path / "notify.yaml")
+
+
+def outcomes(notices: list[Notice]) -> dict[tuple[str, str], str]:
+    """The last word on each request by channel and request; every other word stands where it belongs."""
+    last: dict[str, Notice] = {}
+    for notice in notices:
+        before = last.get(notice.notice_id)
+        if notice.word == "intended":
+            assert before is None or before.word == "refused", f"{notice} came after {before}"
+        else:
+            assert before is not None
+            assert before.word == "intended"
+        last[notice.notice_id] = notice
+    return {(notice.channel, notice.request_id or ""): notice.word for notice in last.values()}
+
+
+def told_or_unknown(outside: World, notices: list[Notice], requests: list[str]) -> Counter[str]:
+    """Everybody was told at most once, and what the log says of it is true; how often each outcome came."""
+    posted = Counter([message["blocks"][-1]["elements"][0]["text"] for message in outside.slack.posted])
+    assert outside.slack.faults == []
+    assert posted.keys() <= set(requests)
+    assert set(posted.values()) <= {1}, posted
+    found = outcomes(notices)
+    for request_id in requests:
+        word = found["ops", request_id]
+        assert word in ("sent", "unknown"), (request_id, word)
+        if word == "sent":
+            assert posted[request_id] == 1, request_id
+    return Counter(found.values())
+
+
+def run_over_kills(settings: Settings, outside: World, folder: Path, kills: int, count: int) -> Counter[str]:
+    """Open requests while notify is killed each time after a random number of Slack's calls, some in the middle."""
+    rng = random.Random(11)
+    outside.write(ops={"slack": CHANNEL, "tell": [{"kinds": ["opened"]}]})
+    desk = Desk(settings)
+    requests = [f"r{number}" for number in range(count)]
+    for number in range(kills):
+        goal = outside.slack.asked + rng.randrange(1, max(2, count // (kills + 1)))
+        # Two times in three Slack is in the middle of a call, having taken the message or not; else notify is anywhere.
+        if fate := ("late", "hang", "")[number % 3]:
+            outside.slack.fates = ["ok"] * (goal - outside.slack.asked - 1) + [fate]
+        with notifying(settings, folder, ready=number == 0) as process:
+            if number == 0:  # its channel has begun
+                for request_id in requests:
+                    desk.open(request_id)
+            outside.slack.wait(lambda slack, goal=goal: slack.asked >= goal)  # type: ignore[misc]  # bound for the lambda
+            process.kill()
+        outside.slack.fates = []
+    with notifying(settings, folder) as process:
+        notices = desk.notices(
+            lambda found: len({each.request_id for each in found if each.word != "intended"}) == count
+        )
+        assert process.health()["ready"] is True
+        assert process.terminate() == 0
+    return told_or_unknown(outside, notices, requests)
+
+
+def test_nobody_is_told_twice_over_kills(settings: Settings, outside: World, tmp_path: Path) -> None:
+    """Two `kill -9`, both in the middle of a send, of which one arrived: each is told once, or shown `unknown`."""
+    assert run_over_kills(settings, outside, tmp_path, 2, 40) == {"sent": 38, "unknown": 2}
+
+
+def test_nobody_is_told_twice_over_many_kills(settings: Settings, outside: World, tmp_path: Path) -> None:
+    """The same with six hundred requests and thirty kills."""
+    found = run_over_kills(settings, outside, tmp_path, 30, 600)
+    assert found["sent"] >= 600 - 30

@@ -1,0 +1,199 @@
+"""The doctor's figures: what a log says of people's work, and whether a bundle's people can keep its targets."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from desk_day import BEGAN_MS, MIN, QUEUES, Day, person, terms
+from world import CODEC
+
+from sluicegate.processors.oversight.service_levels import HOUR_MS
+from sluicegate.processors.reports.staffing import Given, Limit, QueueStaff, StaffReport, staff_report
+from sluicegate.processors.reports.workload import Flow, Workload, workload_of
+from sluicegate.schemas.events import Cause, Decision, Event
+from sluicegate.schemas.records import RuleRef
+from sluicegate.streams.contract.engine import Record
+
+
+def record(event: Event, number: int) -> Record:
+    return Record("t", 0, number, b"", CODEC.encode(event), (), 0)
+
+
+def measured(events: list[Event], since_ms: int = 0) -> Workload:
+    return workload_of([record(event, number) for number, event in enumerate(events)], CODEC, since_ms)
+
+
+def decision(number: int, word: Any, rule: str = "prod", **more: Any) -> Decision:
+    fields = {"agent_version": "", "topic": "", "job_hash": "", "reason": "", "policy_snapshot": "", "pool": ""}
+    ref = RuleRef(layer="safety", id=rule, content_hash="", decision=word)
+    given: dict[str, Any] = {**fields, "policy_digest": "", "tenant": "", "mode": "enforce", **more}
+    return Decision(
+        cause=Cause(topic="job.intents", partition=0, offset=number),
+        at_ms=BEGAN_MS,
+        seq=number + 1,
+        control_offset=0,
+        judge=1,
+        job_id=f"j{number}",
+        agent_id="a",
+        decision=word,
+        rules=[ref],
+        retry_safe=False,
+        **given,
+    )
+
+
+# --- what the log says
+
+
+def test_a_decision_takes_from_the_last_one_on_not_from_a_claim_long_ago() -> None:
+    """Ten requests claimed at once and decided one after the other, each in two minutes; a lunch break is none."""
+    day = Day()
+    for number in range(10):
+        day.open(f"r{number}", "ops" if number < 9 else "finance")
+        day.handle(f"r{number}", "claim", "person/ole")
+    for number in range(10):
+        day.later(2 * MIN if number != 5 else 60 * MIN)
+        day.hear(f"r{number}", "ole")
+    work = measured(day.events)
+    assert work.handling_sec == work.queues["ops"].handling_sec == 120
+    assert (work.queues["ops"].decisions, work.queues["finance"].handling_sec) == (8, None)  # one is too few to say
+
+
+def test_the_time_on_the_screen_is_better_known_than_that_of_a_claim() -> None:
+    """All looks of the person who decided, also one that ended after the decision."""
+    day = Day()
+    for number in range(5):
+        day.open(f"r{number}")
+        day.handle(f"r{number}", "claim", "person/ole")
+        day.handle(f"r{number}", "look", "person/ole", shown_ms=10_000)
+        day.handle(f"r{number}", "look", "person/oda", shown_ms=99_000)
+        day.later(4 * MIN)
+        day.hear(f"r{number}", "ole")
+        day.handle(f"r{number}", "look", "person/ole", shown_ms=20_000)
+    assert measured(day.events).handling_sec == 30
+
+
+def test_requests_an_hour_are_those_of_the_hours_that_have_any() -> None:
+    """Nights do not make days look quiet; what came before the time that is asked for is left out."""
+    day = Day()
+    day.open("old")
+    day.later(24 * 3_600)
+    for number in range(6):
+        day.open(f"r{number}")
+        day.later(2_400 if number == 2 else 60)
+    flow = measured(day.events, BEGAN_MS + 1).queues["ops"]
+    assert (flow.requests, flow.hours, flow.per_hour) == (6, 1, 6)
+
+
+def test_rules_that_people_always_approve_are_known() -> None:
+    """Of twenty decisions at least; a rule that lets silence pass is nobody's approval; a job counts once."""
+    day = Day()
+    events: list[Event] = [decision(number, "ALLOW", "reads") for number in range(50)]
+    for number in range(50, 100):
+        rule = "prod" if number < 70 else "money"
+        events.append(decision(number, "REQUIRE_APPROVAL", rule, request_id=f"r{number}"))
+        events.append(decision(number, "ALLOW"))  # judged again after the approval
+        if number < 90:
+            day.end(f"r{number}", outcome="denied" if number == 80 else "approved")
+        else:
+            day.end(f"r{number}", by="policy:safety/money")
+    work = measured([*events, *day.events])
+    assert (work.jobs, work.held, work.held_share, work.held_place) == (100, 50, 0.5, "above")
+    assert [(each.rule, each.held, each.decided, each.approved, each.always_approved) for each in work.rules] == [
+        ("safety/money", 30, 20, 19, False),
+        ("safety/prod", 20, 20, 20, True),
+    ]
+
+
+# --- whether people can keep the targets
+
+
+def report(people: Any, queues: Any, given: Given, work: Workload | None = None, **contract: Any) -> StaffReport:
+    return staff_report(terms(people, queues, **contract), given, work, BEGAN_MS)
+
+
+def queue_of(found: StaffReport, name: str = "q") -> QueueStaff:
+    return next(each for each in found.queues if each.queue == name)
+
+
+def team(size: int, **more: Any) -> list[dict[str, Any]]:
+    return [person(f"p{number}", **more) for number in range(size)]
+
+
+@pytest.mark.parametrize(("size", "expected"), [(3, False), (4, True)])
+def test_a_queue_holds_with_enough_people(size: int, expected: bool) -> None:
+    """Forty an hour at four minutes each: three are too few, and it is said what would do."""
+    everybody = {"q": {"members": [f"p{number}" for number in range(size)]}}
+    found = queue_of(report(team(size), everybody, Given(40, 240)))
+    assert (found.holds, found.at_work, found.busy_elsewhere) == (expected, size, 0)
+    if expected:
+        assert (found.people_needed, found.handling_sec_max) == (None, None)
+    else:
+        assert (found.people_needed, found.handling_sec_max, found.per_hour_max) == (4, 237, 39.5)
+        assert (found.median_wait_sec, found.p95_wait_sec) == (336, 1_994)
+
+
+def test_people_of_two_queues_have_the_work_of_both() -> None:
+    """As if it were one queue, where it is the same people; one of two people has half of what comes to both."""
+    both = {"q": {"members": ["p0", "p1"]}, "other": {"members": ["p0", "p1"]}}
+    shared = queue_of(report(team(2), both, Given(10, 240)))
+    alone = queue_of(report(team(2), {"q": {"members": ["p0", "p1"]}}, Given(20, 240)))
+    assert (shared.p95_wait_sec, shared.busy_elsewhere) == (alone.p95_wait_sec, 0.3333)
+    half = queue_of(report(team(2), {**both, "q": {"members": ["p0"]}}, Given(5, 240)))
+    single = queue_of(report(team(1), {"q": {"members": ["p0"]}}, Given(7.5, 240)))
+    assert (half.p95_wait_sec, half.busy_elsewhere) == (single.p95_wait_sec, 0.1667)
+    assert half.per_hour_max == pytest.approx(single.per_hour_max - 2.5)
+
+
+def test_a_queue_above_others_only_gets_what_goes_up() -> None:
+    """Unless the contract sends it work; in a log, what did not come is nothing, and takes nobody's time."""
+    people = [person(name) for name in ("ole", "oda", "fin", "fay")]
+    for routed, per_hour in ((frozenset[str](), 0), (frozenset({"leads"}), 5)):
+        found = report(people, QUEUES, Given(5, 60, routed))
+        assert {each.queue: each.per_hour for each in found.queues} == {"finance": 5, "ops": 5, "leads": per_hour}
+    quiet = report(people, QUEUES, Given(), Workload(0, 0, 0, "below", 60, {"ops": Flow(6, 1)}, []))
+    assert (queue_of(quiet, "leads").per_hour, queue_of(quiet, "ops").busy_elsewhere) == (0, 0)
+
+
+def test_the_articles_contract_asks_for_45_seconds_a_decision() -> None:
+    """Forty held at once within half an hour: at four minutes each a person can hold seven."""
+    alone = {"q": {"members": ["p0"]}}
+    found = report(team(1), alone, Given())
+    assert found.limit == Limit(40, 1_800, 45, 240, "assumed", False, 7)
+    assert not found.holds
+    assert report(team(1), alone, Given(), max_open_requests_per_reviewer=7).holds
+    assert report(team(1), alone, Given(handling_sec=45)).holds
+
+
+def test_without_requests_an_hour_it_says_how_many_would_do() -> None:
+    """Nothing is said of waits, and nothing fails for want of a measurement."""
+    found = queue_of(report(team(4), {"q": {"members": ["p0", "p1", "p2", "p3"]}}, Given()))
+    assert (found.per_hour, found.holds, found.p95_wait_sec) == (None, None, None)
+    assert 40 < found.per_hour_max < 60
+
+
+def test_hours_that_nobody_serves_are_named() -> None:
+    """Two shifts with a gap at lunch and an empty weekend; more than one in twenty came then, and waits."""
+    people = [
+        person("early", hours={"from": "00:00", "until": "12:00"}),
+        person("late", hours={"from": "13:00", "until": "00:00"}),
+    ]
+    queues = {"q": {"members": ["early", "late"]}}
+    noon = BEGAN_MS + 2 * HOUR_MS
+    came = tuple(at_ms // (HOUR_MS // 2) for at_ms in (noon, noon + HOUR_MS))
+    work = Workload(0, 0, 0, "below", 10, {"q": Flow(2, 2, came=came)}, [])
+    whole = report(people, queues, Given(), work)
+    found = queue_of(whole)
+    assert found.unserved[:2] == ["mon 12:00 to mon 13:00", "tue 12:00 to tue 13:00"]
+    assert found.unserved[-1] == "sat 00:00 to mon 00:00"
+    assert found.unserved_hours == 5 + 48
+    assert (found.came_unserved, found.holds, found.empty_too_often, whole.holds) == (1, True, True, False)
+
+
+def test_unknown_zones_and_queues_without_a_way_up_are_named() -> None:
+    """The top of a ladder has none and needs none."""
+    people = [person("ole", hours={"zone": "Europe/Oslu", "from": "09:00", "until": "17:00"}), person("fin")]
+    found = report(people, {**QUEUES, "alone": {"members": ["ole"]}}, Given())
+    assert found.unknown_zones == {"ole": "Europe/Oslu"}
+    assert [each.queue for each in found.queues if each.no_way_up] == ["alone", "finance"]

@@ -1,0 +1,63 @@
+"""An agent that floods, over Kafka: others are judged as ever, and everything that is refused is counted."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections import Counter
+from pathlib import Path
+from typing import Any
+
+import pytest
+from fixtures_kafka import RunningBroker
+from flood_kafka import Flood, prepared_flood
+
+from sluicegate.schemas.events import ApprovalRequest, Decision, Granted, Refused
+
+pytestmark = pytest.mark.campaign
+
+
+def assert_withstood(flood: Flood, seconds: float, timeout_sec: float) -> dict[str, Any]:
+    """Run it, and hold the log against what is promised; the figures."""
+    flood.run(seconds, timeout_sec)
+    others = [each for each in flood.found(Decision) if each.agent_id != flood.flooder]
+    assert {each.code for each in flood.found(Refused) if each.agent_id != flood.flooder} == set()
+    assert Counter(each.decision for each in others) == {"ALLOW": len(flood.submitted)}
+    assert {each.job_id for each in others} == flood.submitted
+    answers = flood.answers()
+    assert set(Counter((each.cause.partition, each.cause.offset) for each in answers).values()) == {1}
+    mine = [each for each in answers if each.agent_id == flood.flooder]
+    accepted = [each for each in mine if not isinstance(each, Refused)]
+    refused = Counter(each.code for each in mine if isinstance(each, Refused))
+    assert len(mine) == flood.intents_in_log
+    assert refused.total() == flood.intents_in_log - len(accepted)
+    assert {"payload_bytes_max", "topics_per_day_max"} <= refused.keys()
+    requests = [each for each in flood.found(ApprovalRequest) if each.agent_id == flood.flooder]
+    assert 0 < len(requests) <= flood.settings.open_requests_max
+    granted = [each for each in flood.found(Granted) if each.agent_id == flood.flooder]
+    assert 0 < len(granted) <= flood.settings.in_flight_max
+    return {
+        "seconds": seconds,
+        "flooded": flood.intents_in_log,
+        "accepted": len(accepted),
+        "refused": dict(refused),
+        "requests": len(requests),
+        "others": len(others),
+    }
+
+
+def test_a_flood_over_kafka_is_refused_and_counted(broker: RunningBroker, kafka_dir: Path, tmp_path: Path) -> None:
+    """Thousands of intents a second, on the broker: all others are allowed, the log adds up, the desk has its limit."""
+    with prepared_flood("flood", broker, kafka_dir, tmp_path) as flood:
+        assert_withstood(flood, 6, 50)
+
+
+def test_the_campaign_of_floods(
+    broker: RunningBroker, kafka_dir: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The long form: more than a minute of it, over the end of one, and the log recomputed."""
+    with prepared_flood("floods", broker, kafka_dir, tmp_path) as flood:
+        figures = assert_withstood(flood, 70, 1_500)
+        assert flood.verified() == []
+    with capsys.disabled():
+        sys.stdout.write(f"\n{json.dumps(figures, indent=1)}\n")

@@ -1,0 +1,314 @@
+"""Titles: from the template through the gate and the key service to the requests that people see."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+import unicodedata
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import play
+import pytest
+from audit_world import audit_world, broken
+from erasure_world import Erasing, changed, erasing, finish, pay, quarantined
+from key_log import ledger_of
+from test_audits import run
+from world import CODEC, TENANT, policy_files
+
+from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.cli.audit.evidence import files_of
+from sluicegate.cli.audit.evidence_page import page_of
+from sluicegate.clients.desk.fold import DeskFold
+from sluicegate.clients.desk.titles import DeskTitles
+from sluicegate.clients.jobs.outcomes import Handle, JobFold
+from sluicegate.policies.authoring.explain import explain
+from sluicegate.policies.changes.actions import action_changes
+from sluicegate.policies.documents.models import ActionsDocument
+from sluicegate.policies.parsing.titles import TitleTemplate
+from sluicegate.policies.rules.actions import Actions
+from sluicegate.policies.rules.intents import IntentDocument
+from sluicegate.policies.snapshot.compile import compile_bundle
+from sluicegate.policies.snapshot.load import parse_bundle, read_folder
+from sluicegate.processors.keys.ledger import now_ms
+from sluicegate.processors.keys.service import KeyAnswers, KeyService
+from sluicegate.processors.notify.news import Newsroom
+from sluicegate.processors.notify.titles import NewsTitles
+from sluicegate.processors.verify.evidence import evidence_of, with_title
+from sluicegate.schemas.errors import SealingError, Unavailable
+from sluicegate.schemas.events import ApprovalRequest, Cause, RequestTitled, SecondReviewDrawn, Titled
+from sluicegate.schemas.key_ids import job_key
+from sluicegate.schemas.safe_text import BLANK
+from sluicegate.schemas.sealing import open_with
+from sluicegate.schemas.titles import UNCONFIRMED_SEC_MAX, Piece, Title, seal_title
+from sluicegate.streams.keys.client import KeyClient
+from sluicegate.streams.keys.identity import HmacKey
+from sluicegate.streams.keys.request import Erasure, Key, KeyRefused, TitleKeys
+from sluicegate.streams.keys.titles import ServiceTitles
+
+ASKED, EDITED = "Pay “100” to “c-1”", "Pay “40” to “c-1”"
+
+
+def line_of(title: Title | None) -> str | None:
+    return None if title is None else title.line
+
+
+@pytest.mark.parametrize(
+    ("payload", "line"),
+    [
+        ({"a": "web", "b": [1, 2], "env": "prod"}, "Send “web” to “2” (“prod”)"),
+        ({"a": "prod", "env": "prod"}, "Send “prod” to ?"),
+        ({"a": {"x": 1}, "b": []}, "Send […] to “0”"),
+        ({"a": True}, "Send “true” to ?"),
+        ({"a": "{b.#} %s\r\nnow"}, "Send “{b.#} %s now” to ?"),
+        ({"a": "x” to “y\" '' z"}, "Send “x' to 'y' ' z” to ?"),
+        ({"a": "sta\u200bging"}, "Send “sta\ufffdging” to ?"),
+        ({"a": "x" * 9_000 + "@evil.example"}, f"Send “{'x' * 39}…xxxxxxx@evil.example” to ?"),
+        ({"a": None}, None),
+        ("text", None),
+    ],
+)
+def test_a_value_is_a_short_quotation(payload: Any, line: str | None) -> None:
+    """Whatever a payload holds, it cannot end its quotation or start a line. Without values there is no title."""
+    assert line_of(TitleTemplate("Send {a} to {b.#}", ["env"]).fill(payload)) == line
+
+
+def test_no_hidden_character_gets_into_a_title() -> None:
+    """Our own list covers all that this Python knows as control or format characters."""
+    template = TitleTemplate("-{a}")
+    for sign in map(chr, range(sys.maxunicode + 1)):
+        if unicodedata.category(sign) in ("Cc", "Cf", "Zl", "Zp") or BLANK.match(sign):
+            assert line_of(template.fill({"a": sign})) in ("-“\ufffd”", "-“ ”"), hex(ord(sign))
+
+
+def test_a_title_changes_no_decision() -> None:
+    """An entry that only gives a title leaves its topic in the shared count, and is no change that allows more."""
+    shared, titled = {"topics": ["job.*"]}, {"topics": ["job.a"], "title": "Do {it}"}
+    actions = Actions(ActionsDocument.model_validate({"actions": [titled, shared]}))
+    assert actions.of("job.a").groups == actions.of("job.b").groups
+
+    def wider(old: list[Any], new: list[Any]) -> list[bool]:
+        return [change.wider for change in action_changes(0, {"actions": old}, {"actions": new}, [])]
+
+    assert wider([shared], [titled, shared]) == wider([titled], [{**titled, "title": "Do"}]) == [False]
+    assert any(wider([titled], [{**titled, "risk_tags": ["x"]}]))
+
+
+def test_every_job_of_play_has_a_whole_title() -> None:
+    """The shipped titles fit the shipped payloads, and `policy explain` shows them."""
+    bundle = parse_bundle(read_folder(shipped_policies()))
+    policy = compile_bundle(bundle)
+    for job in (*play.NOW, *play.ROUTINE):
+        intent = IntentDocument(job_id="j", agent_id=job.agent, topic=job.topic, payload=job.payload)
+        assert "?" not in (explain(bundle, policy, intent, {}).title or "?"), job.topic
+
+
+class Office:
+    """The steps, a real key service, and what the page keeps of the desk."""
+
+    def __init__(self, folder: Path) -> None:
+        self.world: Erasing = erasing(folder, title="Pay {amount} to {to}")
+        self.ledger = ledger_of(self.world.store, [])
+        answers = KeyAnswers(self.ledger, TENANT, lambda by: HmacKey(by, bytes(32)), lambda *_: False, lambda _: ())
+        self.service = KeyService(answers, folder)
+        self.away, self.now_sec = False, 0.0
+        self.reader = ServiceTitles(self.client)
+        self.titles = DeskTitles(self.reader, lambda: None, lambda: self.now_sec)
+        self.fold = DeskFold(self.titles.add)
+
+    def client(self, by: str = "web/web") -> KeyClient:
+        signer = HmacKey(by, bytes(32))
+        return KeyClient(lambda: "http://127.0.0.1:1" if self.away else self.service.endpoint, signer, TENANT)
+
+    def read(self) -> None:
+        for record in self.world.records():
+            if record.topic in ("approval.requests", "approval.events"):
+                self.fold.see(CODEC.decode(record.value))
+
+    def shown(self, job_id: str = "j1", request_id: str = "", reader: str | None = None) -> str | None:
+        self.titles.update()
+        found = self.fold.find(request_id or self.world.request(job_id).request_id, reader=reader)
+        assert found is not None
+        return line_of(found.title)
+
+    def of_jobs(self) -> list[str | None]:
+        sealed = [event.title for event in self.world.events("job.decisions", Titled) if event.title]
+        return list(map(line_of, self.reader.open(sealed)))
+
+    def headings(self) -> list[str]:
+        room, cause = Newsroom(), Cause(topic="approval.events", partition=0, offset=0)
+        titles = NewsTitles(room, self.reader)
+        events = [CODEC.decode(record.value) for record in self.world.records() if record.topic == cause.topic]
+        return [asyncio.run(titles.added(news)).heading for event in events if (news := room.news(event, cause))]
+
+    def edit(self) -> None:
+        key_id = self.world.request("j1").payload.key_id
+        edits = self.world.keys.seal(json.dumps({"amount": 40}).encode(), bytes(16), key_id)
+        self.world.decide("j1", "approve", edits=edits, edited=["amount"])
+
+
+@pytest.fixture
+def office(tmp_path: Path) -> Iterator[Office]:
+    found = Office(tmp_path)
+    found.service.start()
+    yield found
+    found.service.stop()
+    found.world.store.close()
+
+
+def test_every_job_has_a_title_that_the_log_does_not_show(office: Office) -> None:
+    """Also one that is denied or paused, so that no request is about it."""
+    pay(office.world, "denied", amount=999, to="Mrs Secret")
+    office.world.command("pause", "agent:deployer")
+    pay(office.world, "paused")
+    assert office.of_jobs() == ["Pay “999” to “Mrs Secret”", ASKED]
+    assert not any(b"Mrs Secret" in record.value for record in office.world.records())
+
+
+def test_without_a_template_nothing_is_written(tmp_path: Path) -> None:
+    """So the logs of earlier versions are what this one computes."""
+    world = erasing(tmp_path)
+    quarantined(world)
+    assert not any("title" in repr(CODEC.decode(record.value)).lower() for record in world.records())
+
+
+def test_a_held_output_has_the_title_of_its_job(office: Office) -> None:
+    """Output review never sees the payload, so it asks the gate."""
+    quarantined(office.world)
+    office.read()
+    assert (office.world.request("j1").kind, office.shown()) == ("output", ASKED)
+    assert office.world.verified().faults == []
+
+
+def test_after_an_edit_the_title_says_what_was_approved(office: Office) -> None:
+    """But not to a second reviewer, who must not learn what the first one did."""
+    pay(office.world)
+    office.edit()
+    office.read()
+    assert (office.of_jobs(), office.shown()) == ([ASKED, EDITED], EDITED)
+    last = office.world.last("approval.events", RequestTitled)
+    fields: dict[str, Any] = {name: getattr(last, name, None) for name in SecondReviewDrawn.__struct_fields__}
+    office.fold.see(SecondReviewDrawn(**fields | {"drawn": True, "second_request_id": "second"}))
+    assert office.shown(reader="mei") == office.shown(request_id="second", reader="mei") == ASKED
+
+
+def test_verify_recomputes_titles_and_survives_their_erasure(office: Office) -> None:
+    """A title that was swapped is a fault. An erased one is taken as recorded."""
+    world = office.world
+    pay(world)
+    office.edit()
+    finish(world, {})
+    first = world.events("job.decisions", Titled)[0].title
+    swapped = changed(world, Titled, lambda event: msgspec.structs.replace(event, title=first))
+    assert [fault.kind for fault in swapped.faults] == ["differs"]
+    world.erase("j1")
+    assert world.verified().faults == []
+
+
+def test_an_erased_title_leaves_a_running_page(office: Office) -> None:
+    """The other titles stay."""
+    pay(office.world)
+    pay(office.world, "j2")
+    office.read()
+    assert office.shown() == ASKED
+    office.ledger.erase(Erasure("", "j1", [], "asked to"), "operator/olga")
+    assert (office.shown(), office.shown("j2")) == (None, ASKED)
+
+
+def test_titles_come_and_go_with_the_key_service(office: Office) -> None:
+    """A page that is cut off would miss an erasure, so it keeps its titles for a minute only."""
+    pay(office.world)
+    office.read()
+    seen = []
+    for away, now_sec in ((True, 0), (False, 0), (True, 1), (True, UNCONFIRMED_SEC_MAX + 1), (False, 99)):
+        office.away, office.now_sec = away, now_sec
+        seen.append(office.shown())
+    assert seen == [None, ASKED, ASKED, None, ASKED]
+
+
+def test_who_reads_titles_reads_no_payload(office: Office) -> None:
+    """The page, notify and reviewers get the key of a title, and not that of its job. Others get neither here."""
+    pay(office.world)
+    payload = office.world.request("j1").payload
+    for by in ("web/web", "notify/notify", "person/ken"):
+        key = office.client(by).ask(TitleKeys, verb="titles", key_ids=[payload.key_id]).keys[payload.key_id]
+        with pytest.raises(SealingError):
+            open_with(key, payload)
+        with pytest.raises(KeyRefused):
+            office.client(by).ask(Key, key_id=payload.key_id)
+    with pytest.raises(Unavailable, match="may not ask"):
+        ServiceTitles(lambda: office.client("agent/other")).generation()
+    with pytest.raises(Unavailable, match="may not ask"):
+        ServiceTitles(lambda: office.client("operator/olga")).generation()
+
+
+def test_many_titles_are_opened_at_once(office: Office) -> None:
+    """More than fit into one question; envelopes that are wrong spoil no others."""
+    titles = [Title((Piece(str(number)),)) for number in range(600)]
+    key_ids = [job_key(TENANT, "deployer", now_ms(), title.text).text for title in titles]
+    office.ledger.seed(job_key(TENANT, "deployer", now_ms(), ""), create=True)
+    sealed = [seal_title(title, office.world.keys, key_id) for title, key_id in zip(titles, key_ids, strict=True)]
+    names = ("", "x", "x" * 20_000, key_ids[1], key_ids[0].replace("deployer", "nobody"))
+    wrong = [msgspec.structs.replace(sealed[0], key_id=name) for name in names]
+    assert office.reader.open([*wrong, *sealed]) == [*[None] * len(wrong), *titles]
+
+
+def test_a_message_has_the_title_while_it_is_true(office: Office) -> None:
+    """After an edit, and without the key service, it names the topic."""
+    pay(office.world)
+    office.edit()
+    assert office.headings() == [f"Approval needed: {ASKED}", "Approved: job.pay.out"]
+    office.away = True
+    assert office.headings()[0] == "Approval needed: job.pay.out"
+
+
+def test_evidence_has_the_latest_title(office: Office) -> None:
+    """As a quotation on its page, and as JSON; not after an erasure."""
+    pay(office.world, to="<b>")
+    office.edit()
+    case = evidence_of(office.world.records(), CODEC, TENANT, "j1")
+    assert case is not None
+    titled = with_title(case, office.reader)
+    assert 'Pay <q dir="auto">40</q> to <q dir="auto">&lt;b&gt;</q>' in page_of(titled, TENANT)
+    assert msgspec.json.decode(files_of(titled)["title.json"], type=Title).text == "Pay 40 to <b>"
+    office.world.erase("j1")
+    assert with_title(case, office.reader).title is None
+
+
+def test_audits_emergencies_and_lost_attempts_have_titles() -> None:
+    """Each kind of request that the gate opens about a job."""
+    world = audit_world(**{"actions.yaml": 'actions: [{ topics: ["*"], title: Work, facts: { amount_usd: amount } }]'})
+    run(world, "audited", "job.pay.bill", payload=b'{"amount":6000}')
+    world.submit("lost", "job.x")
+    world.start(world.grants("lost")[0])
+    world.advance(31)
+    world.advance(600)
+    broken(world)
+    titled = {event.request_id for event in world.events("approval.events", RequestTitled)}
+    kinds = {each.kind for each in world.events("approval.requests", ApprovalRequest) if each.request_id in titled}
+    assert kinds >= {"audit", "lost_attempt", "break_glass"}
+
+
+def test_an_edit_under_a_policy_without_titles_ends_the_title(office: Office) -> None:
+    """The old one would name an amount that nobody approved."""
+    pay(office.world)
+    office.world.activate(policy_files())
+    office.edit()
+    assert office.world.last("job.decisions", Titled).title is None
+
+
+def test_an_id_that_is_used_again_does_not_keep_its_title(office: Office) -> None:
+    """Neither in evidence nor in `job status`."""
+    world, fold = office.world, JobFold(Handle.of_job("deployer", "j1"))
+    pay(world, amount=999)
+    world.advance(3 * 86_400)
+    world.submit("j1", "job.crm.read")
+    for record in world.records():
+        if record.topic == "job.decisions":
+            fold.see(CODEC.decode(record.value))
+    case = evidence_of(world.records(), CODEC, TENANT, "j1")
+    assert case is not None
+    assert (with_title(case, office.reader).title, fold.title) == (None, None)

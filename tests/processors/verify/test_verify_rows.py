@@ -1,0 +1,210 @@
+"""Verify compares the reading room with the log: whatever is changed, taken out or put in is named by its place."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+from fixtures_clickhouse import project, record, sample
+from world import CODEC, TENANT, World
+
+from sluicegate.admin import verify_log
+from sluicegate.clients.auditor import Auditor
+from sluicegate.processors.clickhouse.ddl import ddl
+from sluicegate.processors.clickhouse.projection import rows_of
+from sluicegate.processors.clickhouse.service import Audit, AuditService
+from sluicegate.processors.verify.report import Report
+from sluicegate.processors.verify.rows import RoomReport, RoomVerifier, Spans, columns_of
+from sluicegate.schemas.events import Noted
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.reading import Log
+from sluicegate.streams.settings import Settings
+
+Place = tuple[str, int, int]
+
+
+@pytest.fixture(scope="module")
+def records() -> list[Record]:
+    """A log with jobs that ran, an approved one, and rubbish that no schema fits."""
+    world = World()
+    for job in ("read", "look", "list", "find", "open", "count"):
+        world.submit(job, "job.crm.read")
+        world.start(world.grants(job)[0])
+        world.finish(world.grants(job)[0])
+    world.submit("deploy", "job.deploy.web", confidence=0.5)
+    world.decide("deploy", "approve", constraints='{"max_runtime_sec":300}')
+    world.log.produce("job.intents", b"deployer", b"rubbish")
+    world.run()
+    return world.records()
+
+
+class Compared:
+    """A projected log, its reading room, and the door through which `verify` reads it."""
+
+    def __init__(self, room: ReadingRoom, records: list[Record], run_dir: Path) -> None:
+        self.room = room
+        self.records = records
+        self.service = AuditService(Audit(room), Settings(run_dir=run_dir))
+        self.service.start()
+        self.auditor = Auditor(Settings(run_dir=run_dir))
+        project(room, records)
+        covered = [(*place, end, end, 1) for place, end in ends_of(records).items()]
+        names = ["topic", "partition", "projected_to", "log_end", "measured_at"]
+        room.insert("log_ends", names, list(zip(*covered, strict=True)))
+
+    def verified(
+        self, records: list[Record] | None = None, starts: Spans | None = None, read_to: Spans | None = None
+    ) -> tuple[Report, RoomReport]:
+        """Compare with these records instead of all, of a log that began and was read to these offsets."""
+        report = Report(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
+        read = self.records if records is None else records
+        log = Log(TENANT, 3, dict(starts or {}), dict(read_to or ends_of(read)), read)
+        return report, verify_log.verify_room(self.auditor, CODEC, log, lambda: ends_of(self.records), report)
+
+
+def ends_of(records: list[Record]) -> dict[tuple[str, int], int]:
+    return {(record.topic, record.partition): record.offset + 1 for record in sorted(records, key=place_of)}
+
+
+def place_of(record: Record) -> Place:
+    return record.topic, record.partition, record.offset
+
+
+@pytest.fixture(scope="module")
+def compared(
+    clickhouse_dsn: str, records: list[Record], tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Compared]:
+    """Nobody changes this one."""
+    room = ReadingRoom(clickhouse_dsn, "sluicegate_compared")
+    room.prepare(ddl("sluicegate_compared"))
+    found = Compared(room, records, tmp_path_factory.mktemp("compared"))
+    yield found
+    found.service.stop()
+    room.close()
+
+
+def test_an_untouched_reading_room_is_the_log(compared: Compared, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every record has its row in `events` and, but for rubbish, one in its class's table, whatever a page holds."""
+    report, found = compared.verified()
+    assert report.clean, report.faults
+    assert found == RoomReport(rows=2 * len(compared.records) - 1)
+    monkeypatch.setattr(verify_log, "PAGE_ROWS", 7)
+    assert compared.verified() == (report, found)
+
+
+def test_what_is_not_projected_yet_is_no_fault(compared: Compared) -> None:
+    """A record behind the projected offset is counted, and so is a row that came after the log was read."""
+    last = max(compared.records, key=place_of)
+    later = Record(last.topic, last.partition, last.offset + 1, last.key, last.value, (), last.timestamp_ms)
+    report, found = compared.verified([*compared.records, later])
+    assert (report.clean, found.unprojected) == (True, 1)
+    before = [each for each in compared.records if each is not last]
+    report, found = compared.verified(before, read_to={**ends_of(compared.records), place_of(last)[:2]: last.offset})
+    assert (report.clean, found.newer) == (True, 2)
+
+
+def test_rows_of_what_kafka_let_go_of_are_counted(compared: Compared) -> None:
+    """Below a partition's first offset nothing can be compared any more."""
+    topic, partition, offset = next(place_of(each) for each in compared.records if each.topic == "job.decisions")
+    kept = [each for each in compared.records if place_of(each)[:2] != (topic, partition) or each.offset > offset]
+    report, found = compared.verified(kept, starts={(topic, partition): offset + 1})
+    assert (report.clean, found.aged) == (True, 2 * (len(compared.records) - len(kept)))
+
+
+CHANGES = {
+    "a body that tells another story": (
+        "row_altered",
+        "ALTER TABLE {db}.events UPDATE body = concat(body, ' ') WHERE {place} SETTINGS mutations_sync = 2",
+    ),
+    "a hash that is not the record's": (
+        "row_altered",
+        "ALTER TABLE {db}.events UPDATE hash = lower(hex(SHA256('x'))) WHERE {place} SETTINGS mutations_sync = 2",
+    ),
+    "another cause in a typed table": (
+        "row_altered",
+        "ALTER TABLE {db}.noted UPDATE cause_offset = 999 WHERE {typed} SETTINGS mutations_sync = 2",
+    ),
+    "a row taken out of `events`": (
+        "row_missing",
+        "ALTER TABLE {db}.events DELETE WHERE {place} SETTINGS mutations_sync = 2",
+    ),
+    "a row taken out of a typed table": (
+        "row_missing",
+        "ALTER TABLE {db}.noted DELETE WHERE {typed} SETTINGS mutations_sync = 2",
+    ),
+    "a row that stands twice": ("row_twice", "INSERT INTO {db}.events SELECT * FROM {db}.events WHERE {place}"),
+}
+"""What somebody with the server's password could do to the rows of one record, and the kind of its fault."""
+
+
+def test_each_changed_row_is_named(room: ReadingRoom, records: list[Record], tmp_path: Path) -> None:
+    """One row changed, taken out or put in: one fault of its kind, at the place of the record it is about."""
+    changed = Compared(room, records, tmp_path / "run")
+    noted = [place_of(each) for each in records if isinstance(CODEC.decode_or_none(each.value), Noted)]
+    expected = []
+    for (kind, change), place in zip(CHANGES.values(), noted, strict=False):
+        typed, at = "(log_topic, log_partition, log_offset)", f"= {place}"
+        room._writer.command(
+            change.format(db=room.database, place=f"(topic, partition, offset) {at}", typed=typed + at)
+        )
+        expected.append((kind, place))
+    assert len(expected) == len(CHANGES)
+    made_up = [("job.decisions", 0, 1_000_000), ("it's nothing", 0, 5)]
+    room.insert("events", ["topic", "partition", "offset"], list(zip(*made_up, strict=True)))
+    report, _ = changed.verified()
+    changed.service.stop()
+    found = [(each.kind, (each.topic, each.partition, each.offset)) for each in report.faults]
+    assert sorted(found) == sorted([*expected, *[("row_foreign", place) for place in made_up]])
+
+
+CELLS_BLANKED: Final = (
+    ("approval_requests", "agent_id", ""),
+    ("approval_requests", "reason", ""),
+    ("approval_requests", "agent_owner", None),
+    ("approval_requests", "thresholds.rule", [""]),
+    ("approval_requests", "constraints", '{"max_runtime_sec":300}'),
+    ("approval_requests", "log_timestamp", 0),
+    ("events", "job_id", ""),
+    ("events", "hash", ""),
+    ("events", "body", "{}"),
+    ("events", "body", ""),
+)
+
+
+def test_a_blanked_cell_is_named() -> None:
+    """Whatever is not in a row was taken out."""
+    one = record("approval.requests", 0, CODEC.encode(sample("ApprovalRequest")))
+    made = rows_of(one, CODEC)
+    honest = {
+        "events": dict(zip(columns_of("events"), made.event, strict=True)),
+        "approval_requests": dict(zip(columns_of("approval_requests"), made.typed, strict=True)),
+    }
+
+    def faults(table: str, changed: dict[str, Any]) -> list[str]:
+        ends = {("approval.requests", 0): 1}
+        report = Report(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
+        RoomVerifier(CODEC, [one], ({}, ends), ends, report).take(table, [list((honest[table] | changed).values())])
+        return [fault.message for fault in report.faults]
+
+    assert faults("events", {}) + faults("approval_requests", {}) == []
+    for table, name, blank in CELLS_BLANKED:
+        assert faults(table, {name: blank}) == [f"the row in `{table}` differs from its record in `{name}`"], name
+
+
+@pytest.mark.parametrize("topic", ["job.intents", "job.starts", "approval.verdicts"])
+def test_an_event_on_a_wrong_topic_is_no_evidence(topic: str) -> None:
+    """Agents, workers and reviewers can write anything to their topics. It was stored as if the desk had said it."""
+    forged, ends = record(topic, 0, CODEC.encode(sample("Resolution"))), {(topic, 0): 1}
+    made = rows_of(forged, CODEC)
+    row = dict(zip(columns_of("events"), made.event, strict=True))
+    assert (made.table, row["type"], row["job_id"], row["request_id"]) == (None, "misplaced", "", "")
+    report = Report(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
+    verifier = RoomVerifier(CODEC, [forged], ({}, ends), ends, report)
+    verifier.take("events", [made.event])
+    verifier.finish(ends)
+    assert report.faults == []
+    verifier.take("resolutions", [(topic, 0, 0)])  # as an older projector wrote it
+    assert report.faults_count == 1

@@ -1,0 +1,74 @@
+"""`make bench` measures everything it names. No test says how fast a machine is."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from typing import Any
+
+import pytest
+from house import ROOT
+
+from bench.main import MEASUREMENTS
+
+pytestmark = pytest.mark.campaign
+
+
+def bench(*words: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [sys.executable, "-m", "bench.main", *words],
+        capture_output=True,
+        text=True,
+        check=False,
+        cwd=ROOT,
+        timeout=900,
+    )
+
+
+@pytest.fixture(scope="module")
+def quick() -> dict[str, Any]:
+    """What every measurement prints in its quick form."""
+    done = bench("--quick", "--json")
+    assert done.returncode == 0, done.stderr[-3000:]
+    found: dict[str, Any] = json.loads(done.stdout)
+    return found
+
+
+def test_every_measurement_gives_its_figures(quick: dict[str, Any]) -> None:
+    """Each figure has a unit, a median between its ends, and a baseline of the same run."""
+    assert len(quick["figures"]) >= len(MEASUREMENTS)
+    for each in quick["figures"]:
+        assert each["unit"]
+        assert each["against"]
+        assert each["ratio"] is not None
+        assert 0 < each["value"]["low"] <= each["value"]["median"] <= each["value"]["high"]
+
+
+def test_the_run_says_where_and_when(quick: dict[str, Any]) -> None:
+    """A figure is worth its machine, its date and its versions."""
+    assert {"cores", "python", "load_before"} <= quick["machine"].keys()
+    assert quick["measured_at"]
+    assert "quixstreams" in quick["versions"]
+
+
+def test_recall_and_precision_are_told_of_every_class(quick: dict[str, Any]) -> None:
+    """Speed says nothing of a review that finds nothing."""
+    lines = next(text["lines"] for text in quick["texts"] if text["name"].startswith("what is found"))
+    assert [line.split()[0] for line in lines] == "card iban ssn email phone ip credential".split()
+    assert all("recall" in line and "precision" in line for line in lines)
+
+
+def test_what_limits_jobs_names_every_process(quick: dict[str, Any]) -> None:
+    """The figure is of all of them together, so each one's processor time stands beside it."""
+    lines = next(text["lines"] for text in quick["texts"] if text["name"].startswith("what limits"))
+    for name in ("gate.0", "outputs.0", "desk.0", "watch.0", "keys.0", "projector.0", "worker and handlers", "broker"):
+        assert any(line.startswith(f"{name}: ") for line in lines), name
+    assert lines[-1].startswith("the limit is ")
+
+
+def test_an_unknown_name_is_refused_before_anything_starts() -> None:
+    """A typing error costs no broker."""
+    done = bench("gaet")
+    assert done.returncode == 2
+    assert "`gaet`" in done.stderr

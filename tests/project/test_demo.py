@@ -1,0 +1,131 @@
+"""The demo: everything it tells happens, it fails when something does not, and a second checker agrees with its log."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+from auditors_page import PAGE, answered_by
+from house import ROOT
+from second_checker import check
+
+from sluicegate.streams.log.clickhouse import ReadingRoom
+
+pytestmark = pytest.mark.kafka
+
+
+class Played(NamedTuple):
+    """A demo that has ended, and the copy of its log."""
+
+    code: int
+    text: str
+    copy: Path
+
+
+def play(copy: Path, *flags: str) -> Played:
+    """`make demo`, as a user runs it."""
+    words = ["make", "demo", f"DEMO_FLAGS={' '.join(['--copy', str(copy), *flags])}"]
+    command = [*words, f"BIN={Path(sys.executable).parent}", "-o", ".venv/.installed"]
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("SLUICEGATE_")}
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=480, check=False)
+    return Played(done.returncode, done.stdout + done.stderr, copy)
+
+
+@pytest.fixture(scope="module")
+def short(tmp_path_factory: pytest.TempPathFactory) -> Played:
+    """The six scenes that `make demo` plays."""
+    return play(tmp_path_factory.mktemp("demo") / "copy.jsonl")
+
+
+@pytest.fixture(scope="module")
+def whole(tmp_path_factory: pytest.TempPathFactory) -> Played:
+    """Every scene and every attack."""
+    return play(tmp_path_factory.mktemp("demo") / "copy.jsonl", "--all")
+
+
+def said_by_verify(text: str) -> dict[str, int]:
+    """How many events of each class `verify` says it recomputed."""
+    lines = [line.split() for line in text.split("sluicegate verify: ")[1].splitlines()]
+    return {words[1]: int(words[0]) for words in lines if len(words) == 2 and words[0].isdigit()}
+
+
+def assert_agreed(played: Played, faults: list[str]) -> None:
+    """The second checker counts the same decisions and finds these faults, which `verify` found too."""
+    found = check(played.copy)
+    assert [fault["place"][0] for fault in found.faults] == faults
+    for fault in found.faults:
+        assert f"foreign at {'/'.join(map(str, fault['place']))}" in played.text
+    said = said_by_verify(played.text)
+    names = ("Decision", "Granted", "Resolution", "Result")
+    assert {name: said[name] for name in names} == {name: found.counts[name] for name in names}
+
+
+def test_the_six_scenes_happen(short: Played) -> None:
+    """Approved with a tighter limit, denied with a reason, allowed within limits, redacted, refused, verified."""
+    assert short.code == 0, short.text[-6000:]
+    for words in (
+        'deploy-web: {"deployed": "1.4.2", "max_runtime_sec": 300}',
+        "delete-bucket: denied, invoices are kept for ten years",
+        'ask-status-page: {"may_reach": ["api.statuspage.example"',
+        '"ssn": "[REDACTED]"',
+        "refused by the broker's ACL: the agent writes a grant itself",
+        "refused [agent mismatch]",
+        "everything in the log is as recomputed",
+    ):
+        assert words in short.text
+
+
+def test_no_password_is_printed(short: Played) -> None:
+    """The output holds neither a login's secret nor a key."""
+    for word in ("password", "sasl.", "PRIVATE KEY"):
+        assert word not in short.text
+
+
+def test_the_second_checker_agrees(short: Played) -> None:
+    """A checker that shares no code with `verify` finds nothing wrong either, and counts the same decisions."""
+    assert_agreed(short, [])
+
+
+@pytest.mark.campaign
+def test_the_whole_story_happens(whole: Played) -> None:
+    """Every scene happens, and each attack is refused by the party that should refuse it."""
+    assert whole.code == 0, whole.text[-6000:]
+    refused = whole.text.split("The attacks: ")[1].split("What a changed policy")[0]
+    for word in (
+        "[agent mismatch]",
+        "[id reused]",
+        "[grant unsigned]",
+        "[unsigned]: start of job nobody-asked",
+        "[unsigned]: output of job nobody-asked",
+        "the first decision ALLOW still applies",
+    ):
+        assert word in refused
+    for what in ("the agent writes a grant itself", "the agent reads raw outputs", "someone deletes records"):
+        assert f"refused by the broker's ACL: {what}" in refused
+
+
+@pytest.mark.campaign
+def test_the_second_checker_finds_the_forged_grant(whole: Played) -> None:
+    """In the log of the whole story both checkers find the altered grant of the attack, and nothing else."""
+    assert_agreed(whole, ["job.grants.default"])
+
+
+@pytest.mark.campaign
+def test_the_page_for_auditors_is_true(whole: Played, room: ReadingRoom) -> None:
+    """Each question on the page, asked about the demo's log, has the answer that is printed below it."""
+    page = PAGE.read_text("utf-8")
+    assert page.count("\n### ") == 15
+    assert answered_by(whole.copy, room) == page, "run tests/support/auditors_page.py to update the page"
+
+
+@pytest.mark.campaign
+def test_a_missing_processor_fails_the_demo(tmp_path: Path) -> None:
+    """Without the desk no approval counts: the demo says what did not happen, and exits non-zero."""
+    played = play(tmp_path / "copy.jsonl", "--without", "desk", "--expect-sec", "1")
+    assert played.code != 0, played.text[-2000:]
+    assert "DID NOT HAPPEN: VerdictAccepted with" in played.text
+    assert "the demo FAILED" in played.text

@@ -1,0 +1,169 @@
+"""What the documents show runs as printed beside `sluicegate up`, and so do the examples that need it."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from fixtures_kafka import RunningBroker
+from fixtures_up import Tenant, running_up
+from house import ROOT
+from test_examples import run_example
+
+from sluicegate.cli.main import run
+from sluicegate.clients.auditor import Auditor
+
+pytestmark = pytest.mark.kafka
+
+README = (ROOT / "README.md").read_text(encoding="utf-8")
+POLICIES = (ROOT / "docs" / "policies.md").read_text(encoding="utf-8")
+WAIT_SEC = 60
+
+
+@pytest.fixture(scope="module")
+def up(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tenant]:
+    """`sluicegate up` with a copy of the shipped policies."""
+    with running_up(broker, kafka_dir, tmp_path_factory.mktemp("up"), "up") as found:
+        yield found
+
+
+def blocks(language: str) -> list[str]:
+    return re.findall(rf"```{language}\n(.*?)```", README, re.DOTALL)
+
+
+def program(word: str) -> str:
+    found = [block for block in blocks("python") if word in block]
+    assert len(found) == 1, f"the README has {len(found)} programs with `{word}`"
+    return found[0]
+
+
+def start(up: Tenant, code: str) -> subprocess.Popen[str]:
+    return subprocess.Popen(
+        [sys.executable, "-u", "-c", code],
+        cwd=up.policies.parent,
+        env={**os.environ, **up.environment},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
+
+
+def test_agent_worker_and_reviewer_of_the_readme_work_together(up: Tenant) -> None:
+    """The three programs as printed: the deploy is held, approved with a tighter limit, run, and its result read."""
+    worker, agent = start(up, program("Worker(")), start(up, program("Agent("))
+    try:
+        assert agent.stdout is not None
+        assert "REQUIRE_APPROVAL" in agent.stdout.readline()
+        said, deadline = "", time.monotonic() + WAIT_SEC
+        while "accepted" not in said and time.monotonic() < deadline:
+            said = start(up, program("Reviewer(")).communicate(timeout=WAIT_SEC)[0]
+        assert "accepted" in said
+        result = agent.communicate(timeout=WAIT_SEC)[0]
+    finally:
+        for process in (worker, agent):
+            process.kill()
+        worked = worker.communicate()[0]
+    assert "'deployed': '1.4.2'" in result, worked
+    assert "'limit_sec': 300" in result
+
+
+def test_the_first_call_at_the_door_waits_for_a_person(up: Tenant) -> None:
+    """The block of docs/door.md, as printed."""
+    (shell,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs" / "door.md").read_text("utf-8"), re.DOTALL)
+    environment = {**os.environ, **up.environment, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    said = subprocess.check_output(["sh", "-c", shell], env=environment, text=True, timeout=WAIT_SEC)
+    assert '"state":"waiting"' in said
+
+
+def test_the_programs_for_auditors_read_the_room(up: Tenant) -> None:
+    """What docs/audit.md shows works as printed, by the client of ClickHouse and by curl, in the run folder."""
+    page = (ROOT / "docs" / "audit.md").read_text("utf-8")
+    (code,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    (shell,) = re.findall(r"```sh\ncd \.sluicegate\n(.*?)```", page, re.DOTALL)
+    Auditor(up.settings()).coverage(WAIT_SEC)
+    said = start(up, code).communicate(timeout=WAIT_SEC)[0]
+    assert re.search(r"^complete up to 20\d\d-", said, re.MULTILINE), said
+    asked = subprocess.run(
+        ["sh", "-c", shell],
+        cwd=up.settings().run_dir,
+        capture_output=True,
+        text=True,
+        timeout=WAIT_SEC,
+        check=True,
+    )
+    assert asked.stdout.startswith('"job_id","agent_id","denied_at"'), asked
+
+
+def test_the_commands_of_the_policies_guide_work_in_their_order(
+    up: Tenant, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """From the first check of a folder to its activation and back, as printed, beside a running `up`."""
+    (block,) = (found for found in re.findall(r"```sh\n(.*?)```", POLICIES, re.DOTALL) if "policy publish" in found)
+    monkeypatch.chdir(ROOT)
+    for name, value in up.environment.items():
+        monkeypatch.setenv(name, value)
+    for line in block.splitlines():
+        assert run(shlex.split(line, comments=True)[1:]) == 0, f"{line}: {capsys.readouterr().err}"
+
+
+def test_the_first_rule_of_the_readme_holds(up: Tenant, tmp_path: Path) -> None:
+    """The commands as printed: the rule is published, and the refund waits for a person."""
+    (tmp_path / "policies").symlink_to(ROOT / "policies")
+    environment = {**os.environ, **up.environment, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+
+    def typed(line: str) -> tuple[int, str]:
+        done = subprocess.run(
+            ["sh", "-c", line],
+            cwd=tmp_path,
+            env=environment,
+            capture_output=True,
+            text=True,
+            timeout=WAIT_SEC,
+            check=False,
+        )
+        return done.returncode, done.stdout + done.stderr
+
+    (copying,) = (block for block in blocks("sh") if block.startswith("cp "))
+    (rule,) = blocks("yaml")
+    (commands,) = (block for block in blocks("sh") if "policy publish" in block)
+    assert typed(copying) == (0, "")
+    (tmp_path / "my-policies" / "refunds.yaml").write_text(rule)
+    *publishing, trying = commands.splitlines()
+    for line in publishing:
+        code, said = typed(line)
+        assert code == 0, f"{line}: {said}"
+    code, said = typed(trying)
+    assert (code, "look-at-medium-refunds" in said) == (4, True), said
+
+
+@pytest.mark.parametrize("block", re.findall(r"```console\n\$ sluicegate (.*?)```", POLICIES, re.DOTALL))
+def test_commands_of_the_policies_guide_print_what_it_shows(
+    block: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """A block `console` is a command, run in an empty folder, and its whole output."""
+    monkeypatch.chdir(tmp_path)
+    command, shown = block.split("\n", maxsplit=1)
+    assert run(command.split()) == 0
+    assert capsys.readouterr().out == shown
+
+
+@pytest.mark.parametrize(
+    ("name", "promised"),
+    [
+        ("gate_a_function.py", ["40 USD: succeeded {'refunded_usd': 40}", "400 USD: waiting for approval"]),
+        ("approve_from_code.py", ["in queue support-leads", "accepted", "the job is granted", "the job is denied"]),
+        ("audit_query.py", ["ALLOW: ", "REQUIRE_APPROVAL: ", "without a grant: none", "everything about job-"]),
+    ],
+)
+def test_an_example_beside_up_keeps_its_promise(up: Tenant, name: str, promised: list[str], tmp_path: Path) -> None:
+    """It finds the running system by the settings, and starts none of its own."""
+    printed = run_example(name, tmp_path, {**os.environ, **up.environment})
+    assert [words for words in promised if words not in printed] == [], printed
+    assert "starting an embedded Kafka" not in printed

@@ -1,0 +1,224 @@
+"""What is built and installed: the wheel, the source archive, the lock, the extras."""
+
+from __future__ import annotations
+
+import compileall
+import json
+import re
+import shutil
+import subprocess
+import sys
+import tarfile
+import zipfile
+from collections.abc import Iterable
+from importlib.metadata import distribution, packages_distributions
+from itertools import chain
+from pathlib import Path
+from typing import Final
+
+import pytest
+from house import NAMESPACE, ROOT, module_of, package_folders, pyproject, reached
+from packaging.requirements import Requirement
+
+from sluicegate.schemas.events import EVENT_TYPES
+
+NOT_SHIPPED: Final = ("infra/deploy/", "sluicegate/adapters/typescript/", "schemas/released/", "__pycache__/")
+LOCK: Final = (ROOT / "requirements.lock").read_text()
+COPIED: Final = ("pyproject.toml", "README.md", "LICENSE")
+
+
+def normal(name: str) -> str:
+    """A distribution's name as registries compare it."""
+    return re.sub(r"[-_.]+", "-", name).lower()
+
+
+def names_of(requirements: Iterable[str]) -> set[str]:
+    """The normal names in a list of requirement lines."""
+    return {normal(re.split(r"[\s<>=!~;\[]", line, maxsplit=1)[0]) for line in requirements}
+
+
+def shipped_files() -> set[str]:
+    """Every file in the folders that are packages, as a wheel names it, declared in pyproject.toml or not."""
+    names = set()
+    for folder in package_folders():
+        for path in (ROOT / folder).rglob("*"):
+            name = path.relative_to(ROOT).as_posix()
+            if path.is_file() and not path.is_symlink() and not any(part in f"{name}/" for part in NOT_SHIPPED):
+                names.add(name if folder == NAMESPACE else f"{NAMESPACE}/{name}")
+    return names
+
+
+@pytest.fixture(scope="module")
+def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A copy of what is built from, so that a build leaves nothing in the checkout."""
+    copy = tmp_path_factory.mktemp("source")
+    for folder in package_folders():
+        shutil.copytree(ROOT / folder, copy / folder, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
+    for name in COPIED:
+        shutil.copy(ROOT / name, copy / name)
+    return copy
+
+
+def build(source: Path, kind: str) -> Path:
+    """Build a ``wheel`` or an ``sdist`` without asking a registry; return the archive."""
+    out = source / "out" / kind
+    done = subprocess.run(
+        [sys.executable, "-m", "build", f"--{kind}", "--no-isolation", "--outdir", str(out), str(source)],
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    (archive,) = out.iterdir()
+    return archive
+
+
+@pytest.fixture(scope="module")
+def wheel(source: Path) -> Path:
+    """The project's wheel."""
+    return build(source, "wheel")
+
+
+def test_the_wheel_holds_exactly_the_folders(wheel: Path) -> None:
+    """Every file of every package folder is in the wheel, but for what only checks read; nothing else is."""
+    held = {name for name in zipfile.ZipFile(wheel).namelist() if ".dist-info/" not in name}
+    assert held == shipped_files(), "name the missing files under [tool.setuptools.package-data]"
+
+
+def test_the_source_archive_is_enough_and_follows_no_link(source: Path) -> None:
+    """It holds what a wheel is made from and nothing of tests/typings, whose links would repeat every folder."""
+    with tarfile.open(build(source, "sdist")) as archive:
+        held = {name.partition("/")[2] for name in archive.getnames()}
+    assert [name for name in shipped_files() if held.isdisjoint({name, name.partition("/")[2]})] == []
+    assert {"pyproject.toml", "LICENSE"} <= held
+    assert [name for name in held if "typings" in name] == []
+
+
+@pytest.fixture(scope="module")
+def site(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """What `pip install` without extras leaves, compiled modules included. Dependencies are copied from here."""
+    site = tmp_path_factory.mktemp("site")
+    install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-index", "--target", str(site)]
+    subprocess.run([*install, str(wheel)], check=True, timeout=120)
+    wanted = list(pyproject()["project"]["dependencies"])
+    while wanted:
+        each = Requirement(wanted.pop())
+        if each.marker is None or each.marker.evaluate({"extra": ""}):
+            found = distribution(each.name)
+            wanted += found.requires or ()
+            for file in found.files or ():
+                if ".." not in file.parts:
+                    (site / file).parent.mkdir(parents=True, exist_ok=True)
+                    shutil.copy(str(file.locate()), site / file)
+    compileall.compile_dir(site, quiet=2)
+    return site
+
+
+def in_light(site: Path, *words: str) -> tuple[int, str]:
+    """Exit code and output of a Python that has only the light install."""
+    command, variables = [sys.executable, "-S", *words], {"PYTHONPATH": str(site)}
+    done = subprocess.run(command, env=variables, cwd=site, capture_output=True, text=True, check=False, timeout=60)
+    return done.returncode, done.stdout + done.stderr
+
+
+def test_the_light_install_is_small_and_has_the_adapters(site: Path) -> None:
+    """At most 15 MB and no Kafka. The adapter of a framework needs that framework, and nothing else of ours."""
+    assert sum(path.stat().st_size for path in site.rglob("*") if path.is_file()) <= 15_000_000
+    assert list(site.glob("*kafka*")) == []
+    frameworks = tuple(f"sluicegate.adapters.{name}" for name in ("langchain", "openai_agents", "pydantic_ai"))
+    modules = {module_of(path) for path in (ROOT / "sluicegate/adapters").rglob("[a-z]*.py")}
+    modules = {module for module in modules if not module.startswith(frameworks)}
+    assert in_light(site, "-c", f"import {', '.join(modules)}; from sluicegate import gated") == (0, "")
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "said"),
+    [
+        ("--help", 0, "hooks"),
+        ("--version", 0, "sluicegate 0."),
+        ("mcp --name cat -- cat", 2, "SLUICEGATE_URL"),
+        ("hooks --help", 0, "usage: sluicegate hooks"),
+        ("up", 2, "pip install 'sluicegate[all]'"),
+    ],
+)
+def test_a_command_of_the_light_install_works_or_names_its_extra(site: Path, words: str, code: int, said: str) -> None:
+    """Never a traceback."""
+    ended, printed = in_light(site, "bin/sluicegate", *words.split())
+    assert (ended, said in printed) == (code, True), printed
+
+
+def test_a_kafka_client_in_the_light_install_names_its_extra(site: Path) -> None:
+    """Not the first library that happens to be missing."""
+    assert "pip install 'sluicegate[kafka]'" in in_light(site, "-c", "from sluicegate import Agent")[1]
+
+
+def test_the_installed_wheel_works_outside_the_checkout(site: Path, tmp_path: Path) -> None:
+    """Modules and data files come from the installed wheel: nothing asks for the checkout."""
+    program = "import pathlib, sluicegate.schemas.export as e; e.export(pathlib.Path('avro')); print(e.__file__)\n"
+    done = subprocess.run(
+        [sys.executable, "-c", program],
+        env={"PYTHONPATH": str(site)},
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        check=True,
+        timeout=60,
+    )
+    assert Path(done.stdout.strip()).is_relative_to(site)
+    assert {path.stem for path in (tmp_path / "avro").iterdir()} == set(EVENT_TYPES)
+    shipped = site / "sluicegate" / "policies" / "bundles" / "demo"
+    checked = subprocess.run(
+        [sys.executable, "-m", "sluicegate.cli.main", "policy", "check", str(shipped), "--json"],
+        env={"PYTHONPATH": str(site)},
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        check=True,
+        timeout=60,
+    )
+    assert json.loads(checked.stdout)["ok"] is True
+
+
+def test_the_extra_kafka_is_enough_for_clients() -> None:
+    """With it a program can submit, work and review: it names each library that clients reach."""
+    base = names_of(pyproject()["project"]["optional-dependencies"]["kafka"])
+    owners = packages_distributions()
+    for path in sorted((ROOT / "sluicegate/clients").rglob("*.py")):
+        for module in reached(path):
+            top = module.split(".")[0]
+            if top == NAMESPACE or top in sys.stdlib_module_names or top not in owners:
+                continue
+            assert {normal(owner) for owner in owners[top]} & base, f"{path.name} reaches `{top}`"
+
+
+def test_the_extra_kafka_names_no_engine() -> None:
+    """Quix Streams and Faust come by the extra `engine`, ClickHouse by its own."""
+    project = pyproject()["project"]
+    base = names_of([*project["dependencies"], *project["optional-dependencies"]["kafka"]])
+    assert base.isdisjoint({"quixstreams", "faust-streaming", "aiokafka", "clickhouse-connect", "chdb"})
+
+
+def test_the_lock_names_no_address() -> None:
+    """Where packages come from is the installing machine's choice."""
+    assert "://" not in LOCK
+    assert [line for line in LOCK.splitlines() if line.startswith("-")] == []
+
+
+def test_every_locked_package_has_hashes() -> None:
+    """What is installed is what was locked, byte for byte."""
+    entries = re.split(r"\n(?=[a-z0-9])", LOCK)
+    assert len(entries) > 50
+    assert [entry.split(" ")[0] for entry in entries if "--hash=sha256:" not in entry or "==" not in entry] == []
+
+
+def test_the_lock_covers_every_requirement() -> None:
+    """A dependency added to pyproject.toml is locked too (`make lock`)."""
+    project = pyproject()["project"]
+    extras = dict(project["optional-dependencies"])
+    found = re.search(r"^LOCKED := (.*)$", (ROOT / "Makefile").read_text(encoding="utf-8"), re.MULTILINE)
+    assert found is not None
+    assert extras.keys() - set(found[1].split()) == {"all"}
+    asked = names_of([*project["dependencies"], *chain(*extras.values())])
+    locked = names_of(line for line in LOCK.splitlines() if re.match(r"[a-z0-9]", line))
+    assert asked - locked - {NAMESPACE} == set()

@@ -1,0 +1,1 @@
+../../../sluicegate/__init__.py

@@ -1,0 +1,1 @@
+../../../sluicegate/__main__.py

@@ -1,0 +1,119 @@
+"""Policy in Chromium: reading rules, mending an error, and a change with sign-off on a real Kafka."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import web_world
+from browsing import Enter, address, faults_of
+from playwright.sync_api import Page, expect
+from policy_world import Tenancy
+
+from bench.page.history import tenant as history
+from sluicegate.admin.active_policy import control_state
+from sluicegate.infra.supervisor import settings_environment
+from sluicegate.streams.keys.seeds import auditor_keyring
+from sluicegate.streams.settings import Settings
+from sluicegate.web.services.replay import report
+from sluicegate.web.site.people import ActivePolicy
+from sluicegate.web.site.world import now_ms
+
+REPORT_MS = 90_000
+
+
+def press(page: Page, name: str) -> None:
+    """By keyboard: a report that arrives moves the buttons below it."""
+    with page.expect_navigation():
+        page.get_by_role("button", name=name).press("Enter")
+
+
+def upload(page: Page, name: str, text: str) -> None:
+    page.goto(address(page) + "/policy/draft")
+    page.locator("[type=file]").set_input_files({"name": name, "mimeType": "text/plain", "buffer": text.encode()})
+    press(page, "Upload and check")
+
+
+def test_from_a_rule_to_a_proposal(world: web_world.Page, shown: Enter, tmp_path: Path) -> None:
+    """An error leads to its line, the report arrives beside the rule, and axe finds nothing on the way."""
+    tenant = Tenancy(world)
+    world.index.see(list(history(jobs=300, waiting=0, agents=5, now_ms=now_ms())))
+    for at, total in enumerate((20, 120, 180, 900)):
+        payload = json.dumps({"order": {"id": f"o-{at}", "total_usd": total}}).encode()
+        tenant.submit(f"refund-{at}", "job.support.refund", payload, "supporter", confidence=0.9)
+    tenant.decide("refund-1", "deny", "mei")
+    rosa = shown("rosa")
+    faults = faults_of([(rosa, "/policy")], tmp_path)
+    rosa.get_by_role("link", name="Edit support-routine.yaml").click()
+    editor = rosa.locator("[name=text]")
+    text = editor.input_value().replace("99.99", "199.99").replace("below: 100", "below: 200")
+    editor.fill(text.replace("199.99", "much"))
+    press(rosa, "Save and check")
+    faults += faults_of([(rosa, "/policy/file?name=support-routine.yaml")], tmp_path)
+    rosa.locator("#faults a").first.click()
+    expect(editor).to_be_focused()
+    assert editor.evaluate("field => field.value.slice(0, field.selectionStart)").endswith("amount_usd_above: much")
+    editor.fill(text)
+    press(rosa, "Save and check")
+    upload(rosa, "bundle.yaml", "sign_off: { roles: [lead] }\ndefault_constraints: { max_runtime_sec: 300 }")
+    expect(rosa.locator(".policy-impact")).to_contain_text("Of 4 jobs, it would have judged 2 less strictly")
+    expect(rosa.locator(".rule-will").first).to_contain_text("The amount in USD is above 199.99.")
+    faults += faults_of([(rosa, "/policy/draft")], tmp_path)
+    rosa.get_by_label("Why do you change it?").fill("Refunds below 200 USD are nearly always approved")
+    press(rosa, "Propose for sign-off")
+    assert faults + faults_of([(shown("mei", locale="de"), "/policy/proposal")], tmp_path) == []
+
+
+def test_a_link_finds_a_rule_on_a_later_page(world: web_world.Page, shown: Enter) -> None:
+    """Other pages link to `/policy#LAYER/ID`."""
+    rules = [{"id": f"r{at}", "match": {"topics": [f"job.t{at}"]}, "decision": "deny"} for at in range(80)]
+    world.policy = ActivePolicy(json.dumps({**world.policy.bundle.documents, "many.yaml": {"rules": rules}}))
+    ken = shown("ken")
+    ken.goto(address(ken) + "/policy#many/r79")
+    expect(ken.locator('[id="many/r79"]')).to_be_in_viewport()
+
+
+def test_a_policy_is_published_and_signed_off_on_kafka(play: Settings, enter: Enter, tmp_path: Path) -> None:
+    """Rosa asks for sign-offs on the page, and takes that back on the command line; Mei signs both. It verifies."""
+
+    def run(*words: str) -> None:
+        command = [str(Path(sys.executable).with_name("sluicegate")), *words]
+        place = {**os.environ, **settings_environment(play)}
+        done = subprocess.run(command, env=place, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=90)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    def sign_off(reason: str) -> None:
+        mei.goto(address(mei) + "/policy/proposal")
+        expect(mei.locator(".why")).to_have_text(reason)
+        press(mei, "Sign off")
+        expect(mei.locator("#notice")).to_contain_text("is active")
+
+    before, rosa, mei = control_state(play), enter("rosa"), enter("mei")
+    rosa.goto(address(rosa) + "/policy/file?name=bundle.yaml")
+    original = rosa.locator("[name=text]").input_value()
+    upload(rosa, "bundle.yaml", original + "sign_off: { people: 1 }\n")
+    rosa.get_by_label("Why do you change it?").fill("four eyes")
+    expect(rosa.locator(".policy-impact")).to_contain_text("it would have judged", timeout=REPORT_MS)
+    expect(rosa.locator(".policy-impact")).not_to_contain_text("no key")
+    press(rosa, "Propose for sign-off")
+    sign_off("four eyes")
+    assert control_state(play).active != before.active
+    expect(mei.locator('[id="change-control/hold-production-changes"]')).to_contain_text("Last fired")
+    assert before.active is not None
+    # By its name, because it is the built-in policy, which replaces a user's only if they say so.
+    run("policy", "publish", "--rollback", before.active.name, "--as", "rosa", "--reason", "as before")
+    sign_off("as before")
+    after = control_state(play)
+    assert (after.active, after.settings, after.proposed) == (before.active, before.settings, None)
+    run("verify")
+
+
+def test_of_a_long_log_only_the_newest_part_is_judged_again(play: Settings) -> None:
+    """And the report says so."""
+    policy, keys = web_world.POLICY.compiled, auditor_keyring(play)
+    whole, part = report(play, policy, keys), report(play, policy, keys, records_max=20)
+    assert (whole["cut"], part["cut"]) == (False, True)
+    assert part["intents"] <= 10 < whole["intents"]

@@ -1,0 +1,148 @@
+from __future__ import annotations
+
+import json
+import os
+import signal
+from pathlib import Path
+from typing import Final
+
+import pytest
+from browsing import WAIT_MS, Enter, address, ask, faults_of, outcome
+from playwright.sync_api import Page, expect
+
+from sluicegate.clients.agent import Agent
+from sluicegate.streams.settings import Settings
+from sluicegate.web.services.presence import missing
+
+SCREENS: Final = ("/", "/?several=yes", "/me", "/board", "/jobs/deploy-001", "/playground")
+
+
+def test_everybody_can_use_the_queue_and_a_request(enter: Enter, tmp_path: Path) -> None:
+    """What reviewers see most; the campaign looks at every screen."""
+    page = enter("mei")
+    assert faults_of([(page, "/"), (page, a_request(page))], tmp_path) == []
+
+
+@pytest.mark.campaign
+def test_everybody_can_use_every_screen(enter: Enter, tmp_path: Path) -> None:
+    """Also what an operator sees."""
+    page, operator = enter("mei"), enter("rosa")
+    first = a_request(page)
+    shown = [(page, path) for path in (*SCREENS, first)] + [(operator, path) for path in ("/control", first)]
+    assert faults_of(shown, tmp_path) == []
+
+
+def send_now(page: Page, said: str) -> None:
+    page.get_by_role("button", name="Send now").click()
+    expect(page.locator("#outbox")).to_contain_text(said)
+
+
+def a_request(page: Page) -> str:
+    """The path of one that waits."""
+    page.goto(f"{address(page)}/?words=deployer")
+    return page.locator(".line", has_text="deployer").locator(".name").first.get_attribute("href") or ""
+
+
+def test_a_reviewer_clears_a_request_with_the_keyboard_and_the_worker_runs_it(deployer: Agent, enter: Enter) -> None:
+    """Log in, go to it, take it, tighten its limit, approve: the worker gets the tighter limit."""
+    request_id = ask(deployer, "by-keys", "job.deploy.by-keys")
+    page = enter("ken")
+    page.goto(f"{address(page)}/?words=by-keys")
+    expect(page.locator(f"#open-{request_id}")).to_be_visible()  # it comes by itself
+    page.keyboard.press("j")
+    page.keyboard.press("Enter")
+    page.wait_for_url("**/requests/**")
+    page.keyboard.press("c")
+    expect(page.locator("#notice")).to_contain_text("Claimed")
+    expect(page.get_by_text("You have claimed it")).to_be_visible(timeout=WAIT_MS)
+    page.get_by_label("Maximum run time").fill("120")
+    page.locator("#reason").fill("the window is open")
+    page.locator("#reason").blur()
+    page.keyboard.press("a")
+    page.keyboard.press("Enter")
+    send_now(page, "Approved.")
+    assert outcome(deployer, "by-keys").value == {"done": True, "had_to_end_within_sec": 120}
+
+
+@pytest.mark.campaign
+def test_of_two_who_decide_at_once_the_loser_is_told(deployer: Agent, enter: Enter) -> None:
+    """Whoever looks on sees it end by itself; who presses too late, without any script, reads who was first."""
+    request_id = ask(deployer, "race")
+    ken, late, onlooker = enter("ken"), enter("mei", java_script_enabled=False), enter("mei")
+    for page in (ken, late, onlooker):
+        page.goto(f"{address(page)}/requests/{request_id}")
+    ken.get_by_role("button", name="Approve").click()
+    ken.close()  # the server sends it after its ten seconds
+    expect(onlooker.get_by_role("heading", name="Closed")).to_be_visible(timeout=WAIT_MS)
+    expect(onlooker.get_by_role("button", name="Approve")).to_be_hidden()
+    late.get_by_role("button", name="Approve").click()
+    expect(late.locator("#outbox")).to_contain_text("Ken Adeyemi decided first")
+
+
+def test_offline_nothing_is_lost_and_nothing_pretended(deployer: Agent, enter: Enter) -> None:
+    """The page says that it is cut off, keeps what was typed, and goes on when the line is back."""
+    request_id = ask(deployer, "tunnel")
+    page = enter("ken")
+    page.goto(f"{address(page)}/requests/{request_id}")
+    page.locator("#reason").fill("not today")
+    page.context.set_offline(True)
+    expect(page.locator("#offline")).to_be_visible(timeout=WAIT_MS)
+    page.get_by_role("button", name="Deny").click()
+    expect(page.locator("#reason")).to_have_value("not today")
+    page.context.set_offline(False)
+    expect(page.locator("#offline")).to_be_hidden(timeout=WAIT_MS)
+    page.get_by_role("button", name="Deny").click()
+    send_now(page, "Denied.")
+    assert outcome(deployer, "tunnel").reason == "not today"
+
+
+def test_an_operator_sees_what_a_switch_hits_and_throws_it(deployer: Agent, enter: Enter) -> None:
+    """The pause is signed by who is logged in, every gate obeys, and the page says what is paused until it is not."""
+    ask(deployer, "held-here")
+    page = enter("rosa")
+    page.goto(f"{address(page)}/control")
+    page.get_by_label("Pause").check()
+    page.get_by_role("textbox", name="Scope").fill("job:deployer/held-here")
+    page.get_by_role("textbox", name="Reason").fill("a rehearsal")
+    page.get_by_role("button", name="Show what this affects").click()
+    expect(page.get_by_text("1 waiting for approval")).to_be_visible(timeout=WAIT_MS)
+    expect(page.get_by_text("running now")).to_be_visible()
+    page.get_by_role("button", name="Pause").click()
+    expect(page.locator("#notice")).to_contain_text("Every gate process confirmed it", timeout=WAIT_MS)
+    page.get_by_role("button", name="Resume").click()
+    page.get_by_role("region", name="Resume").get_by_role("button", name="Resume").click()
+    expect(page.get_by_role("heading", name="Nothing is paused")).to_be_visible(timeout=WAIT_MS)
+
+
+@pytest.mark.campaign
+def test_a_page_that_was_killed_comes_back_where_it_was(play: Settings, deployer: Agent, enter: Enter) -> None:
+    """It keeps no truth: the same address, nobody logged out, what was typed still there, and the answer counts."""
+    request_id = ask(deployer, "killed")
+    page = enter("ken")
+    page.goto(f"{address(page)}/requests/{request_id}")
+    page.locator("#reason").fill("after all")
+    os.kill(json.loads((play.run_dir / "run" / "web.0.json").read_text())["pid"], signal.SIGKILL)
+    expect(page.locator("#offline")).to_be_visible(timeout=WAIT_MS)
+    expect(page.locator("#offline")).to_be_hidden(timeout=3 * WAIT_MS)
+    page.get_by_role("button", name="Deny").click()
+    send_now(page, "Denied.")
+    assert outcome(deployer, "killed").reason == "after all"
+
+
+def test_the_page_may_ask_kafka_whether_gate_and_desk_run(play: Settings) -> None:
+    """With its own login."""
+    assert missing(play) == ()
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("name", ["gate", "desk"])
+def test_a_frozen_processor_is_said_until_it_is_back(play: Settings, enter: Enter, name: str) -> None:
+    """Kafka drops it from its group, and open pages say so by themselves."""
+    said = enter("ken").locator("#outbox").get_by_text(f"The {name} is not running")
+    pid = json.loads((play.run_dir / "run" / f"{name}.0.json").read_text())["pid"]
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        expect(said).to_be_visible(timeout=3 * WAIT_MS)
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    expect(said).to_be_hidden(timeout=3 * WAIT_MS)

@@ -1,0 +1,40 @@
+"""The page's index follows the real log, with the page's own rights."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import pytest
+from fixtures_kafka import TenantFactory
+from waiting import until
+from world import CODEC
+
+from bench.page.history import History
+from bench.page.times import write
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.sealing import NoKeyring
+from sluicegate.schemas.titles import KeyringTitles
+from sluicegate.web.index.store import Index
+from sluicegate.web.services.index_feed import fed_index
+
+pytestmark = pytest.mark.kafka
+
+
+def jobs(index: Index) -> list[str]:
+    with suppress(Unavailable):
+        if not index.progress.catching_up:
+            return [row[0] for row in index.rows("SELECT job_id || ' ' || basis FROM jobs ORDER BY id")]
+    return []
+
+
+def test_each_job_is_there_once_after_a_restart_and_after_the_file_is_lost(tenant: TenantFactory) -> None:
+    """The index says that it has caught up only when it has everything."""
+    settings, reader = tenant(services=("web",)), KeyringTitles(NoKeyring())
+    write(settings, CODEC, History().job("a", fate="approved"))
+    with fed_index(settings, reader) as (index, _):
+        assert until(lambda: jobs(index)) == ["a person"]
+    write(settings, CODEC, History().job("b", fate="timeout"))
+    with fed_index(settings, reader) as (index, _):
+        assert until(lambda: jobs(index)) == ["a person", "b timeout"]
+        index.path.unlink()
+        assert until(lambda: jobs(index)) == ["a person", "b timeout"]

@@ -1,0 +1,202 @@
+"""The page against a provider that says whatever a test wants. tests/infra/platform has a real one."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import httpx2
+import jwt
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+from login_world import ISSUER, MEMBER, Company, on_page
+from starlette.testclient import TestClient
+from web_world import Page
+
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.events import LoginChecked
+from sluicegate.streams.settings import Settings
+from sluicegate.web.access.accounts import Accounts
+from sluicegate.web.access.logins import new_link
+from sluicegate.web.access.provider import Provider
+from sluicegate.web.process import page_socket
+from sluicegate.web.site.people import ActivePolicy
+
+KEY, OTHER_KEY = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
+RECHECK_MS = 300_000
+
+
+class Site(Page):
+    """An enrolled page, its log and its provider."""
+
+    def __init__(self, run_dir: Path) -> None:
+        super().__init__(run_dir)
+        self.company = company = Company()
+        active = company.state().active
+        assert active is not None
+        policy = ActivePolicy(active.documents)
+        self.world.policy = lambda: policy.at(company.terms(), policy.compiled.page(MEMBER, "page"))
+        self.world.clock = lambda: company.log.clock_ms
+        provider = Provider(httpx2.Client(transport=httpx2.MockTransport(self._answer)), "https://page.example/back")
+        self.world.accounts = Accounts(provider, company.terms, self._write)
+        self.written: list[list[str]] = []
+        self.claims: dict[str, Any] = {"sub": "u-1", "groups": ["ops", "choir"]}
+        self.signing: tuple[Any, str] = (KEY, "ES256")
+        self.published = KEY
+        self.addresses = {name: f"{ISSUER}/{name}" for name in ("authorization_endpoint", "token_endpoint", "jwks_uri")}
+        self.status = 200
+        self._codes: dict[str, httpx2.QueryParams] = {}
+
+    def _write(self, event: LoginChecked) -> None:
+        assert self.company.control(on_page("web/web"), event) is None
+        self.written.append(event.groups)
+
+    def _answer(self, request: httpx2.Request) -> httpx2.Response:
+        if request.url.path == "/jwks_uri":
+            key = jwt.algorithms.ECAlgorithm.to_jwk(self.published.public_key(), as_dict=True)
+            return httpx2.Response(200, json={"keys": [key]})
+        if request.url.path != "/token_endpoint":
+            return httpx2.Response(200, json={"issuer": ISSUER, **self.addresses})
+        form, status = httpx2.QueryParams(request.content), self.status
+        claims = {"iss": ISSUER, "aud": "sluicegate", "iat": int(time.time()), "exp": int(time.time()) + 300}
+        if form["grant_type"] == "authorization_code":
+            asked = self._codes.pop(form["code"], httpx2.QueryParams())
+            challenge = base64.urlsafe_b64encode(hashlib.sha256(form["code_verifier"].encode()).digest()).decode()
+            claims["nonce"], status = (
+                asked.get("nonce"),
+                status if asked.get("code_challenge") == challenge[:-1] else 400,
+            )
+        token = jwt.encode({name: it for name, it in (claims | self.claims).items() if it is not None}, *self.signing)
+        said = {"id_token": token, "refresh_token": "r"} if status == 200 else {"error": "invalid_grant"}
+        return httpx2.Response(status, json=said)
+
+    def leave(self, browser: TestClient, onward: str = "/api/me") -> dict[str, str]:
+        """Go to the provider; returns what the browser brings back."""
+        sent = browser.get("/login/oidc", params={"next": onward}, follow_redirects=False)
+        code = self.company.number("code")
+        self._codes[code] = httpx2.URL(sent.headers["location"]).params
+        return {"code": code, "state": self._codes[code]["state"]}
+
+    def log_in(self, status: int = 200) -> TestClient:
+        """A new browser after the whole login, which ends with this status."""
+        browser = self.browser()
+        answer = browser.get("/login/callback", params=self.leave(browser))
+        assert answer.status_code == status, (self.claims, answer.text)
+        return browser
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    found = Site(tmp_path)
+    yield found
+    found.close()
+
+
+def me(browser: TestClient) -> Any:
+    answer = browser.get("/api/me")
+    return answer.json() if answer.is_success else answer.status_code
+
+
+def test_only_the_subject_says_who_somebody_is(site: Site) -> None:
+    """Names that people can edit give nothing. Only mapped groups reach the log."""
+    site.claims |= {"name": "Ann", "preferred_username": "ann", "email": "u-ann", "roles": ["lead"]}
+    found = me(site.log_in())
+    assert (found["id"], found["name"], found["rights"]) == ("u-1", "Ann (u-1)", ["decide", "read"])
+    assert site.written == [["ops"]]
+    site.claims = {"sub": "u-ann", "name": "Bob"}
+    assert me(site.log_in())["id"] == "ann"
+
+
+def test_a_token_that_is_not_right_logs_nobody_in(site: Site) -> None:
+    """Nor does it write to the log. A new key of the provider counts at once."""
+    good, soon = site.claims, time.time() + 3_600
+    wrong: dict[str, list[Any]] = {
+        "iss": [f"{ISSUER}.evil.example", ISSUER[:-1], None],
+        "aud": ["other", ["sluicegate", "other"], None],
+        "azp": ["other"],
+        "exp": [time.time() - 3_600, None],
+        "iat": [soon],
+        "nbf": [soon],
+        "nonce": ["other", None],
+        "sub": ["", 7, "u\n1", "bob", None],
+        "groups": [["choir"], "devops", {"ops": 1}, None],
+        "_claim_names": [{"groups": "elsewhere"}],
+    }
+    for name, values in wrong.items():
+        for value in values:
+            site.claims = {**good, name: value}
+            assert me(site.log_in(403)) == 401
+    site.claims = good
+    for site.signing in ((None, "none"), (b"s" * 32, "HS256"), (OTHER_KEY, "ES256")):
+        assert me(site.log_in(403)) == 401
+    assert site.written == []
+    site.published = OTHER_KEY
+    site.log_in()
+
+
+def test_a_login_ends_in_the_browser_in_which_it_began(site: Site) -> None:
+    """No planted or stolen code counts, none of another provider, and no late one. It leads to no other site."""
+    victim, thief = site.browser(), site.browser()
+    assert victim.get("/login/callback", params=site.leave(thief)).status_code == 403
+    for change in ({"state": "x"}, {"code": site.leave(victim)["code"]}, {"code": ""}, {"iss": "https://evil.example"}):
+        assert thief.get("/login/callback", params=site.leave(thief) | change).status_code == 403
+    late = site.leave(victim)
+    site.company.log.advance(600_000)
+    assert victim.get("/login/callback", params=late).status_code == 403
+    assert (me(victim), me(thief)) == (401, 401)
+    back = victim.get("/login/callback", params=site.leave(victim, "//evil.example"), follow_redirects=False)
+    assert back.headers["location"] == "/"
+
+
+def test_the_page_follows_no_provider_to_an_unsafe_address(site: Site) -> None:
+    """Its configuration must name the policy's issuer, and TLS everywhere."""
+    good = site.addresses
+    for change in ({"issuer": "https://evil.example"}, {"token_endpoint": "http://id.example.com/token"}):
+        site.addresses = good | change
+        assert site.browser().get("/login/oidc", follow_redirects=False).status_code == 503
+
+
+def test_a_session_follows_the_groups_within_recheck_sec(site: Site) -> None:
+    """The log gets a record when they change, and before the last one expires; no others."""
+    browser = site.log_in()
+    for groups, after_ms, queues in (
+        (["ops"], RECHECK_MS, ["ops-approvers"]),
+        (["treasury"], RECHECK_MS - 1, ["ops-approvers"]),
+        (["treasury"], 1, ["finance-approvers"]),
+        (["treasury"], 4 * 3_600_000, ["finance-approvers"]),
+    ):
+        site.claims["groups"] = groups
+        site.company.log.advance(after_ms)
+        assert me(browser)["queues"] == queues
+    site.claims["groups"] = None
+    site.company.log.advance(RECHECK_MS)
+    assert me(browser) == 401
+    assert site.written == [["ops"], ["treasury"], ["treasury"], []]
+
+
+def test_without_the_providers_yes_a_session_does_nothing(site: Site) -> None:
+    """It survives an outage, but no refusal, and no answer about somebody else."""
+    browser, second = site.log_in(), site.log_in()
+    for site.status, status in ((502, 503), (200, 200), (400, 401), (200, 401)):
+        site.company.log.advance(RECHECK_MS)
+        assert browser.get("/api/me").status_code == status
+    site.claims["sub"] = "u-ann"
+    assert me(second) == 401
+
+
+def test_a_link_is_no_way_around_the_provider(site: Site) -> None:
+    """On an enrolled page, links work only for the people that `pages` gives it."""
+    site.log_in()
+    for person, status in (("ann", 403), ("u-1", 403), ("cleo", 403), ("bob", 200)):
+        code = new_link(site.run_dir, person, site.world.clock())
+        assert site.browser().post("/login", data={"code": code}).status_code == status
+
+
+def test_the_page_does_not_leave_loopback_without_tls(tmp_path: Path) -> None:
+    """It needs its own certificate, or a proxy that has one."""
+    with pytest.raises(BadInput, match="unencrypted"):
+        page_socket(Settings(run_dir=tmp_path, web_host="192.0.2.1", web_url="http://page.example"))

@@ -1,0 +1,177 @@
+"""The page's index holds each event once, whatever happens to its process and its file."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from house import ROOT
+
+from bench.page.history import History
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.events import Event, Sealed
+from sluicegate.schemas.sealing import NoKeyring
+from sluicegate.schemas.titles import KeyringTitles, Title
+from sluicegate.web.index import store
+from sluicegate.web.index.areas import AREAS
+from sluicegate.web.index.search import Wanted, search
+from sluicegate.web.index.store import Area, Index
+from sluicegate.web.index.titles import Titles
+
+PLACE = ("job.decisions", 0)
+SPANS = {PLACE: (0, 9)}
+KILLED = """
+import os, pathlib, sys
+from bench.page.history import History
+from sluicegate.web.index.areas import AREAS
+from sluicegate.web.index.store import Index
+
+def events():
+    yield from History().job("half")
+    os.kill(os.getpid(), 9)
+
+index = Index(pathlib.Path(sys.argv[1]), AREAS, int)
+index.see(History().job("whole"), {("job.decisions", 0): 6})
+index.see(events(), {("job.decisions", 0): 9})
+"""
+
+
+@pytest.fixture
+def index(tmp_path: Path) -> Iterator[Index]:
+    with closing(Index(tmp_path, AREAS, int)) as found:
+        found.resume("log", SPANS)
+        found.see(History().job("first", title="Pay |Ms MÜLLER|"), {PLACE: 3})
+        yield found
+
+
+def state(index: Index) -> tuple[int, list[str]]:
+    return index.resume("log", SPANS)[PLACE], [row[0] for row in index.rows("SELECT job_id FROM jobs ORDER BY id")]
+
+
+def test_the_index_leaves_room_for_decisions(index: Index, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They are saved on the same disk, and agents decide how fast the index grows. It goes on where it stopped."""
+    monkeypatch.setattr(store, "FREE_BYTES_MIN", 2**70)
+    with pytest.raises(Unavailable, match="almost full"):
+        index.see(History().job("second"), {PLACE: 6})
+    assert state(index) == (3, ["first"])
+
+
+def test_after_a_kill_rows_and_offsets_agree(index: Index, tmp_path: Path) -> None:
+    """The next page gets the same file, with every whole batch and nothing of a half one."""
+    index.close()
+    done = subprocess.run([sys.executable, "-c", KILLED, str(tmp_path)], cwd=ROOT, check=False, timeout=60)
+    assert done.returncode == -signal.SIGKILL
+    with closing(Index(tmp_path, AREAS, int)) as again:
+        assert state(again) == (6, ["first", "whole"])
+
+
+def test_a_batch_that_fails_leaves_nothing(index: Index) -> None:
+    """So it can be read again."""
+
+    def events() -> Iterator[Event]:
+        yield from History().job("half")
+        raise Unavailable("no registry")
+
+    with pytest.raises(Unavailable):
+        index.see(events(), {PLACE: 6})
+    assert state(index) == (3, ["first"])
+
+
+@pytest.mark.parametrize("outdated", [True, False])
+def test_a_useless_file_is_replaced_at_the_start(index: Index, tmp_path: Path, outdated: bool) -> None:
+    """One of another version, and one that is no database."""
+    index.close()
+    if not outdated:
+        index.path.write_bytes(b"x" * 9_000)
+    with closing(Index(tmp_path, [*AREAS, *[Area("", {})] * outdated], int)) as again:
+        assert state(again) == (0, [])
+
+
+def test_damage_that_a_reader_finds_is_mended(index: Index, tmp_path: Path) -> None:
+    """The reader is told, and the log is read again from its beginning."""
+    [(place,)] = index.rows(
+        "SELECT (rootpage - 1) * page_size FROM sqlite_master, pragma_page_size WHERE name = 'jobs'"
+    )
+    index.close()
+    with index.path.open("r+b") as file:
+        file.seek(place)
+        file.write(b"x" * 100)
+    with closing(Index(tmp_path, AREAS, int)) as again:
+        with pytest.raises(Unavailable, match="damaged"):
+            again.rows("SELECT * FROM jobs")
+        assert state(again) == (0, [])
+
+
+@pytest.mark.parametrize(("source", "end"), [("another log", 9), ("log", 2)])
+def test_an_index_of_another_log_is_replaced(index: Index, source: str, end: int) -> None:
+    """Another cluster, or one that was restored from a backup."""
+    assert (index.resume(source, {PLACE: (0, end)}), index.rows("SELECT * FROM jobs")) == ({PLACE: 0}, [])
+
+
+def test_events_that_kafka_deleted_unread_are_missed_for_ever(index: Index) -> None:
+    """Those that it deletes after they were read are not."""
+    gaps = []
+    for first in (3, 5, 5):
+        index.see([], index.resume("log", {PLACE: (first, 9)}))
+        gaps.append(index.progress.gaps)
+    assert gaps == [False, True, True]
+
+
+def test_two_pages_have_a_file_each(index: Index, tmp_path: Path) -> None:
+    """Both read the whole log, so in one file every event would count twice."""
+    with closing(Index(tmp_path, AREAS, int)) as second:
+        assert (state(second), state(index)) == ((0, []), (3, ["first"]))
+
+
+def test_a_query_ends_in_time(index: Index, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It says what to do."""
+    monkeypatch.setattr(store, "QUERY_SEC_MAX", 0)
+    with pytest.raises(Unavailable, match="took too long"):
+        index.rows("WITH RECURSIVE n AS (SELECT 1 UNION ALL SELECT 1 FROM n) SELECT count(*) FROM n")
+
+
+class Keys:
+    """A key service whose keys are `there`, `erased` or `away`."""
+
+    are = "there"
+
+    def generation(self) -> str:
+        if self.are == "away":
+            raise Unavailable("no key service")
+        return self.are
+
+    def open(self, sealed: Sequence[Sealed]) -> list[Title | None]:
+        return KeyringTitles(NoKeyring()).open(sealed) if self.generation() == "there" else [None] * len(sealed)
+
+
+def having(index: Index, titles: Titles, words: str) -> list[str]:
+    titles.keep_up()
+    return [job.job_id for job in search(index, Wanted(words=words), 9, now_ms=0, titled=titles.having).jobs]
+
+
+@pytest.mark.parametrize(("fate", "later_ms"), [("erased", 0), ("away", 61_000)])
+def test_an_erased_title_is_neither_shown_nor_found(index: Index, fate: str, later_ms: int) -> None:
+    """Nor is one that may have been erased. Both come back with their key."""
+    keys, now = Keys(), [0]
+    titles, jobs = Titles(index, keys, lambda: now[0]), search(index, Wanted(), 9, now_ms=0).jobs
+    seen = []
+    for keys.are in ("there", fate, "there"):
+        now[0] += later_ms
+        found = having(index, titles, "müller pay")
+        titles.name(jobs)
+        seen.append((found, jobs[0].title is not None))
+    assert seen == [(["first"], True), ([], False), (["first"], True)]
+
+
+def test_only_so_many_titles_are_kept(index: Index, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The latest ones, and the search knows that it is not complete."""
+    monkeypatch.setattr("sluicegate.web.index.titles.SEARCHED_MAX", 2)
+    titles = Titles(index, Keys(), int)
+    assert (having(index, titles, "pay"), titles.complete) == (["first"], True)
+    index.see([*History().job("second", title="Pay"), *History().job("third", title="Read")])
+    assert (having(index, titles, "pay"), titles.complete) == (["second"], False)
