@@ -10,10 +10,9 @@ from msgspec import inspect
 
 from sluicegate.cli.approvals.request import say_block
 from sluicegate.cli.output import Output
-from sluicegate.clients.desk import request as desk_request
 from sluicegate.processors.reports.sentences import sentence
 from sluicegate.schemas.events import EVENT_TYPES, Decision, Event, Intent, Resolution, Result
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.schemas.safe_text import escape_line, escape_text
 from sluicegate.streams.log.tables import body_of, event_of
 
 ESCAPE = "\x1b[2Jwiped"
@@ -148,7 +147,7 @@ def test_visible_keeps_other_alphabets() -> None:
 @pytest.mark.parametrize("blank", ["\u3164", "\u2800", "\ufe0f", "\U000e0101", "\u034f"])
 def test_what_takes_no_ink_is_spelt_out(blank: str) -> None:
     """Letters and marks that nobody sees carry words for a model past whoever reads it."""
-    for shown in (escape_line(f"a{blank}b"), desk_request.escape_text(f"a{blank}b")):
+    for shown in (escape_line(f"a{blank}b"), escape_text(f"a{blank}b")):
         assert shown.isascii()
         assert (shown[:2], shown[-1]) == ("a\\", "b")
 
