@@ -257,8 +257,8 @@ def _say_state(out: Output, state: ControlState, now_ms: int) -> None:
     out.say(f"policy {active or 'none'}, control offset {state.offset}")
     for scope in state.pauses:
         out.say(f"paused: {escape_line(scope)}")
-    for word, commands in (("stopped", state.stops), ("revoked", state.revocations)):
-        for each in commands:
+    for word, entries in (("stopped", state.stops), ("revoked", state.revocations)):
+        for each in entries:
             because = f": {escape_line(each.reason)}" if each.reason else ""
             over = ", resumed since" if word == "stopped" and each.scope not in state.pauses else ""
             out.say(
