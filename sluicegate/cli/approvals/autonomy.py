@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 from typer import Argument, Option
 
-from sluicegate.admin.verify_log import open_keyring
 from sluicegate.cli.audit.audit import caught_up
 from sluicegate.cli.configuration import settings
 from sluicegate.cli.log.since import newest_of, read_back, since_ms
@@ -106,6 +105,7 @@ def preview_level(
     It is judged by the active policy. Raises BadInput when that has no such level or domain.
     """
     from sluicegate.admin.active_policy import control_state
+    from sluicegate.admin.verify_log import open_keyring
     from sluicegate.policies.trust.autonomy import DAY_MICROS
     from sluicegate.processors.reports.replay import NEEDED, Ahead, impact_of_log
     from sluicegate.processors.turn.control import Control

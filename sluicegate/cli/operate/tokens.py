@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from sluicegate.admin.tokens import PREFIX, door_url, has_one, set_token
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.cli.policy.acknowledgements import say_refusals
 from sluicegate.schemas.errors import BadInput
@@ -20,6 +19,8 @@ if TYPE_CHECKING:
 
 def renew_token(out: Output, settings: Settings, agent: str, operator: str) -> dict[str, str]:
     """Give an agent a new token instead of its last one; returns `url` and `token`."""
+    from sluicegate.admin.tokens import PREFIX, door_url
+
     url, token = door_url(settings), PREFIX + secrets.token_hex(32)
     _change(out, settings, agent, operator, token_sha256(token))
     return {"url": url, "token": token}
@@ -27,6 +28,8 @@ def renew_token(out: Output, settings: Settings, agent: str, operator: str) -> d
 
 def revoke_token(out: Output, settings: Settings, agent: str, operator: str) -> None:
     """End an agent's token. Raises BadInput if it has none, because the name may be mistyped."""
+    from sluicegate.admin.tokens import has_one
+
     if not has_one(settings, agent):
         raise BadInput(f"agent `{agent}` has no token; `sluicegate agents list` shows the names")
     _change(out, settings, agent, operator, None)
@@ -41,6 +44,8 @@ def print_access(out: Output, access: Mapping[str, str]) -> None:
 
 
 def _change(out: Output, settings: Settings, agent: str, operator: str, digest: str | None) -> None:
+    from sluicegate.admin.tokens import set_token
+
     answers = set_token(settings, agent, operator, digest, out)
     if answers is None:
         out.note("this applies as soon as `sluicegate up` has started Kafka")

@@ -8,12 +8,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 from typer import Argument, Option
 
-from sluicegate.admin.active_policy import bundle_of
 from sluicegate.admin.commands import send
 from sluicegate.admin.folder_record import FolderRecord
 from sluicegate.admin.observe_mode import warn_of_observing
 from sluicegate.admin.policy_folder import is_built_in, is_gone, is_policy_folder, policies_folder, quote_path
-from sluicegate.admin.prepare import warn_of_new_gaps
 from sluicegate.admin.sign_off import check_signers, open_proposal
 from sluicegate.cli.configuration import settings, speaker
 from sluicegate.cli.options import AsOperator, AsPerson, JsonOption, ReasonOption
@@ -46,7 +44,7 @@ def publish(
     agree first, also for a rollback. Without FOLDER it takes that of `up`, and refuses to undo what was published in
     another way since. Exit code 1: a gate refused or did not answer.
     """
-    from sluicegate.admin.active_policy import control_state
+    from sluicegate.admin.active_policy import bundle_of, control_state
     from sluicegate.admin.prepare import git_state
 
     out, found = Output(as_json), settings()
@@ -164,7 +162,7 @@ def _warn(out: Output, bundle: Bundle, place: Path) -> None:
 
 def check_kafka(out: Output, found: Settings, state: ControlState, bundle: Bundle) -> dict[str, list[str]]:
     """Warn of what Kafka lacks for a policy; the same as fields for --json."""
-    from sluicegate.admin.prepare import topicless_pools
+    from sluicegate.admin.prepare import topicless_pools, warn_of_new_gaps
     from sluicegate.infra.plan.check import administered
 
     pools, ours = topicless_pools(found, bundle), administered(found)
@@ -204,7 +202,7 @@ def sign_off(
     Prints who proposed it, why, and what it changes, then asks. Without a terminal, read `sluicegate control show` and
     give --yes. You sign as a person in the active `reviewers.yaml`; whoever proposed a policy cannot sign it off.
     """
-    from sluicegate.admin.active_policy import compared, control_state
+    from sluicegate.admin.active_policy import bundle_of, compared, control_state
 
     out = Output(as_json)
     found = settings()

@@ -10,7 +10,6 @@ import typer
 from typer import Option
 
 from sluicegate.admin.policy_folder import quote_path
-from sluicegate.admin.verify_log import open_keyring
 from sluicegate.cli import output
 from sluicegate.cli.configuration import settings
 from sluicegate.cli.log.since import newest_of, read_back, since_ms
@@ -80,6 +79,7 @@ def impact(
 
 
 def _of_log(out: Output, log: Path | None, policy: CompiledPolicy, since: str) -> Report:
+    from sluicegate.admin.verify_log import open_keyring
     from sluicegate.processors.reports.replay import NEEDED, impact_of_log
 
     since_ms(since, 0)  # refuse a bad time before reading the log
