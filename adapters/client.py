@@ -60,6 +60,16 @@ def _status(body: dict[str, Any]) -> Status:
     return Status(**{name: body[name] for name in _FIELDS & body.keys()})  # a newer door may say more
 
 
+def _send_with(pool: httpcore2.ConnectionPool, exchange: Exchange) -> dict[str, Any]:
+    while True:
+        try:
+            with closing(pool.handle_request(exchange.request)) as response:
+                response.read()
+            return exchange.body(response)
+        except (*ERRORS, Busy) as error:
+            time.sleep(exchange.pause_after(error))
+
+
 class _Operations(ABC, Generic[Answer, Output]):
     def __init__(
         self, url: str | None = None, token: str | None = None, *, ca_file: str | None = None, retry_sec: float = 10
@@ -197,14 +207,7 @@ class Door(_Operations[Status, Any]):
         exchange, process = self._exchange(request), os.getpid()  # a forked child must not read its parent's answers
         if process not in self._clients:
             self._clients.setdefault(process, httpcore2.ConnectionPool(**self._connection.pool))
-        pool = self._clients[process]
-        while True:
-            try:
-                with closing(pool.handle_request(exchange.request)) as response:
-                    response.read()
-                return exchange.body(response)
-            except (*ERRORS, Busy) as error:
-                time.sleep(exchange.pause_after(error))
+        return _send_with(self._clients[process], exchange)
 
     def _ask(self, request: Request) -> Status:
         return _status(self._send(request))
@@ -269,10 +272,17 @@ class AsyncDoor(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
                 await asyncio.sleep(exchange.pause_after(error))
 
     async def _ask(self, request: Request) -> Status:
-        # Requests without retries clean up after a cancellation, which anyio would repeat at each `await`.
-        with anyio.CancelScope(shield=not request.patience):
-            body = await self._send(request)
+        if request.patience:
+            return _status(await self._send(request))
+        # A request without retries cleans up after a cancellation. That may come again, and a thread outlasts it.
+        sending = asyncio.get_running_loop().run_in_executor(None, self._send_and_close, self._exchange(request))
+        with anyio.CancelScope(shield=True):
+            body = await asyncio.shield(sending)
         return _status(body)
+
+    def _send_and_close(self, exchange: Exchange) -> dict[str, Any]:
+        with httpcore2.ConnectionPool(**self._connection.pool) as pool:
+            return _send_with(pool, exchange)
 
     async def _live(self, life: Life, run: Callable[[Any], Awaitable[Any]]) -> Status:
         step = next(life)

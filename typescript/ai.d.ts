@@ -7,6 +7,8 @@ export interface GateOptions<Name extends PropertyKey> {
   topics?: Partial<Record<Name, string>>;
   /** The tools that stay outside the gate. */
   ungated?: readonly Name[];
+  /** The tools without `execute` that a worker runs. */
+  workers?: readonly Name[];
   /** The constraints that each tool keeps. It finds them as `constraints` in the second argument of `execute`. */
   enforces?: Partial<Record<Name, readonly string[]>>;
   /**
@@ -24,9 +26,10 @@ export interface GateOptions<Name extends PropertyKey> {
 
 /**
  * Tools of the Vercel AI SDK, behind the gate. A tool's result is its reviewed output; of a tool that streams, the last
- * one. Its own error is thrown if review passes it. Anything else is a tool error with a text for the model. A tool
- * without `execute` is for a worker. The tools of a run that starts inside a tool are gated too, by their own names.
- * Throws for a provider's tool without `execute`, unless it is `ungated`: no wrapper can hold that.
+ * one. Its own error is thrown, after review. Anything else is a tool error with a text for the model. The tools of a
+ * run that starts inside a tool are gated too, by their own names.
+ * Throws for a tool without `execute` that is neither `ungated` nor in `workers`: the provider or your application
+ * answers it, and no wrapper can hold that.
  */
 export function gated<Tools extends Record<string, object>>(
   group: string,

@@ -50,7 +50,7 @@ function gateInPlace(tools, name) {
 }
 
 export function gated(group, tools, options = {}) {
-  const { runId, topics = {}, ungated = [], enforces = {}, waitSec = Infinity, signal } = options;
+  const { runId, topics = {}, ungated = [], workers = [], enforces = {}, waitSec = Infinity, signal } = options;
   const { door = new Door(), onError = console.error } = options;
   if (!runId) throw new DoorError("settings", "give `runId`, the id of the conversation");
   const fields = { correlation_id: runId, ...options.fields };
@@ -132,6 +132,10 @@ export function gated(group, tools, options = {}) {
     if (!names.includes(name) && !original) return [name, tool];
     if (isProviders(tool) && !original) {
       throw new DoorError("settings", `the provider runs \`${name}\` itself; remove it, or name it in \`ungated\``);
+    }
+    if (!original && !workers.includes(name)) {
+      const advice = "name it in `ungated` if your application answers it, or in `workers` if a worker runs it";
+      throw new DoorError("settings", `the tool \`${name}\` has no \`execute\`; ${advice}`);
     }
     const execute = names.includes(name) ? gate(name, original) : (input, call) => delegating(original, input, call);
     originals.set(execute, null);

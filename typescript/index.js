@@ -117,8 +117,9 @@ export class Door {
     // It has succeeded, but no program may take the note for its output.
     if (own.outcome.isLost && ok(status)) return { ...status, review: "withheld", message: status.output, output: null, permittedHere };
     const output = restore(status.output, toJson(own.outcome.value), own.outcome.value, { isOutput: true });
-    const isRawError = "error" in own.outcome && output === own.outcome.value;
-    return { ...status, output, permittedHere, ...(isRawError && { error: own.outcome.error }) };
+    if (!("error" in own.outcome) || !output?.error) return { ...status, output, permittedHere };
+    const error = output === own.outcome.value ? own.outcome.error : rebuiltError(output.error);
+    return { ...status, output, permittedHere, error };
   }
 
   async #giveUp(jobId, claim) {
@@ -250,6 +251,11 @@ function describedError(error, causesLeft = 5) {
   const cause = error.cause && causesLeft ? describedError(error.cause, causesLeft - 1) : undefined;
   const fields = Object.entries(error).filter(([, value]) => isDescribable(value));
   return { ...Object.fromEntries(fields), type: error.name, message: error.message, cause };
+}
+
+function rebuiltError({ type, message, cause, ...fields }) {
+  const text = typeof message === "string" ? message : JSON.stringify(toJson(message));
+  return Object.assign(new Error(text, cause && { cause: rebuiltError(cause) }), fields, { name: type });
 }
 
 function isDescribable(value) {

@@ -122,7 +122,9 @@ class Remote(Server):
         except NoAnswer as error:
             self._settle(asked, error)
         except ERRORS as error:  # its text may quote a header
-            self._settle(asked, NoAnswer(f"the MCP server gave no answer: {type(error).__name__}"))
+            is_untrusted = "CERTIFICATE_VERIFY_FAILED" in str(error)
+            why = "untrusted certificate; name your CA in SSL_CERT_FILE" if is_untrusted else type(error).__name__
+            self._settle(asked, NoAnswer(f"the MCP server gave no answer: {why}"))
         if method == "notifications/initialized":
             if self._listening is not None:
                 self._listening.cancel()
@@ -140,6 +142,7 @@ class Remote(Server):
         self._receive(reply.body | {"id": asked} if "code" in part(reply.body, "error") else reply.body)
         if asked in self._asked:
             advice = "give its credentials with --header" if reply.status in (401, 403) else "check its URL"
+            advice = "try again later" if reply.status == 429 or reply.status > 500 else advice
             raise NoAnswer(f"the MCP server gave no answer: HTTP {reply.status}; {advice}")
 
     async def _has_ended(self, asked: Any, session: dict[str, str], reply: _Reply) -> bool:

@@ -50,7 +50,7 @@ def add(
     edit of the folder, so the token works unless people must sign off first.
     """
     from sluicegate.cli.operate import tokens
-    from sluicegate.cli.operate.agents_file import with_agent
+    from sluicegate.cli.operate.agents_file import lock_folder, with_agent
     from sluicegate.cli.policy.control_log import control_state
     from sluicegate.cli.policy.sync import find_file
     from sluicegate.infra.plan.check import administered
@@ -61,16 +61,17 @@ def add(
     folder = _own_folder(found, policies)
     key = {"kind": "ed25519", "public_key": public_key} if public_key else {"kind": "hmac"}
     entry: dict[str, Any] = {"id": agent, "owner": owner, "version": version, "key": key, "class": agent_class}
-    state = None if tokens.kafka_is_down(found) else control_state(found)
-    active_entry = _find_entry(json.loads(state.active.documents), agent) if state and state.active else None
-    if active_entry is not None and public_key and active_entry["key"] != key:
-        raise BadInput(f"agent `{agent}` has another key in the active policy; edit its entry, and publish that")
-    file = find_file(read_folder(folder), "agents")
-    added, shared = with_agent(folder, file, active_entry or entry)
-    key_file = _key(found, agent) if shared else None
-    ours = administered(found)
-    login = _login(found, agent) if ours else None
-    missing = None if active_entry else _publish_entry(out, found, state, folder, agent, operator)
+    with lock_folder(folder):
+        state = None if tokens.kafka_is_down(found) else control_state(found)
+        active_entry = _find_entry(json.loads(state.active.documents), agent) if state and state.active else None
+        if active_entry is not None and public_key and active_entry["key"] != key:
+            raise BadInput(f"agent `{agent}` has another key in the active policy; edit its entry, and publish that")
+        file = find_file(read_folder(folder), "agents")
+        added, shared = with_agent(folder, file, active_entry or entry)
+        key_file = _key(found, agent) if shared else None
+        ours = administered(found)
+        login = _login(found, agent) if ours else None
+        missing = None if active_entry else _publish_entry(out, found, state, folder, agent, operator)
     access = tokens.renew(out, found, agent, operator) if shared and not tokens.has_one(found, agent) else {}
     out.result(
         {

@@ -2,18 +2,42 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
+import os
 import textwrap
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import yaml
 
 from sluicegate.cli.policy.loading import write_texts
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
-from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.errors import BadInput, Unavailable
 
 HEADER = "# The agents that the gate accepts.\nagents: []\n"
+
+LOCK_SEC_MAX: Final = 300
+
+
+@contextmanager
+def lock_folder(folder: Path) -> Iterator[None]:
+    """Wait until no other command edits and publishes this folder. Raises Unavailable after `LOCK_SEC_MAX`."""
+    descriptor, deadline = os.open(folder, os.O_RDONLY), time.monotonic() + LOCK_SEC_MAX
+    try:
+        while True:
+            with suppress(BlockingIOError):
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                break
+            if time.monotonic() > deadline:
+                raise Unavailable(f"another command has been editing `{folder}` for {LOCK_SEC_MAX} s; try again")
+            time.sleep(0.05)
+        yield
+    finally:
+        os.close(descriptor)
 
 
 def with_agent(folder: Path, file: str, entry: dict[str, Any]) -> tuple[bool, bool]:

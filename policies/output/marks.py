@@ -18,6 +18,7 @@ from sluicegate.policies.parsing.places import strings_in
 CONTEXTS_MAX: Final = 1_024
 HASH_BITS: Final = 24
 NEAR_CHARS: Final = 400
+NAME_CHARS_MAX: Final = 80
 NEAR_WORDS: Final = 3
 NEAR_LINES: Final = 3
 _ALONE: Final = "mark alone"
@@ -26,15 +27,20 @@ _GENERAL_WORDS: Final = frozenset(
     "redacted content data output result stdout text value the and for with was are this that from".split()
 )
 _BELOW_COMMENTS: Final = re.compile(rf"(?:#[^\n]*\n)+{re.escape(REDACTED)}\s*")
+_ASSIGNMENT: Final = re.compile(r"""([\w.-]+)["'\]]{0,2}(?:: ?\w+)?\s*(?::=|=>|[=:])\s*(?:["'`]|Bearer |Basic )*\Z""")
 _WORD: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|[^\W\d_]+")
 
 
 class _Mark(NamedTuple):
-    """The hash of a mark's line, those of what is near it, and whether a word before it names a secret."""
+    """A mark by the hashes of its line, of the words beside it and of the lines around it.
+
+    ``assigned_to`` is the name whose value it is, as in `NAME=` or `"name":`; empty if there is none.
+    """
 
     line: int
-    near: list[int]
-    has_secret_name: bool
+    words: list[int]
+    lines: list[int]
+    assigned_to: str
 
 
 def list_contexts(original: Any, redacted: Any) -> tuple[int, ...]:
@@ -44,7 +50,7 @@ def list_contexts(original: Any, redacted: Any) -> tuple[int, ...]:
     for line in set(own):  # a line that has the same words as one of ours counts as ours
         if own.count(line) >= sum(mark.line == line for mark in added):
             added = [mark for mark in added if mark.line != line]
-    contexts = [context for mark in added for context in (mark.line, *mark.near)]
+    contexts = [context for mark in added for context in (mark.line, *mark.words, *mark.lines)]
     return tuple(dict.fromkeys([*contexts, *(-line for line in own)]))[:CONTEXTS_MAX]
 
 
@@ -54,7 +60,10 @@ def has_mark(payload: Any, known_contexts: Callable[[], Collection[int]]) -> boo
     known = set(known_contexts() if marks else ())
 
     def is_near_ours(mark: _Mark) -> bool:
-        return not known.isdisjoint(mark.near) or (mark.has_secret_name and _hash(_ALONE) in known)
+        if mentions_secret(mark.assigned_to):
+            return not known.isdisjoint([*mark.words, *mark.lines, _hash(_ALONE)])
+        # Under a harmless name of its own, a common line such as `import os` above it proves nothing.
+        return not known.isdisjoint(mark.words if mark.assigned_to else [*mark.words, *mark.lines])
 
     return any(mark.line in known or (-mark.line not in known and is_near_ours(mark)) for mark in marks)
 
@@ -84,8 +93,10 @@ def _find_marks(document: Any) -> Iterator[_Mark]:
         lines = ["line " + " ".join(line) for line in (*above, *below)]
         has_label = "value" in key.lower() or key.lower() in VALUE_FIELDS  # as in {"name": "API_TOKEN", "value": …}
         label = _words(labels.get(tuple(place[:-1]), "")[:NEAR_CHARS]) if has_label else []
-        names = [*name[-NEAR_WORDS:], *label[-NEAR_WORDS:]]
+        assignment = _ASSIGNMENT.search(mark.string[max(0, mark.start() - NAME_CHARS_MAX) : mark.start()])
+        assigned = _words(assignment[1]) if assignment else _words(key) if mark.string == REDACTED else []
+        names = [*(assigned or name)[-NEAR_WORDS:], *label[-NEAR_WORDS:]]
         is_alone = not name or (len(mark.string) < NEAR_CHARS and bool(_BELOW_COMMENTS.fullmatch(mark.string)))
-        near = [*names, *[_ALONE] * is_alone, *after[:1], *lines]
+        words = [*names, *[_ALONE] * is_alone, *after[:1]]
         own_line = " ".join([*name, REDACTED, *after])
-        yield _Mark(_hash(own_line), [*map(_hash, near)], mentions_secret(" ".join(names)))
+        yield _Mark(_hash(own_line), [*map(_hash, words)], [*map(_hash, lines)], " ".join([*assigned, *label]))

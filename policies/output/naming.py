@@ -12,6 +12,7 @@ from typing import Final
 
 from sluicegate.policies.output.secrecy import (
     NO_SECRET,
+    PASSWORD_WORDS,
     Span,
     is_reference,
     marked,
@@ -28,11 +29,6 @@ Test = Callable[[bytes, int, int], Span | None]
 KEPT_CHARS_MAX: Final = 64
 """Longer names are read each time, so that what is kept stays small."""
 
-_PASSWORDS: Final = (
-    "password passwords passwd passphrase passphrases passcode pwd pass pw passwort kennwort motdepasse mdp contrasena "
-    "contraseña senha wachtwoord haslo hasło losenord lösenord adgangskode sifre şifre пароль "
-    "密码 密碼 パスワード 비밀번호"
-).split()
 _SECRETS: Final = (
     "secret secrets secreto secreta segreto secrete credential credentials creds cookie cookies authorization apikey "
     "apikeys"
@@ -40,7 +36,7 @@ _SECRETS: Final = (
 _KEYED: Final = frozenset("api access private auth signing encryption master secret account deploy".split())
 _TOKENED: Final = frozenset("api access auth refresh bearer bot secret session service deploy".split())
 _ENDINGS: Final = frozenset("value text plain string".split())
-_WORDS: Final = frozenset([*_PASSWORDS, *_SECRETS])
+_WORDS: Final = frozenset([*PASSWORD_WORDS, *_SECRETS])
 TELLING_NOTHING: Final = frozenset(
     "type kind name user username login id email scope scopes url uri host port path domain realm region method "
     "enabled expires expiry created updated version provider description label namespace status algorithm alg "

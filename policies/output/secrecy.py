@@ -38,6 +38,7 @@ _UNSPEAKABLE: Final = re.compile(rb"[^aeiouy]{5}|^[^aeiouy]+$|q[^ul]|[jvz][^aeio
 _SHORT_WORDS: Final = frozenset(
     b"id to of by in on is as at or no db my http https ssl tls ssh jwt xml ctx cfg".split()
 )
+_FILE_NAME: Final = re.compile(rb"[\w/.=-]+\.[a-z][a-z0-9]{1,3}")
 _TOKEN: Final = re.compile(rb"[\w+/.~=-]+")
 _ALPHABET: Final = b"abcdefghijklmnopqrstuvwxyz"
 _EXAMPLE_LOGIN: Final = re.compile(
@@ -48,6 +49,13 @@ _EXAMPLE_LOGIN: Final = re.compile(
 _BASE64: Final = re.compile(rb"[A-Za-z0-9+/_\r\n\\-]{100}")
 WORDY_SHARE_MIN: Final = 0.72
 RANDOM_CHARS_MIN: Final = 16
+PASSWORD_WORDS: Final = (
+    "password passwords passwd passphrase passphrases passcode pwd pass pw passwort kennwort motdepasse mdp contrasena "
+    "contraseña senha wachtwoord haslo hasło losenord lösenord adgangskode sifre şifre пароль "
+    "密码 密碼 パスワード 비밀번호"
+).split()
+_LABEL_WORDS: Final = frozenset([*PASSWORD_WORDS, "api"])
+_ESCAPE: Final = re.compile(r"\\+u([0-9a-fA-F]{4})")
 NO_SECRET: Final = frozenset(
     b"none null nil true false required optional changed expired hidden masked invalid missing unknown empty unset "
     b"reset disabled enabled string password passwd secret token bearer basic digest default active inactive revoked "
@@ -85,6 +93,8 @@ def random_key(text: bytes, start: int, end: int) -> Span | None:
 
 def random_text(text: bytes, start: int, end: int) -> Span | None:
     """Like `random_key`, for a name that seldom means one: `key`. Hashes and most identifiers have only one case."""
+    if _FILE_NAME.fullmatch(text, start, end):  # the key of an object in a store
+        return None
     return random_key(text, start, end) if end - start >= 20 and _kinds(text[start:end]) == 3 else None
 
 
@@ -149,13 +159,27 @@ def basic(text: bytes, start: int, end: int) -> Span | None:
     return (start, end) if b":" in plain and plain.isascii() and plain.decode().isprintable() else None
 
 
+def _unescape(value: bytes) -> str:
+    """The start of a value, with the letters that JSON inside a text has escaped."""
+    return _ESCAPE.sub(lambda escape: chr(int(escape[1], 16)), value[:200].decode("utf-8", "replace")).rstrip("\\")
+
+
+def _is_label(value: bytes) -> bool:
+    """Whether a value is the caption of a form's field, as in a file of translations: `Mot de passe`, `Clé API`."""
+    text = _unescape(value)
+    words = text.casefold().split()
+    if not "".join(words).isalpha() or (len(words) == 1 and text.isascii()):
+        return False
+    return not _LABEL_WORDS.isdisjoint([*words, *map("".join, zip(words, words[1:], words[2:], strict=False))])
+
+
 def password(text: bytes, start: int, end: int) -> Span | None:
     """A value in a connection string or under a key named `password`, but not a placeholder, a word or signs alone."""
     value = text[start:end]
     inner = value.rpartition(b":")[2]
     if _PLACEHOLDER.fullmatch(value) and value.startswith((b"$", b"arn:", b"vault:", b"http")):
         return None
-    if _EXAMPLE_LOGIN.match(value.partition(b"://")[2]):
+    if _EXAMPLE_LOGIN.match(value.partition(b"://")[2]) or _is_label(value):
         return None
     if not inner or _PLACEHOLDER.fullmatch(inner) or inner.lower().strip(b".,;:!?\\") in NO_SECRET:
         return None
@@ -172,7 +196,7 @@ def secret(text: bytes, start: int, end: int) -> Span | None:
 
 def _drawn(value: bytes) -> bool:
     """Whether a value may be random: not a number, word or time, and with at least two kinds of characters."""
-    if _NUMBER.fullmatch(value) or _TIME.fullmatch(value):
+    if _NUMBER.fullmatch(value) or _TIME.fullmatch(value) or (b"\\u" in value and _unescape(value).isalpha()):
         return False
     if _WORDS.fullmatch(value):
         return value.isalpha() and is_random(value)

@@ -198,6 +198,21 @@ def test_an_async_function_is_cancelled_at_its_time_limit(site: Site) -> None:
     assert (status.state, type(status.error)) == ("failed", TimeoutError)
 
 
+def test_a_call_that_is_cancelled_again_and_again_is_withdrawn(site: Site) -> None:
+    """After Ctrl-C a framework cancels its tasks, and then the event loop cancels what is left."""
+    job_id = new_id()
+
+    async def cancel() -> None:
+        call = asyncio.ensure_future(AsyncDoor(site.url, site.token).call(PAY, {}, asyncio.sleep, job_id=job_id))
+        await asyncio.to_thread(site.request, job_id)
+        while not call.done():
+            call.cancel()
+            await asyncio.sleep(0)
+
+    asyncio.run(cancel())
+    assert Door(site.url, site.token).get(job_id, wait_sec=0).state == "withdrawn"
+
+
 def test_typed_arguments_arrive_after_an_approval_in_another_process(site: Site, door: Door) -> None:
     """That process has only the log."""
     arguments = (

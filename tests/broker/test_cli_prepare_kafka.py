@@ -5,6 +5,8 @@ from __future__ import annotations
 import itertools
 import json
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any, Final
 
@@ -123,6 +125,14 @@ def test_add_and_enforce_publish_only_their_own_change(cli: Cli) -> None:
     assert (active["agents.yaml"]["agents"][0]["id"], active["claude.yaml"]["mode"]) == ("late", "enforce")
     Path("pol/unfinished.yaml").unlink()
     assert (cli("init").code, read_active()) == (0, active)
+
+
+def test_agents_can_be_added_at_the_same_time(cli: Cli) -> None:
+    """As a script does it. Each command waits for the one before it."""
+    command = [sys.executable, "-m", "sluicegate.cli.main", "agents", "add", "--owner", "ken"]
+    processes = [subprocess.Popen([*command, name], stdout=subprocess.DEVNULL) for name in "abc"]
+    assert [process.wait(120) for process in processes] == [0, 0, 0]
+    assert sorted(agent["id"] for agent in read_active()["agents.yaml"]["agents"]) == ["a", "b", "c"]
 
 
 def test_enforce_keeps_what_others_changed_in_the_same_file(cli: Cli) -> None:

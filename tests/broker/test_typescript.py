@@ -131,6 +131,17 @@ def test_the_model_reads_only_what_review_lets_out(chat: Chat) -> None:
     assert held.startswith(MESSAGES["output_held"])
 
 
+def test_a_redacted_error_says_no_more_than_it_did(chat: Chat) -> None:
+    """The errors of HTTP clients carry their request, with its token. The model reads only their message."""
+    assert chat.run(("read", {"effect": "http", "text": REDACTED})) == ["status 404"]
+
+
+def test_a_tool_without_a_function_must_be_declared(chat: Chat) -> None:
+    """The application answers it, or a worker does. Only its author knows which."""
+    assert chat.run(bare=True) is None
+    assert chat.run(("ask", {}), bare=True, workers=["ask"], topics={"ask": "job.worker.read"}) == [{"worker_got": {}}]
+
+
 def test_any_output_is_reported(chat: Chat) -> None:
     """A large one and half an emoji arrive. Of a cycle the model learns the place."""
     large, circle, half = chat.run(*[("read", {"effect": effect}) for effect in ("large", "circle", "half")])

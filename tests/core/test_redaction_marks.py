@@ -91,6 +91,19 @@ def test_a_mark_that_stands_alone_does_not_stop_every_other(output: Any) -> None
     assert "redaction-mark" not in [write(world, payload) for payload in payloads]
 
 
+@pytest.mark.parametrize("output", [KEY, f'import os\n\nSECRET_KEY = "{KEY}"\n'])
+def test_a_mark_is_ours_by_its_own_name_and_not_by_words_nearby(output: str) -> None:
+    """Prose about secrets, a logger's settings, and another constant below the same line."""
+    world = World(policy_files(**RULES))
+    read(world, output)
+    texts = (
+        "Secrets appear as [REDACTED] in logs.",
+        'pino({redact: {paths: ["apiKey"], censor: "[REDACTED]"}})',
+        'import os\n\nMASK = "[REDACTED]"\n',
+    )
+    assert [text for text in texts if write(world, {"content": text}) == "redaction-mark"] == []
+
+
 def test_such_a_denial_verifies_after_an_erasure(tmp_path: Path) -> None:
     """Neither the output nor the payload can be read then."""
     world = erasing(tmp_path)

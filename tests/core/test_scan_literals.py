@@ -21,6 +21,10 @@ HEX: Final = "3c9a71e04b8d2f65a0c7e19d48b3f276"
 UUID: Final = "550e8400-e29b-41d4-a716-446655440000"
 PASSWORDS: Final = ("Gr4nite-Harbor7", "lighthouse", "hunter42", "p@ss!W0rd#9", "9lives$4ever", RANDOM, f"+{RANDOM}=")
 HONEST: Final = (
+    *(f'{{"password": "{label}"}}' for label in ("Mot de passe", "Contraseña", "Пароль", "パスワード")),
+    '{"password": "Nouveau mot de passe"}',
+    "apiKey: 'Clé API'",
+    '{"Contents": [{"Key": "uploads/9fK2mQ7xLp4Zr8Tb1Nc6Vd3H.png"}]}',
     "if not api_key:\n    raise MissingKey\n",
     "if password:\n    login_user\n",
     "for key in api_keys:\n    continue",

@@ -8,7 +8,7 @@ import { gated } from "sluicegate/ai";
 import { z } from "zod";
 import { scripted } from "./yours.js";
 
-const { calls, group = "refund", door, closes, renders, ...options } = JSON.parse(process.argv[2]);
+const { calls, group = "refund", door, closes, renders, bare, ...options } = JSON.parse(process.argv[2]);
 class Row {
   constructor(text) {
     this.text = text;
@@ -22,6 +22,7 @@ const effects = {
   echo: (input) => input,
   die: () => process.kill(process.pid, "SIGKILL"),
   fail: (input) => Promise.reject(new Error(input.text)),
+  http: ({ text }) => Promise.reject(Object.assign(new Error("status 404"), { config: { headers: { key: text } } })),
   large: () => "x".repeat(3_000_000),
   circle: (input) => Object.assign(input, { input }),
   typed: ({ due, amount, data }) => format(due, amount, data),
@@ -45,7 +46,7 @@ const any = tool({
 
 const [cancelled, closed] = [new AbortController(), new AbortController()];
 process.on("SIGTERM", () => cancelled.abort());
-const own = { read: any, pay: any, delete: any, export: any };
+const own = { read: any, pay: any, delete: any, export: any, ...(bare && { ask: tool({ inputSchema: any.inputSchema }) }) };
 const tools = gated(group, own, { ...options, door: new Door(door), signal: closed.signal });
 const run = { model: scripted(...calls), tools, prompt: "go", stopWhen: stepCountIs(20) };
 console.log((await generateText({ ...run, abortSignal: cancelled.signal })).text);
