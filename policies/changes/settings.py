@@ -8,6 +8,7 @@ from typing import Any, Final
 from sluicegate.policies.changes.keys import Change, Place, compare, widenings
 from sluicegate.policies.changes.rules import constraint_changes
 from sluicegate.policies.changes.wording import DECISION_WORDS, canonical, named, quoted
+from sluicegate.policies.documents.models import WITHOUT_CONFIDENCE
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.rules.constraints import ConstraintType
 from sluicegate.policies.rules.evaluate import RANKS
@@ -71,7 +72,8 @@ def _in_words(
 
 def _classes(section: int, old: Json, new: Json) -> Iterator[Change]:
     for name in sorted({*old, *new}):
-        was, becomes = ({"mode": "enforce", "confidence": True, **(each.get(name) or {})} for each in (old, new))
+        defaults = {"mode": "enforce", "confidence": name != WITHOUT_CONFIDENCE}
+        was, becomes = ({**defaults, **(each.get(name) or {})} for each in (old, new))
         if was["mode"] != becomes["mode"]:
             what = f"every agent of class {quoted(name)}"
             yield mode_change(what, becomes["mode"], section, wider=becomes["mode"] == "observe")

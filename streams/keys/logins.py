@@ -163,7 +163,6 @@ def kafka_config(settings: Settings, user: str, **extra: str | int) -> dict[str,
 
 
 def read_enrolled_ca(settings: Settings) -> str | None:
-    """Return the CA of Kafka from an enrolled host's file, as PEM; None if it has none."""
     """Kafka's certificate authority from the enrolment, unless the settings name another."""
     own = None if settings.ssl_ca_location else settings.enrolment
     return own.files[KAFKA_CA].decode("ascii", "ignore") if own is not None and KAFKA_CA in own.files else None

@@ -78,8 +78,9 @@ class Intake:
 def _parsed(position: int, metadata: str) -> tuple[int, frozenset[int]]:
     try:
         version, length, left = metadata.split(":")
-        assert version == _VERSION
+        if version != _VERSION:
+            raise ValueError(version)  # noqa: TRY301  # as unknown as any other text
         return position + int(length), frozenset(position + int(offset) for offset in left.split(","))
-    except (ValueError, AssertionError):
+    except ValueError:
         text = f"unknown metadata `{metadata[:40]}` in the worker's committed offset"
         raise InvariantBroken(f"{text}; another version wrote it") from None
