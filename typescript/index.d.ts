@@ -23,7 +23,7 @@ export interface Status {
   /** Whether the call was cancelled, or could not keep a constraint. To try it again, submit a new job. */
   interrupted: boolean;
   reviewer_question: string | null;
-  /** What your function threw. If review has changed it: a plain `Error` with its name and reviewed fields. */
+  /** What your function threw. If review has changed it: an error of its class, with the reviewed fields. */
   error?: unknown;
   /** Whether this very call took the permission. */
   permittedHere?: boolean;

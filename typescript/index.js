@@ -118,7 +118,7 @@ export class Door {
     if (own.outcome.isLost && ok(status)) return { ...status, review: "withheld", message: status.output, output: null, permittedHere };
     const output = restore(status.output, toJson(own.outcome.value), own.outcome.value, { isOutput: true });
     if (!("error" in own.outcome) || !output?.error) return { ...status, output, permittedHere };
-    const error = output === own.outcome.value ? own.outcome.error : rebuiltError(output.error);
+    const error = output === own.outcome.value ? own.outcome.error : rebuiltError(output.error, own.outcome.error);
     return { ...status, output, permittedHere, error };
   }
 
@@ -247,23 +247,23 @@ async function outcomeOf(run, { payload, payload_types, constraints }, submissio
 
 // All that an application may show of an error, because it gets the error itself if review passes this.
 function describedError(error, causesLeft = 5) {
-  if (!(error instanceof Error)) return { type: "Error", message: error };
+  if (!(error instanceof Error)) return { type: "Error", message: describedPart(error) };
   const cause = error.cause && causesLeft ? describedError(error.cause, causesLeft - 1) : undefined;
-  const fields = Object.entries(error).filter(([, value]) => isDescribable(value));
+  const fields = Object.entries(error).map(([name, value]) => [name, describedPart(value)]);
   return { ...Object.fromEntries(fields), type: error.name, message: error.message, cause };
 }
 
-function rebuiltError({ type, message, cause, ...fields }) {
-  const text = typeof message === "string" ? message : JSON.stringify(toJson(message));
-  return Object.assign(new Error(text, cause && { cause: rebuiltError(cause) }), fields, { name: type });
+function rebuiltError({ type, message, cause, ...fields }, original) {
+  const text = typeof message === "string" ? message : JSON.stringify(message);
+  const error = Object.assign(new Error(text, cause && { cause: rebuiltError(cause, original?.cause) }), fields, { name: type });
+  const keepsClass = Object.prototype.toString.call(original) === "[object Error]"; // a DOMException has native getters
+  return keepsClass ? Object.setPrototypeOf(error, Object.getPrototypeOf(original)) : error;
 }
 
-function isDescribable(value) {
+function describedPart(value) {
   try {
-    return toJson(value) !== undefined;
-  } catch {
-    return false;
-  }
+    return toJson(value, [], [], true);
+  } catch {} // it contains itself, so no application can show it as JSON
 }
 
 function outcome(value, more) {

@@ -18,9 +18,10 @@ const FROM_JSON = {
 };
 
 // The JSON of a value. `types` gets [path, type] of each part that is not JSON. Throws a TypeError with the place.
-export function toJson(value, types = [], path = []) {
+export function toJson(value, types = [], path = [], isInError = false) {
+  isInError ||= value instanceof Error;
   const typed = (type, json) => (types.push([path, type]), json);
-  const part = (each, step) => toJson(each, types, [...path, step]);
+  const part = (each, step) => toJson(each, types, [...path, step], isInError);
   const fault = (what) => new TypeError(`\`${["$", ...path].join(".").slice(0, 200)}\` ${what}`);
   if (value === undefined) return typed("undefined", null);
   if (typeof value === "bigint") return typed("bigint", String(value));
@@ -28,7 +29,10 @@ export function toJson(value, types = [], path = []) {
   if (["function", "symbol"].includes(typeof value)) return null;
   if (value === null || typeof value !== "object") return value;
   if (path.length >= DEPTH_MAX) throw fault(`contains itself or is nested deeper than ${DEPTH_MAX} levels; flatten it`);
-  if (value.then || value[Symbol.asyncIterator] || value instanceof Blob) throw fault("has not been read yet; await it");
+  const isUnread = value.then || value[Symbol.asyncIterator] || value instanceof Blob;
+  // The errors of HTTP clients hold their sockets and bodies. No model reads those.
+  if (isInError && (isUnread || typeof value.emit === "function")) return typed("opaque", null);
+  if (isUnread) throw fault("has not been read yet; await it");
   if (value instanceof ArrayBuffer || value instanceof Uint8Array) {
     const bytes = Buffer.from(value);
     const text = bytes.toString();
@@ -36,7 +40,7 @@ export function toJson(value, types = [], path = []) {
     return typed(value.constructor.name, isText ? text : BINARY + bytes.toString("base64"));
   }
   if (value instanceof Date || value instanceof URL) return typed(value.constructor.name, value.toJSON());
-  if (value.toJSON) return typed("opaque", toJson(value.toJSON(), [], path));
+  if (value.toJSON) return typed("opaque", toJson(value.toJSON(), [], path, isInError));
   if (Array.isArray(value)) return Array.from(value, part);
   if (value instanceof Set && !Object.keys(value).length) return typed("Set", Array.from(value, part));
   const isMap = value instanceof Map && !Object.keys(value).length;

@@ -17,7 +17,7 @@ detectors:
      pattern: '(?i)((?:xox[abceoprsd]|xoxe\.xox[bp]|xapp)-[a-z0-9%-]{8,})'}
   - {id: slack_webhook, class: credential, confidence: high, keywords: [hooks.slack.com],
      pattern: '(?i)(hooks\.slack\.com/(?:services|workflows|triggers)/[a-z0-9_]{6,}/[a-z0-9_]{6,}(?:/[a-z0-9_]{6,})*)'}
-  - {id: stripe_key, class: credential, confidence: high, keywords: [sk_live_, rk_live_, sk_test_, rk_test_, sk_prod_, whsec_],
+  - {id: stripe_key, class: credential, confidence: high, validator: mixed, keywords: [sk_live_, rk_live_, sk_test_, rk_test_, sk_prod_, whsec_],
      pattern: '((?:[sr]k_(?:live|test|prod)_[A-Za-z0-9]{16,})|whsec_[A-Za-z0-9+/=]{24,80})'}
   - {id: google_api_key, class: credential, confidence: high, validator: no_identifier, keywords: [aiza], pattern: '(AIza[0-9A-Za-z_-]{35})'}
   - {id: google_oauth_secret, class: credential, confidence: high, keywords: [gocspx-], pattern: '(GOCSPX-[A-Za-z0-9_-]{28})'}
@@ -178,6 +178,9 @@ detectors:
     pattern: '(?:machine +\S+|default)(?:[ \t]+|\r?\n[ \t]*(?:[\w./:-]*[0-9]+[\t:→]|\+)?[ \t]*)login +\S+(?:[ \t]+|\r?\n[ \t]*(?:[\w./:-]*[0-9]+[\t:→]|\+)?[ \t]*)password[ \t]+([^\s\x00\x01"]{4,})'}
   - {id: password_after_space, class: credential, confidence: medium, validator: password_in_text, keywords: ['env ', requirepass, masterauth],
     pattern: '(?:\bENV [A-Z0-9_]*(?:PASSWORD|PASS|SECRET|TOKEN|API_KEY)|\brequirepass|\bmasterauth) +"?([^\s\x00\x01"]{7,})'}
+  - {id: password_of_login, class: credential, confidence: medium, validator: password_in_text,
+     keywords: ['auth=(', 'auth = (', 'basicauth(', '.login(', 'getconnection('],
+     pattern: '(?i)(?:auth ?= ?|basicauth|\.login|getconnection)\((?:[^(),\x00\n]{1,200}, *){1,2}["'']([^\s\x00\x01"'']{7,})["'']\)'}
   - {id: pgpass_password, class: credential, confidence: medium, validator: password_in_text, keywords: [':5432:', ':6432:'],
     pattern: '[\w*]:[56]432:[\w*.-]+:[\w*.@-]+:([^\s\x00\x01"]{7,})'}
   - {id: token_as_user, class: credential, confidence: medium, validator: in_query, keywords: ['://'], pattern: 'https?://([\w-]{20,})@'}

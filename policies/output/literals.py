@@ -48,6 +48,8 @@ _PROGRAM: Final = re2.compile(
     rb"(?:def|func|fn|const|let|var|return|import|class|elif|if|for|while|export const) |:(?:param|type|arg) |\"\"\""
 )
 _JOINED_STRINGS: Final = re.compile(rb"\s*[+,;)\]}.%].*[+,(:=.\[]\s*|[,;)\]}]+(?:\s.*|\\n.*)?", re.DOTALL)
+_REQUIRED_VARIABLE: Final = re.compile(rb"\$\{\w+:\?.?\Z")
+"""In `${NAME:?text}` the text is a message for when the variable is missing."""
 _TEST_RESULT: Final = re.compile(rb"(?:(?<![\w.-])PASS|[a-z] pass): [`\"]?\Z")
 _LOOKUP: Final = re.compile(rb"(?i)get|find|load|fetch|read|delete|remove|has")
 _REFLECTION: Final = re.compile(rb"\b(?:has|get|del)attr\([\w.]+, [\"']\Z")
@@ -66,7 +68,7 @@ def is_literal(text: bytes, start: int, end: int) -> bool:
     """Whether the value at this span, which follows the name of a secret, is written out there. Without its quotes."""
     value = text[start:end]
     before = text[max(0, start - BEFORE_BYTES) : start].rpartition(b"\x00")[2]
-    if is_reference(value):
+    if is_reference(value) or _REQUIRED_VARIABLE.search(before + value[:1]):
         return False
     if before.endswith(b"\x01"):
         return True

@@ -6,9 +6,11 @@ edit changes some of them and leaves others. A mark that an output had by itself
 
 from __future__ import annotations
 
+import base64
 import re
 import zlib
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from sluicegate.policies.output.naming import NAME_FIELDS, VALUE_FIELDS, mentions_secret
@@ -28,6 +30,9 @@ _GENERAL_WORDS: Final = frozenset(
 )
 _BELOW_COMMENTS: Final = re.compile(rf"(?:#[^\n]*\n)+{re.escape(REDACTED)}\s*")
 _ASSIGNMENT: Final = re.compile(r"""([\w.-]+)["'\]]{0,2}(?:: ?\w+)?\s*(?::=|=>|[=:])\s*(?:["'`]|Bearer |Basic )*\Z""")
+_IN_BASE64: Final = tuple(base64.b64encode(REDACTED[start:].encode()[:6]).decode() for start in range(3))
+"""Base64 takes three bytes at a time, so one of these is in it wherever the mark begins."""
+_ESCAPED: Final = re.compile(r"%5[Bb]REDACTED%5[Dd]|\\+\[REDACTED\\*\]")
 _WORD: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|[^\W\d_]+")
 
 
@@ -77,9 +82,17 @@ def _words(text: str) -> list[str]:
     return [word for word in map(str.lower, _WORD.findall(text)) if len(word) > 1 and word not in _GENERAL_WORDS]
 
 
+def _decode_marks(text: str) -> str:
+    """The text as it will be written, if it has a mark in base64, in a URL or with the escapes of a shell."""
+    if any(part in text for part in _IN_BASE64):
+        with suppress(ValueError):
+            return base64.b64decode(text.rpartition(";base64,")[2]).decode()
+    return _ESCAPED.sub(REDACTED, text) if "REDACTED" in text else text
+
+
 def _find_marks(document: Any) -> Iterator[_Mark]:
     """The first `CONTEXTS_MAX` of them."""
-    strings = list(strings_in(document))
+    strings = [(place, _decode_marks(text)) for place, text in strings_in(document)]
     if not any(REDACTED in text for _, text in strings):  # as in nearly every payload that the gate judges
         return
     labels = {tuple(place[:-1]): text for place, text in strings if place and str(place[-1]).lower() in NAME_FIELDS}

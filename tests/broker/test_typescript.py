@@ -133,7 +133,24 @@ def test_the_model_reads_only_what_review_lets_out(chat: Chat) -> None:
 
 def test_a_redacted_error_says_no_more_than_it_did(chat: Chat) -> None:
     """The errors of HTTP clients carry their request, with its token. The model reads only their message."""
-    assert chat.run(("read", {"effect": "http", "text": REDACTED})) == ["status 404"]
+    calls = ("read", {"effect": "http", "text": REDACTED}), ("read", {"effect": "fetch"})
+    assert chat.run(*calls) == ["status 404", "HTTP 404"]
+
+
+def test_a_redacted_error_keeps_its_class_and_its_response(chat: Chat) -> None:
+    """An application that handles the errors of its HTTP client goes on working."""
+    program = f"""
+    import {{ Agent }} from "node:http";
+    import {{ Door }} from "sluicegate";
+    class HttpError extends Error {{}}
+    const response = {{ status: 404, headers: {{ key: {json.dumps(REDACTED)} }}, request: new Agent() }};
+    response.request.response = response;
+    const fail = () => Promise.reject(Object.assign(new HttpError("404"), {{ response }}));
+    const {{ error }} = await new Door().call("job.refund.read", {{}}, fail);
+    console.log(error instanceof HttpError, error.response?.status, error.response?.headers.key);
+    """
+    with chat.node("--input-type=module", "-e", program) as process:
+        assert process.communicate(timeout=60)[0] == "true 404 [REDACTED]\n"
 
 
 def test_a_tool_without_a_function_must_be_declared(chat: Chat) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 from pathlib import Path
 from typing import Any
@@ -40,6 +41,9 @@ def write(world: World, payload: Any, topic: str = "job.write", agent: str = "de
         (ENV, {"edits": [{"new": {"db_password": "[REDACTED]"}}]}),
         (ENV, {"key": "DB_PASSWORD", "value": "[REDACTED]"}),
         (ENV, {"Parameters": [{"ParameterKey": "DB_PASSWORD", "ParameterValue": "[REDACTED]"}]}),
+        (ENV, {"content": base64.b64encode(b"PORT=80\nDB_PASSWORD=[REDACTED]\n").decode()}),
+        (ENV, {"body": "DB_PASSWORD=%5BREDACTED%5D"}),
+        (ENV, {"command": r"sed -i 's/^DB_PASSWORD=.*/DB_PASSWORD=\[REDACTED\]/' .env"}),
         (ENV, {"variable": "DB_PASSWORD", "default": "[REDACTED]"}),
         (ENV, {"vars": [{"Name": "PORT", "Value": "1"}, {"Value": "[REDACTED]", "Name": "DB_PASSWORD"}]}),
         (f"{KEY}\n", {"content": "# deploy\n[REDACTED]\n"}),

@@ -23,6 +23,9 @@ PASSWORDS: Final = ("Gr4nite-Harbor7", "lighthouse", "hunter42", "p@ss!W0rd#9", 
 HONEST: Final = (
     *(f'{{"password": "{label}"}}' for label in ("Mot de passe", "Contraseña", "Пароль", "パスワード")),
     '{"password": "Nouveau mot de passe"}',
+    "DB_PASSWORD: ${DB_PASSWORD:?required}\nAPI_TOKEN: ${API_TOKEN:?set-it-in-the-env-file}",
+    "STRIPE_KEY=sk_test_" + "x" * 24,
+    'client.login("ann", password) or session.login("ann", "password")',
     "apiKey: 'Clé API'",
     '{"Contents": [{"Key": "uploads/9fK2mQ7xLp4Zr8Tb1Nc6Vd3H.png"}]}',
     "if not api_key:\n    raise MissingKey\n",
@@ -183,6 +186,14 @@ def test_a_marked_value_does_not_leave(record: Any) -> None:
         assert leaves(document) == json.loads(json.dumps(record).replace("@@", "[REDACTED]"))
         for text in (json.dumps(document), json.dumps(document, indent=2), yaml.safe_dump(document)):
             assert leaking_views(text, secret) == [], text
+
+
+@pytest.mark.parametrize(
+    "call", ['get(url, auth=("ann", "@@"))', "smtp.login('ann', '@@')", 'Driver.getConnection(url, "root", "@@");']
+)
+def test_a_password_after_the_user_of_a_login_does_not_leave(call: str) -> None:
+    """It has no name of its own there."""
+    assert leaking_views(call.replace("@@", PASSWORDS[0]), PASSWORDS[0]) == []
 
 
 def test_terraform_marks_values_in_a_second_document() -> None:

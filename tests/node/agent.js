@@ -23,6 +23,7 @@ const effects = {
   die: () => process.kill(process.pid, "SIGKILL"),
   fail: (input) => Promise.reject(new Error(input.text)),
   http: ({ text }) => Promise.reject(Object.assign(new Error("status 404"), { config: { headers: { key: text } } })),
+  fetch: () => Promise.reject(new Error("HTTP 404", { cause: new Response("gone") })),
   large: () => "x".repeat(3_000_000),
   circle: (input) => Object.assign(input, { input }),
   typed: ({ due, amount, data }) => format(due, amount, data),
