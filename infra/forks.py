@@ -1,12 +1,14 @@
 """Starts Python processes as forks of one process that has imported everything: Python's own fork server.
 
 Importing takes most of the time that a processor needs to start. Forked processes start sooner and share that memory.
+On macOS each is a new Python instead, because the system's libraries there may crash in a fork.
 """
 
 from __future__ import annotations
 
 import multiprocessing
 import os
+import platform
 import sys
 import tempfile
 import threading
@@ -19,9 +21,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from multiprocessing.context import ForkServerProcess
+    from multiprocessing.process import BaseProcess
 
-_CONTEXT: Final = multiprocessing.get_context("forkserver")
+_CAN_FORK: Final = platform.system() != "Darwin"
+_CONTEXT: Final = multiprocessing.get_context("forkserver") if _CAN_FORK else multiprocessing.get_context("spawn")
 _CONTEXT.set_forkserver_preload(["sluicegate.cli.operate.preloaded"])
 _TEMP_BYTES_MAX: Final = 70
 """The server's socket is in the temporary folder, and the path of a Unix socket has at most 107 bytes."""
@@ -32,6 +35,8 @@ _LOCK: Final = threading.Lock()
 
 def warm() -> None:
     """Begin to import now, beside other work; without this the first fork waits for it."""
+    if not _CAN_FORK:
+        return
     usual = tempfile.gettempdir()
     if len(os.fsencode(usual)) > _TEMP_BYTES_MAX:
         tempfile.tempdir = "/tmp"  # noqa: S108  # a private folder is made in it, once
@@ -52,7 +57,7 @@ class Fork:
 
     def __init__(self, module: str, arguments: Sequence[str], environment: Mapping[str, str], log: Path) -> None:
         given = (module, tuple(arguments), dict(environment), log)
-        self._process: ForkServerProcess = _CONTEXT.Process(target=_become, args=given, daemon=True)
+        self._process: BaseProcess = _CONTEXT.Process(target=_become, args=given, daemon=True)
         with _LOCK:
             warm()
             self._process.start()

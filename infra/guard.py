@@ -37,11 +37,11 @@ def main() -> int:
 
     for number in (signal.SIGTERM, signal.SIGCHLD):
         signal.signal(number, note)
-    libc = ctypes.CDLL(None) if sys.platform == "linux" else None
+    prctl = getattr(ctypes.CDLL(None), "prctl", None)  # only Linux has it
 
     def die_with_guard() -> None:
-        if libc is not None:
-            libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        if prctl is not None:
+            prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
 
     child = subprocess.Popen(  # our standard error is the log
         command,

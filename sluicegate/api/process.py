@@ -31,10 +31,17 @@ def run_door(settings: Settings, instance: str) -> int:
     return exit_code_of(DOOR, settings, instance, lambda: _run(settings, instance))
 
 
+def _allow_more_files() -> None:
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    try:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    except (ValueError, OSError):  # macOS reports no limit, but may refuse more than its OPEN_MAX
+        resource.setrlimit(resource.RLIMIT_NOFILE, (10_240, files_max))
+
+
 def _run(settings: Settings, instance: str) -> None:
     stop = stopped_by_signals()
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # each call that waits is an open connection
+    _allow_more_files()  # each call that waits is an open connection
     codec = Codec(registry_for(settings.registry_url))
     with ExitStack() as stack:
         listening = stack.enter_context(door_socket(settings, instance))

@@ -71,6 +71,10 @@ STOP_SEC_MAX: Final = 30.0
 """How long a stopping worker waits for its running jobs."""
 
 _LOGGER: Final = logging.getLogger("sluicegate.worker")
+_NOT_ISOLATED: Final = (
+    "worker %s does not isolate its handlers (%s): they can read its keys and get around `network_allowlist`; "
+    "run only handlers that you trust, or use Linux with user namespaces"
+)
 H = TypeVar("H", bound=Handler)
 
 
@@ -215,9 +219,11 @@ class Worker:
         transactor = Transactor(kafka_config(settings, self._user), self._member, tenant=settings.tenant)
         grants = Grants(self._settings, self._user, self._member, self.pool, self._codec)
         try:
-            found = self._handlers.ready()
-            how = "with Linux namespaces" if found.namespaces else f"without Linux namespaces ({found.why})"
-            _LOGGER.info("worker %s isolates handlers %s", self.worker_id, how)
+            isolation = self._handlers.ready()
+            if isolation.namespaces:
+                _LOGGER.info("worker %s isolates handlers with Linux namespaces", self.worker_id)
+            else:
+                _LOGGER.warning(_NOT_ISOLATED, self.worker_id, isolation.why)
             while not self._stopping.is_set():
                 transactor.poll()
                 self._tick(transactor, grants, control)

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import atexit
 import os
 import re
+import shutil
+import tempfile
 from functools import cache
 from pathlib import Path
 from typing import Final
@@ -17,11 +20,16 @@ def is_plain(path: Path) -> bool:
 
 
 def make_plain(folder: Path) -> Path:
-    """The folder itself if `is_plain`. Else it is created, and gets a name in `/proc` that holds for this process."""
-    return folder if is_plain(folder) or not Path("/proc/self/fd").is_dir() else _open_alias(folder.resolve())
+    """The folder itself if `is_plain`. Else it is created, and gets a plain second name that holds for this process."""
+    return folder if is_plain(folder) else _open_alias(folder.resolve())
 
 
 @cache
 def _open_alias(folder: Path) -> Path:
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    return Path(f"/proc/self/fd/{os.open(folder, os.O_RDONLY | os.O_DIRECTORY)}")
+    if Path("/proc/self/fd").is_dir():  # leaves nothing behind if the process is killed
+        return Path(f"/proc/self/fd/{os.open(folder, os.O_RDONLY | os.O_DIRECTORY)}")
+    link = Path(tempfile.mkdtemp(prefix="sluicegate-", dir="/tmp"), "folder")
+    link.symlink_to(folder)
+    atexit.register(shutil.rmtree, link.parent, ignore_errors=True)
+    return link

@@ -53,9 +53,13 @@ class ControlConfig(msgspec.Struct, frozen=True):
     wait_sec_max: float = AWAY_SEC_MAX
 
 
+_CLOCK_ID: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+"""On macOS, CLOCK_MONOTONIC counts sleep; `time.monotonic` reads another clock there, which does not."""
+
+
 def _clock() -> float:
     """A clock in seconds that also runs while the machine sleeps."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return time.clock_gettime(_CLOCK_ID)
 
 
 class ControlReader(Generic[S]):
@@ -122,7 +126,7 @@ class ControlReader(Generic[S]):
 
         Until the first state is confirmed, that time counts from the last command that was read.
         """
-        if time.clock_gettime(time.CLOCK_BOOTTIME) < self._fresh_until:
+        if time.clock_gettime(_CLOCK_ID) < self._fresh_until:
             return self._state
         return self._wait()
 

@@ -12,6 +12,8 @@ import http.client
 import os
 import secrets
 import ssl
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -92,13 +94,24 @@ def server_context(settings: Settings, service: Service) -> ssl.SSLContext:
     """TLS for a service. Raises BadInput if its file is missing or damaged."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    with os.fdopen(os.memfd_create("tls"), "wb", buffering=0) as file:  # `ssl` reads a private key only from a file
-        file.write(secret(settings, f"{service}.tls", _REMEDY))
+    pem = secret(settings, f"{service}.tls", _REMEDY)
+    with _as_path(pem) as certificate_path, _as_path(pem) as key_path:
         try:
-            context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+            context.load_cert_chain(certificate_path, key_path)
         except ssl.SSLError:
             raise BadInput(f"`{service}.tls` is not a private key with its certificate; restore it") from None
     return context
+
+
+@contextmanager
+def _as_path(pem: bytes) -> Iterator[str]:
+    """A path from which ``pem`` can be read once. `ssl` reads a key only from a path, and no copy may reach a disk."""
+    readable, writable = os.pipe()
+    with os.fdopen(readable, "rb"):
+        with os.fdopen(writable, "wb", buffering=0) as pipe:
+            os.set_blocking(writable, False)  # a damaged file may be larger than a pipe
+            pipe.write(pem)
+        yield f"/dev/fd/{readable}"
 
 
 def client_context(settings: Settings, service: Service) -> ssl.SSLContext:

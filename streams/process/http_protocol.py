@@ -27,8 +27,20 @@ class Connection(H11Protocol):
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as in uvicorn
         super().connection_made(transport)
-        transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SLOW_SEC_MAX * 1000)
+        if hasattr(socket, "TCP_USER_TIMEOUT"):
+            connection = transport.get_extra_info("socket")
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SLOW_SEC_MAX * 1000)
+        else:
+            self._time_reader(0)
         self._time_sender()
+
+    def _time_reader(self, unsent_bytes_before: int) -> None:
+        """Drop a client that reads nothing, where the kernel cannot (macOS)."""
+        unsent_bytes = self.transport.get_write_buffer_size()
+        if unsent_bytes and unsent_bytes == unsent_bytes_before:
+            self.transport.abort()
+        elif unsent_bytes or not self.transport.is_closing():
+            self.loop.call_later(SLOW_SEC_MAX, self._time_reader, unsent_bytes)
 
     def data_received(self, data: bytes) -> None:
         if self._refused:

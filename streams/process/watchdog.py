@@ -13,11 +13,13 @@ import _thread
 import faulthandler
 import logging
 import os
+import queue
 import signal
 import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 log = logging.getLogger(__name__)
@@ -46,6 +48,7 @@ class Watchdog:
         self.stopping = False
         """Whether this process was told to stop."""
         self._main = threading.main_thread().ident or 0
+        self._signals: queue.SimpleQueue[signal.Signals] = queue.SimpleQueue()
         self._thread = threading.Thread(target=self._run, name="watchdog", daemon=True)
 
     def start(self) -> None:
@@ -53,17 +56,22 @@ class Watchdog:
         if threading.current_thread() is threading.main_thread():
             signal.signal(WAKE, lambda *_: None)
             signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)  # threads that start later inherit this
+            threading.Thread(target=self._receive_signals, name="signals", daemon=True).start()
             self._thread.start()
+
+    def _receive_signals(self) -> None:
+        while True:  # in a thread of its own, because macOS has no `sigtimedwait`
+            self._signals.put(signal.Signals(signal.sigwait(SIGNALS)))
 
     def _run(self) -> None:
         stop_by: float | None = None
         while True:
-            received = signal.sigtimedwait(SIGNALS, LOOK_SEC)
-            if received is not None:
-                if signal.getsignal(received.si_signo) is signal.SIG_DFL:
-                    os._exit(128 + received.si_signo)
+            with suppress(queue.Empty):
+                received = self._signals.get(timeout=LOOK_SEC)
+                if signal.getsignal(received) is signal.SIG_DFL:
+                    os._exit(128 + received)
                 self.stopping = True
-                _thread.interrupt_main(signal.Signals(received.si_signo))
+                _thread.interrupt_main(received)
                 signal.pthread_kill(self._main, WAKE)  # a main thread that sleeps runs the handler only when it wakes
                 stop_by = stop_by or time.monotonic() + STOP_SEC_MAX
             if stop_by is not None and time.monotonic() > stop_by:

@@ -168,6 +168,25 @@ def _detached(file: str) -> None:
     _await_ticks(file)
 
 
+def _has_ticked(file: str) -> bool:
+    return Path(file).exists() and Path(file).stat().st_size > 0
+
+
+def leaves_an_orphan(call: Call) -> Any:
+    if os.fork() == 0:
+        os.setpgid(0, 0)
+        _ticks(call.payload)
+    while not _has_ticked(call.payload):
+        time.sleep(0.005)
+    return {}
+
+
+def kills_its_parent_and_ticks(call: Call) -> Any:
+    Path(call.payload).write_text(".")
+    os.kill(os.getppid(), signal.SIGKILL)
+    _ticks(call.payload)
+
+
 def detaches(call: Call) -> Any:
     _detached(call.payload)
     return {"left": "behind"}

@@ -71,9 +71,9 @@ class Ran:
 class World:
     """Runs handlers by their names."""
 
-    def __init__(self, namespaces: bool, run_dir: Path) -> None:
+    def __init__(self, namespaces: bool, run_dir: Path, environment: dict[str, str] | None = None) -> None:
         self.namespaces, self.run_dir = namespaces, run_dir
-        given_environment = {"HANDED_ON": "yes"}
+        given_environment = {"HANDED_ON": "yes", **(environment or {})}
         handlers = [(name, HANDLERS[name]) for name in NAMES]
         self.zygote = Zygote(handlers, scrubbed(os.environ, given_environment), namespaces=namespaces)
 

@@ -115,8 +115,8 @@ async def _serve(given: argparse.Namespace) -> None:
     result_tool = f"{RESULT_TOOL}_{digest(name, given.server)[:6]}"  # many clients put all tools into one list
     jobs = Jobs(door, name, server.identity, result_tool, notes, given.wait, given.enforces)
     proxy = Proxy(server, jobs, _write, only_tools=given.only_tools)
-    if sys.platform == "linux":  # else a tool could read the token in our /proc/PID/environ
-        ctypes.CDLL(None).prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)
+    if prctl := getattr(ctypes.CDLL(None), "prctl", None):  # else a tool could read the token in our /proc/PID/environ
+        prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         loop.add_signal_handler(number, left.set)
     async with door, server:

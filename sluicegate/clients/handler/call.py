@@ -13,6 +13,7 @@ import math
 import os
 import re
 import select
+import tempfile
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
@@ -147,13 +148,20 @@ class Bell(Stopping):
         return True
 
 
+def _open_nameless_file() -> int:
+    if hasattr(os, "memfd_create"):  # needs no folder that can be written
+        return os.memfd_create("lock")
+    with tempfile.TemporaryFile() as file:
+        return os.dup(file.fileno())
+
+
 class Channel:
     """The pipes to the worker: ``up`` for messages to it, ``down`` for the call and for answers."""
 
     def __init__(self, up: int, down: int) -> None:
         self._up, self._down = up, down
         self._thread_lock = threading.Lock()
-        self._file = os.memfd_create("lock")
+        self._file = _open_nameless_file()
 
     def close(self) -> None:
         """Give up the lock; the pipes stay open."""

@@ -199,6 +199,8 @@ def _wait(pid: int, processes_max: int) -> Ended:
 
 def probe(folder: Path) -> sandbox.Isolation:
     """Whether namespaces work on this machine, tried in a short-lived child process."""
+    if not sandbox.ON_LINUX:
+        return sandbox.Isolation(namespaces=False, why="this system is not Linux")
     told, telling = os.pipe()
     pid = os.fork()
     if pid == 0:

@@ -5,6 +5,9 @@
 This is the way without namespaces; `cell` is the one with them, and uses the same handler's process. The keeper adopts
 orphans and kills all its descendants. It reads no input from the handler, only from the worker, so a handler cannot
 keep it from killing in time. Each process dies with its parent, and the zygote ends with the worker.
+
+Only Linux lets a process adopt orphans. Elsewhere the keeper finds them by the handler's session, so it misses an
+orphan that has begun a session of its own.
 """
 
 from __future__ import annotations
@@ -86,7 +89,8 @@ def ended_by(status: int, why: Why = "itself") -> Ended:
 
 def keep_process(request: Request, handlers: Sequence[Handler], status: socket.socket, pipes: list[int]) -> Ended:
     """Run one attempt in this forked process; returns how it ended. ``status`` is the connection to the worker."""
-    sandbox.adopt_orphans()
+    if sandbox.ON_LINUX:
+        sandbox.adopt_orphans()
     sandbox.let_be_inspected(False)
     told, telling = os.pipe()
     alive, living = os.pipe()
@@ -100,7 +104,7 @@ def keep_process(request: Request, handlers: Sequence[Handler], status: socket.s
     try:
         why, code = _watch(request, pid, status, deadline)
     finally:  # on any error, nothing of the handler may run on
-        _kill_descendants()
+        _kill_descendants(pid)
     os.set_blocking(told, False)
     with suppress(BlockingIOError):
         if words := os.read(told, REPORT_BYTES_MAX):
@@ -126,54 +130,76 @@ def run_in_fork(work: Callable[[], None], telling: int) -> NoReturn:
 def _watch(request: Request, pid: int, status: socket.socket, deadline: float | None) -> tuple[Why, int]:
     """Wait for the process to end, or kill it; returns why it ended, and its status."""
     why: Why = "itself"
-    ending = os.pidfd_open(pid)
+    ending = _wake_on_child_exit()
     looking = select.poll()
     looking.register(ending, select.POLLIN)
     looking.register(status, select.POLLIN)
     counts = True
-    while True:
+    reaped = os.waitpid(pid, os.WNOHANG)  # it may have ended before there was a signal handler
+    while not reaped[0]:
         waits = [COUNTING_SEC if counts else WAIT_SEC_MAX]
         if deadline is not None:
             waits.append(max(deadline - time.monotonic(), 0) + 0.001)
         ready = {descriptor for descriptor, _ in looking.poll(min(waits) * 1_000)}
         if ending in ready:
-            return why, os.waitpid(pid, 0)[1]
-        if ready:  # the worker asked for it, or has ended
+            os.read(ending, REPORT_BYTES_MAX)
+            if (reaped := os.waitpid(pid, os.WNOHANG))[0]:
+                break
+        if status.fileno() in ready:  # the worker asked for it, or has ended
             looking.unregister(status)
             status.recv(REPORT_BYTES_MAX)
             why = "asked" if why == "itself" else why
         elif deadline is not None and time.monotonic() >= deadline:
             why, deadline = "deadline" if why == "itself" else why, None
-        elif counts and threads(_descendants()) > request.processes_max:
+        elif counts and threads(_descendants(pid)) > request.processes_max:
             why, counts = "processes", False
         else:
             continue
-        with suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGKILL)
+        _kill([pid] if sandbox.ON_LINUX else _descendants(pid))  # elsewhere its children could not be found afterwards
+    return why, reaped[1]
 
 
-def _descendants() -> list[int]:
+def _wake_on_child_exit() -> int:
+    """A descriptor that becomes readable when a child of this process ends."""
+    readable, writable = os.pipe()
+    os.set_blocking(writable, False)
+    signal.set_wakeup_fd(writable, warn_on_full_buffer=False)
+    signal.signal(signal.SIGCHLD, lambda *_: None)
+    return readable
+
+
+def _descendants(handler_pid: int) -> list[int]:
     import psutil
 
-    return [process.pid for process in psutil.Process().children(recursive=True)]
+    pids = {process.pid for process in psutil.Process().children(recursive=True)}
+    if not sandbox.ON_LINUX:
+        for pid in psutil.pids():
+            with suppress(OSError, psutil.Error):  # it has ended
+                if os.getsid(pid) == handler_pid and psutil.Process(pid).status() != psutil.STATUS_ZOMBIE:
+                    pids.add(pid)
+    return sorted(pids)
 
 
-def _kill_descendants() -> None:
-    """Kill and reap until there is no child left. Orphans become children of this process."""
+def _kill(pids: Sequence[int]) -> None:
+    for word in (signal.SIGSTOP, signal.SIGKILL):  # stop them first, so that none can fork
+        for pid in pids:
+            with suppress(ProcessLookupError, PermissionError):
+                os.kill(pid, word)
+
+
+def _kill_descendants(handler_pid: int) -> None:
+    """Kill and reap until there is no child left. On Linux, orphans become children of this process."""
     until = time.monotonic() + KILLING_SEC_MAX
     while time.monotonic() < until:
         try:
             while os.waitpid(-1, os.WNOHANG)[0]:
                 pass
         except ChildProcessError:
-            return
-        found = _descendants()
-        for word in (signal.SIGSTOP, signal.SIGKILL):  # stop them first, so that none can fork
-            for pid in found:
-                with suppress(ProcessLookupError, PermissionError):
-                    os.kill(pid, word)
+            if sandbox.ON_LINUX or not _descendants(handler_pid):
+                return
+        _kill(_descendants(handler_pid))
     raise SluicegateError(
-        f"processes {_descendants()} of the handler still run {KILLING_SEC_MAX:g} s after they were killed"
+        f"processes {_descendants(handler_pid)} of the handler still run {KILLING_SEC_MAX:g} s after they were killed"
     )
 
 
@@ -191,15 +217,25 @@ def threads(pids: Iterable[int]) -> int:
     count = 0
     for pid in pids:
         with suppress(OSError):  # it has ended
-            count += os.stat(f"/proc/{pid}/task").st_nlink - 2  # noqa: PTH116
+            count += os.stat(f"/proc/{pid}/task").st_nlink - 2 if sandbox.ON_LINUX else _count_threads(pid)  # noqa: PTH116
     return count
+
+
+def _count_threads(pid: int) -> int:
+    import psutil
+
+    try:
+        return psutil.Process(pid).num_threads()
+    except psutil.Error:
+        return 1
 
 
 def _handle(request: Request, handler: Handler, alive: int, pipes: list[int]) -> None:
     die_with_keeper(alive)
-    sandbox.no_new_privileges()
-    with suppress(OSError):  # not possible on an unknown machine
-        sandbox.no_kernel_keys()
+    if sandbox.ON_LINUX:
+        sandbox.no_new_privileges()
+        with suppress(OSError):  # not possible on an unknown machine
+            sandbox.no_kernel_keys()
     run_handler(request, handler, pipes)
 
 
@@ -228,5 +264,7 @@ def _close_all_but(*kept: int) -> None:
     for descriptor in sorted(kept):
         os.closerange(last + 1, descriptor)
         last = descriptor
-    # A lowered limit does not close what was opened before.
-    os.closerange(last + 1, max(os.sysconf("SC_OPEN_MAX"), DESCRIPTORS_MAX))
+    if sandbox.ON_LINUX:  # a lowered limit does not close what was opened before
+        os.closerange(last + 1, max(os.sysconf("SC_OPEN_MAX"), DESCRIPTORS_MAX))
+    else:  # there a range takes one call for each number
+        os.closerange(last + 1, max(map(int, os.listdir("/dev/fd"))) + 1)  # noqa: PTH208

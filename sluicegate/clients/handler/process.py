@@ -45,6 +45,7 @@ from sluicegate.clients.handler.keeper import (
     Request,
     report_of,
 )
+from sluicegate.clients.handler.messages import receive_message
 from sluicegate.clients.handler.sandbox import Place
 from sluicegate.clients.handler.zygote_process import Zygote
 from sluicegate.clients.proxy.proxy import ForwardProxy
@@ -261,9 +262,9 @@ class HandlerProcess:
         """The keeper's report; None if the process still runs."""
         try:
             try:
-                words, descriptors, _, _ = socket.recv_fds(status, REPORT_BYTES_MAX, 1)
+                words, descriptors = receive_message(status, REPORT_BYTES_MAX, 1)
             except ConnectionResetError:  # it ended before it read our last message; its report still comes
-                words, descriptors, _, _ = socket.recv_fds(status, REPORT_BYTES_MAX, 1)
+                words, descriptors = receive_message(status, REPORT_BYTES_MAX, 1)
             report = (
                 report_of(words) if words else Ended(why="sandbox", detail="the process that supervises it was killed")
             )

@@ -22,12 +22,18 @@ import resource
 import socket
 import stat
 import struct
+import threading
+import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+
+ON_LINUX: Final = platform.system() == "Linux"
+"""Elsewhere there are no namespaces, and only `die_with_parent`, `go_first`, `let_be_inspected` and `limit` work."""
+PARENT_CHECK_SEC: Final = 0.1
 
 NEW_MOUNTS: Final = 0x0002_0000
 NEW_IPC: Final = 0x0800_0000
@@ -89,7 +95,18 @@ def _prctl(option: int, *values: Any) -> None:
 
 def die_with_parent() -> None:
     """Be killed when the parent (the thread that forked this process) ends."""
-    _prctl(_PDEATHSIG, _KILL)
+    if ON_LINUX:
+        _prctl(_PDEATHSIG, _KILL)
+    else:
+        threading.Thread(target=_kill_group_after, args=(os.getppid(),), name="die-with-parent", daemon=True).start()
+
+
+def _kill_group_after(parent: int) -> None:
+    while os.getppid() == parent != 1:
+        time.sleep(PARENT_CHECK_SEC)
+    with suppress(OSError):  # it has no group of its own yet
+        os.killpg(os.getpid(), _KILL)
+    os._exit(1)
 
 
 def adopt_orphans() -> None:
@@ -107,7 +124,8 @@ def go_first() -> None:
 
 def let_be_inspected(allowed: bool) -> None:
     """Whether processes of the same user may trace this one or read its memory; inherited by fork."""
-    _prctl(_SET_DUMPABLE, int(allowed))
+    if ON_LINUX:  # macOS asks for a debugger's rights anyway
+        _prctl(_SET_DUMPABLE, int(allowed))
 
 
 def enter(*, network: bool) -> None:

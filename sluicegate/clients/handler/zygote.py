@@ -30,7 +30,9 @@ from sluicegate.clients.handler.keeper import (
     Ended,
     Request,
     keep_process,
+    threads,
 )
+from sluicegate.clients.handler.messages import receive_message, send_message
 
 LOOK_SEC: Final = 1.0
 """How often it checks that its worker still runs, besides noticing a closed socket."""
@@ -73,7 +75,7 @@ def _keep(request: Request, handlers: list[Handler], descriptors: list[int]) -> 
     except Exception as error:  # noqa: BLE001  # on any error, the handler must not run without its limits
         ended = Ended(why="sandbox", detail=f"{type(error).__name__}: {error}"[: REPORT_BYTES_MAX // 2])
     with suppress(OSError):
-        status.send(msgspec.json.encode(ended))
+        send_message(status, msgspec.json.encode(ended))
     os._exit(0)
 
 
@@ -81,7 +83,7 @@ def _serve(control: socket.socket, handlers: list[Handler], parent: int) -> None
     control.settimeout(LOOK_SEC)
     while os.getppid() == parent:
         try:
-            words, descriptors, _, _ = socket.recv_fds(control, REQUEST_BYTES_MAX, DESCRIPTORS)
+            words, descriptors = receive_message(control, REQUEST_BYTES_MAX, DESCRIPTORS)
         except TimeoutError:
             continue
         if not words:
@@ -113,8 +115,8 @@ def main() -> int:
     if not isolation.namespaces:
         with suppress(ImportError):
             __import__("psutil")  # import once here instead of in every keeper
-    threads = len(os.listdir("/proc/self/task")) if os.path.isdir("/proc/self/task") else 1  # noqa: PTH112, PTH208
-    control.send(msgspec.json.encode(Hello(isolation=isolation, failed=failed, threads=threads)))
+    thread_count = max(threads([os.getpid()]), 1)
+    send_message(control, msgspec.json.encode(Hello(isolation=isolation, failed=failed, threads=thread_count)))
     if failed is not None:
         return 1
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the keepers

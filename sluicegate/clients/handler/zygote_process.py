@@ -18,6 +18,7 @@ import msgspec
 
 from sluicegate.clients.handler.call import Handler
 from sluicegate.clients.handler.keeper import Request
+from sluicegate.clients.handler.messages import make_pair, receive_message, send_message
 from sluicegate.clients.handler.sandbox import Isolation
 from sluicegate.clients.handler.zygote import Brought, Hello
 from sluicegate.schemas.errors import BadInput, Unavailable
@@ -107,7 +108,7 @@ class Zygote:
         self._start()
 
     def _start(self) -> None:
-        self._control, other = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._control, other = make_pair()
         with other:
             self._process = subprocess.Popen(
                 # -P: a file in the working folder must not replace a module. The import path is sent.
@@ -129,7 +130,7 @@ class Zygote:
         if self._hello is None:
             self._control.settimeout(STARTING_SEC_MAX)
             try:
-                words = self._control.recv(HELLO_BYTES_MAX)
+                words, _ = receive_message(self._control, HELLO_BYTES_MAX)
             except (TimeoutError, OSError) as error:
                 raise Unavailable(f"the handler process did not start: {error}") from None
             finally:
@@ -151,16 +152,16 @@ class Zygote:
         words = msgspec.json.encode(request)
         while (cell := self._waiting(request)) is not None:
             try:
-                socket.send_fds(cell, [words], pipes)
+                send_message(cell, words, pipes)
                 return cell
             except OSError:  # it has ended meanwhile
                 cell.close()
-        ours, status = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        ours, status = make_pair()
         with self._lock, status:
             for again in (True, False):
                 try:
                     self.ready()
-                    socket.send_fds(self._control, [words], [status.fileno(), *pipes])
+                    send_message(self._control, words, [status.fileno(), *pipes])
                     return ours
                 except OSError as error:
                     if not again:
