@@ -9,9 +9,11 @@ DEV_STAMP := $(VENV)/.installed-dev
 UV := $(BIN)/uv pip install --quiet --no-deps --python $(BIN)/python
 # Without compiled modules every process compiles all of them again: dozens of processes start in a demo or a test run.
 unexport PYTHONDONTWRITEBYTECODE
+# macOS has no GNU sha256sum.
+SHA256SUM = $(if $(shell sha256sum --version 2>/dev/null | grep GNU),sha256sum,shasum -a 256)
 
 .DEFAULT_GOAL := help
-.PHONY: help install install-dev demo play browser node test test-core test-system test-adapters coverage test-page test-platform tools check bench campaign lock
+.PHONY: docs help install install-dev demo play browser node test test-core test-system test-adapters coverage test-page test-platform tools check bench campaign lock
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -102,7 +104,7 @@ $(KEYCLOAK)/.built-$(KEYCLOAK_VERSION): | $(STAMP)
 	@rm -rf $(KEYCLOAK) && mkdir -p $(KEYCLOAK)
 	@mvn --quiet --batch-mode dependency:copy -DoutputDirectory=$(abspath $(KEYCLOAK)) \
 		-Dartifact=org.keycloak:keycloak-quarkus-dist:$(KEYCLOAK_VERSION):tar.gz
-	@cd $(KEYCLOAK) && echo "$(KEYCLOAK_SHA256) " *.tar.gz | sha256sum --check --quiet && \
+	@cd $(KEYCLOAK) && echo "$(KEYCLOAK_SHA256) " *.tar.gz | $(SHA256SUM) --check --quiet && \
 		tar -xzf *.tar.gz --strip-components=1 && rm *.tar.gz
 	@JAVA_OPTS_APPEND=-XX:TieredStopAtLevel=1 $(KEYCLOAK)/bin/kc.sh build --db=dev-mem >/dev/null
 	@touch $@
@@ -136,16 +138,26 @@ $(TOOLS)/helm/bin/helm: | $(STAMP)
 $(TOOLS)/kubeconform: | $(STAMP)
 	@GOBIN=$(abspath $(TOOLS)) go install github.com/yannh/kubeconform/cmd/kubeconform@v0.8.0
 
+tools: $(TOOLS)/actionlint/bin/actionlint
+
+$(TOOLS)/actionlint/bin/actionlint: | $(STAMP)
+	@micromamba create -q -y -p $(abspath $(TOOLS))/actionlint -c conda-forge actionlint=1.7.12 || \
+		{ echo 'the test of the GitHub workflow needs micromamba, or a link to actionlint in $(@D)' >&2; exit 1; }
+
 # Kubernetes's own description of its objects, so that kubeconform downloads none.
 KUBERNETES := k8s.io/kubernetes@v1.34.3
 $(TOOLS)/kubernetes.json: | $(STAMP)
-	@go mod download $(KUBERNETES) && install -D -m 644 "$$(go env GOMODCACHE)/$(KUBERNETES)/api/openapi-spec/swagger.json" $@
+	@go mod download $(KUBERNETES) && mkdir -p $(@D) && install -m 644 "$$(go env GOMODCACHE)/$(KUBERNETES)/api/openapi-spec/swagger.json" $@
 
 check: $(DEV_STAMP) ## lint, format, layers and types
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	cd tests/typings && $(abspath $(BIN))/lint-imports --no-cache --no-logo ../../.importlinter
 	$(BIN)/mypy
+
+docs: $(DEV_STAMP) ## the documents and the API reference as a site in build/site; a warning is an error
+	$(BIN)/python docs/collect_pages.py build/pages
+	$(BIN)/zensical build --strict --clean
 
 bench: $(STAMP) ## the figures of docs/figures.md; BENCH="jobs gate" measures only these
 	PYTHONPATH=tests $(BIN)/python -m bench.main $(BENCH)
@@ -194,11 +206,11 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 	cd $(BUILT) && env -i venv/bin/sluicegate kafka asyncapi --json > out/sluicegate-$(VERSION).asyncapi.json
 	$(SBOM) environment $(BUILT)/venv --pyproject $(BUILT)/source/pyproject.toml --output-reproducible \
 		-o $(BUILT)/out/sluicegate-$(VERSION).cdx.json
-	cd $(BUILT)/out && sha256sum sluicegate-* > SHA256SUMS
+	cd $(BUILT)/out && $(SHA256SUM) sluicegate-* > SHA256SUMS
 	cp $(BUILT)/out/* $(DIST) && rm -rf $(BUILT)
 
-LOCKED := clickhouse dev embedded engine kafka kms web
+LOCKED := clickhouse embedded engine kafka kms web
 
 lock: $(STAMP) ## compile requirements.lock from pyproject.toml anew (LOCK_FLAGS=--upgrade raises versions)
-	$(BIN)/uv pip compile pyproject.toml $(LOCKED:%=--extra %) --universal --python-version 3.11 --generate-hashes \
+	$(BIN)/uv pip compile pyproject.toml $(LOCKED:%=--extra %) --group dev --universal --python-version 3.11 --generate-hashes \
 		--no-header --no-emit-index-url --no-emit-find-links --quiet $(LOCK_FLAGS) --output-file requirements.lock

@@ -219,6 +219,7 @@ def test_the_lock_covers_every_requirement() -> None:
     found = re.search(r"^LOCKED := (.*)$", (ROOT / "Makefile").read_text(encoding="utf-8"), re.MULTILINE)
     assert found is not None
     assert extras.keys() - set(found[1].split()) == {"all"}
-    asked = names_of([*project["dependencies"], *chain(*extras.values())])
+    tools = [line for line in chain(*pyproject()["dependency-groups"].values()) if isinstance(line, str)]
+    asked = names_of([*project["dependencies"], *chain(*extras.values()), *tools])
     locked = names_of(line for line in LOCK.splitlines() if re.match(r"[a-z0-9]", line))
     assert asked - locked - {NAMESPACE} == set()
