@@ -43,7 +43,18 @@ RESERVED: Final = frozenset(
 
 
 class Settings(BaseSettings):
-    """All settings. Raises BadInput for an unknown name, a value out of range, or a file that cannot be read."""
+    """All settings, from keywords, variables `SLUICEGATE_NAME` and the file `sluicegate.yaml`, in this order.
+
+    `docs/operate.md` lists each one with its unit and default.
+
+    Raises:
+        BadInput: A name is unknown, a value is out of range, or a file cannot be read.
+
+    Example:
+        ```python
+        settings = Settings(tenant="acme", run_dir=Path("/var/lib/sluicegate"))
+        ```
+    """
 
     model_config = SettingsConfigDict(env_prefix=PREFIX, extra="forbid", frozen=True, validate_default=True)
 

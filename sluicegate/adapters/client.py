@@ -7,11 +7,11 @@ import os
 import secrets
 import time
 from abc import ABC, abstractmethod
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Coroutine, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Coroutine, Iterator, Sequence
 from contextlib import aclosing, closing, contextmanager
 from contextvars import ContextVar
 from dataclasses import fields
-from typing import Any, Final, Generic, NoReturn, Self, TypeVar
+from typing import Any, Final, Generic, NoReturn, Self, TypedDict, TypeVar, Unpack
 
 import anyio
 import httpcore2
@@ -33,13 +33,44 @@ Answer = TypeVar("Answer")
 Output = TypeVar("Output")
 
 
+class JobOptions(TypedDict, total=False):
+    """What an agent may say about a job besides topic and payload: the other fields of `POST /v1/jobs`.
+
+    Attributes:
+        question: Requests a person's approval even if the policy does not, with this question.
+        context: Any JSON that helps a reviewer to decide.
+        confidence: How sure the agent is, from 0 to 1.
+        risk_tags: Tags to add to those that the policy sets.
+        correlation_id: The run or conversation that the job belongs to.
+        on_behalf_of: The user for whom the agent acts.
+        payload_types: Any JSON that says which types the payload's values have. `call` sets it by itself.
+        tool_definition: The tool as its MCP server lists it now.
+    """
+
+    question: str | None
+    context: Any
+    confidence: float | None
+    risk_tags: Sequence[str]
+    correlation_id: str | None
+    on_behalf_of: str | None
+    payload_types: Any
+    tool_definition: dict[str, Any] | None
+
+
 def new_id() -> str:
     """A random job id or claim."""
     return secrets.token_hex(16)
 
 
 def constraints() -> dict[str, Any]:
-    """In a gated function or tool: the constraints of its permission, by name. Raises LookupError elsewhere."""
+    """Read the limits of the running job, inside a gated function or tool.
+
+    Returns:
+        The constraints of its permission, by name.
+
+    Raises:
+        LookupError: It is called elsewhere.
+    """
     return _CONSTRAINTS.get()
 
 
@@ -91,19 +122,34 @@ class _Operations(ABC, Generic[Answer, Output]):
         wait_sec: float = WAIT_SEC,
         work_sec: float = WAIT_SEC,
         enforces: Collection[str] = (),
-        **more: Any,
+        **options: Unpack[JobOptions],
     ) -> Answer:
-        """Submit a job, call ``run(payload)`` if it is permitted, and report what that returns or raises.
+        """Submit a job, run it here if it is permitted, and report what it returns or raises.
 
-        It waits ``wait_sec`` seconds in all (any number), and for a worker at least ``work_sec``. If the status is not
-        ``done`` then, call again with its ``job_id``, or `resume`. Never give a ``claim`` twice: it could run twice.
-        ``enforces`` names the constraints that ``run`` keeps; with any other it is not called. ``more`` is as in
-        `submit`. A call that is cancelled withdraws its job. Raises Unreported if the door is lost after the run.
+        A call that is cancelled withdraws its job. Payload and output may hold bytes, Decimal, dates, UUID, paths, data
+        classes and models, which arrive unchanged.
 
-        Payload and output may hold bytes, Decimal, dates, UUID, paths, data classes and models, which arrive unchanged.
-        Raises BadPayload, with the place, for an object in the payload that JSON cannot describe.
+        Args:
+            topic: The kind of action, such as `job.refund.pay`.
+            payload: Its arguments.
+            run: Does the work. It gets the payload, which a reviewer may have edited.
+            job_id: Random by default. With the same id and content you get the same job.
+            claim: Random by default. Never give one twice: the job could run twice.
+            wait_sec: How many seconds to wait in all; any number.
+            work_sec: How many seconds to wait at least for a worker.
+            enforces: The constraints that `run` keeps. With any other one, it is not called.
+            **options: More about the job, such as `question` and `context`; see `JobOptions`.
+
+        Returns:
+            Where the job stands. If it is not `done`, call again with its `job_id`, or `resume`.
+
+        Raises:
+            BadPayload: JSON cannot describe an object in the payload; the message names its place.
+            Unreported: The job has run, but the agent API was lost before it confirmed the output.
+            Refused: The agent API does not accept the request.
+            Unavailable: The agent API does not answer.
         """
-        submission, waits = {"topic": topic, "payload": payload, **more}, Patience(wait_sec, work_sec)
+        submission, waits = {"topic": topic, "payload": payload, **options}, Patience(wait_sec, work_sec)
         return self._live(live(permit(job_id or new_id(), claim or new_id(), submission, waits), waits, enforces), run)
 
     def resume(
@@ -116,17 +162,64 @@ class _Operations(ABC, Generic[Answer, Output]):
         work_sec: float = WAIT_SEC,
         enforces: Collection[str] = (),
     ) -> Answer:
-        """As `call`, for a job that any process of this agent has submitted. ``run`` must be that of its topic."""
+        """Go on with a `call` that any process of this agent has begun.
+
+        Args:
+            job_id: The id of the job.
+            run: Does the work; it must be the function for the job's topic.
+            claim: Random by default. Never give one twice: the job could run twice.
+            wait_sec: How many seconds to wait in all; any number.
+            work_sec: How many seconds to wait at least for a worker.
+            enforces: The constraints that `run` keeps. With any other one, it is not called.
+
+        Returns:
+            Where the job stands.
+
+        Raises:
+            Unreported: The job has run, but the agent API was lost before it confirmed the output.
+            Refused: The agent API does not accept the request.
+            Unavailable: The agent API does not answer.
+        """
         waits = Patience(wait_sec, work_sec)
         return self._live(live(permit(job_id, claim or new_id(), None, waits), waits, enforces), run)
 
-    def prepare(self, topic: str, payload: Any, *, job_id: str, claim: str, wait_sec: float, **more: Any) -> Answer:
-        """The first half of `call`. If the job is `permitted`, go on at once with `call` and the same ``claim``."""
-        submission = {"topic": topic, "payload": payload, **more}
+    def prepare(
+        self, topic: str, payload: Any, *, job_id: str, claim: str, wait_sec: float, **options: Unpack[JobOptions]
+    ) -> Answer:
+        """Do the first half of `call`: submit a job and wait for its permission.
+
+        Args:
+            topic: The kind of action, such as `job.refund.pay`.
+            payload: Its arguments.
+            job_id: Your id for the job.
+            claim: Identifies this caller as the one who may run the job.
+            wait_sec: How many seconds to wait; any number.
+            **options: More about the job, such as `question` and `context`; see `JobOptions`.
+
+        Returns:
+            Where the job stands. If it is `permitted`, go on at once with `call` and the same `claim`.
+
+        Raises:
+            Refused: The agent API does not accept the request.
+            Unavailable: The agent API does not answer.
+        """
+        submission = {"topic": topic, "payload": payload, **options}
         return self._live(permit(job_id, claim, submission, Patience(wait_sec, WAIT_SEC)), _never)
 
     def wait(self, job_id: str, *, wait_sec: float = WAIT_SEC) -> Answer:
-        """Wait while a job is ``pending``, for any number of seconds. It changes nothing."""
+        """Wait while a job is `pending`. It changes nothing.
+
+        Args:
+            job_id: The id of the job.
+            wait_sec: How many seconds to wait; any number.
+
+        Returns:
+            Where the job stands.
+
+        Raises:
+            Refused: The agent API does not accept the request.
+            Unavailable: The agent API does not answer.
+        """
         return self._live(watch(job_id, Patience(wait_sec, 0)), _never)
 
     def submit(
@@ -137,49 +230,144 @@ class _Operations(ABC, Generic[Answer, Output]):
         job_id: str | None = None,
         claim: str | None = None,
         wait_sec: float = WAIT_SEC,
-        **more: Any,
+        **options: Unpack[JobOptions],
     ) -> Answer:
-        """Submit a job and wait, 55 s at most. If it is `permitted`, you must run it and `report`.
+        """Submit a job and wait. Most callers want `call`.
 
-        ``more`` are other fields of `POST /v1/jobs`, such as ``question``, ``context`` and ``correlation_id``.
+        Args:
+            topic: The kind of action, such as `job.refund.pay`.
+            payload: Its arguments.
+            job_id: Random by default. With the same id and content you get the same job.
+            claim: Identifies this caller as the one who may run the job; random by default.
+            wait_sec: How many seconds to wait; 55 at most.
+            **options: More about the job, such as `question` and `context`; see `JobOptions`.
+
+        Returns:
+            Where the job stands. If it is `permitted`, you must run it and `report`.
+
+        Raises:
+            BadPayload: The payload is not JSON.
+            Refused: The agent API does not accept the request.
+            Unavailable: The agent API does not answer.
         """
         ids = {"job_id": job_id or new_id(), "claim": claim or new_id()}
-        given = {"topic": topic, "payload": payload, "wait_sec": wait_sec, **ids, **more}
+        given = {"topic": topic, "payload": payload, "wait_sec": wait_sec, **ids, **options}
         return self._ask(Request("POST", "/v1/jobs", given))
 
     def start(self, job_id: str, *, claim: str | None = None, wait_sec: float = WAIT_SEC) -> Answer:
-        """As `submit`, for a job that exists."""
+        """Take the permission for a job that exists.
+
+        Args:
+            job_id: The id of the job.
+            claim: Identifies this caller as the one who may run the job; random by default.
+            wait_sec: How many seconds to wait; 55 at most.
+
+        Returns:
+            Where the job stands. If it is `permitted`, you must run it and `report`.
+
+        Raises:
+            Refused: The agent API does not accept the request.
+            Unavailable: The agent API does not answer.
+        """
         return self._ask(about(job_id, "POST", "/start", claim=claim or new_id(), wait_sec=wait_sec))
 
     def get(self, job_id: str, *, wait_sec: float = WAIT_SEC) -> Answer:
-        """Wait, 55 s at most, until a job has ended, is `ready` or has a new question. It changes nothing."""
+        """Wait until a job has ended, is `ready` or has a new question. It changes nothing.
+
+        Args:
+            job_id: The id of the job.
+            wait_sec: How many seconds to wait; 55 at most.
+
+        Returns:
+            Where the job stands.
+
+        Raises:
+            Refused: The agent API does not accept the request.
+            Unavailable: The agent API does not answer.
+        """
         return self._ask(about(job_id, "GET", wait_sec=wait_sec))
 
     def report(self, job_id: str, output: Any, *, succeeded: bool = True, wait_sec: float = WAIT_SEC) -> Answer:
-        """Hand in the output of a permitted job, and wait for its review, 55 s at most."""
+        """Hand in the output of a permitted job, and wait for its review.
+
+        Args:
+            job_id: The id of the job.
+            output: What it returned, as JSON.
+            succeeded: False if it failed.
+            wait_sec: How many seconds to wait; 55 at most.
+
+        Returns:
+            Where the job stands, with the reviewed output.
+
+        Raises:
+            Refused: The agent API does not accept the request.
+            Unavailable: The agent API does not answer.
+        """
         return self._ask(about(job_id, "POST", "/output", output=output, succeeded=succeeded, wait_sec=wait_sec))
 
     def withdraw(self, job_id: str) -> Answer:
-        """End a job that has not started. Raises Refused with the code `too_late` if it has."""
+        """End a job that has not started.
+
+        Args:
+            job_id: The id of the job.
+
+        Returns:
+            Where the job stands.
+
+        Raises:
+            Refused: With the code `too_late` if the job has started.
+            Unavailable: The agent API does not answer.
+        """
         return self._ask(about(job_id, "DELETE"))
 
     def answer(self, job_id: str, answer: Any) -> Answer:
-        """Answer the ``reviewer_question`` of a job."""
+        """Answer the `reviewer_question` of a job.
+
+        Args:
+            job_id: The id of the job.
+            answer: A text, or any JSON.
+
+        Returns:
+            Where the job stands.
+
+        Raises:
+            Refused: The agent API does not accept the request.
+            Unavailable: The agent API does not answer.
+        """
         return self._ask(about(job_id, "POST", "/answer", answer=answer))
 
 
 class Door(_Operations[Status, Any]):
-    """One agent's client of the door. Threads may share it.
+    """One agent's client of the agent API. Threads may share it.
 
-    The defaults are the variables SLUICEGATE_URL, SLUICEGATE_TOKEN and SLUICEGATE_CA_FILE (your own CA, as PEM).
-    Raises BadInput without the first two, and for `http://` outside this host.
+    Args:
+        url: The address of the agent API; by default the variable `SLUICEGATE_URL`.
+        token: The agent's token; by default the variable `SLUICEGATE_TOKEN`.
+        ca_file: Your own CA, as PEM; by default the variable `SLUICEGATE_CA_FILE`.
+        retry_sec: For how many seconds a request is repeated after a 429, a 5xx or a lost connection. The report of
+            `call` is repeated six times as long.
 
-    After a 429, a 5xx or a lost connection a request is repeated for ``retry_sec`` seconds, and the report of `call`
-    six times as long; then it raises Unavailable. Other errors are Refused, or BadPayload for what is not JSON.
+    Raises:
+        BadInput: The URL or the token is missing, or the URL is `http://` to another host.
+
+    Example:
+        ```python
+        with Door() as client:
+            status = client.call("job.refund.pay", {"amount": 40}, lambda payload: pay(**payload))
+            print(status.text)
+        ```
     """
 
     def tools(self) -> dict[str, Any]:
-        """What the agent may ask for: `agent_id`, `tools` and `patterns`, as in `GET /v1/tools`."""
+        """Ask what the agent may do.
+
+        Returns:
+            `agent_id`, `tools` and `patterns`, as in `GET /v1/tools`.
+
+        Raises:
+            Refused: The agent API does not accept the request.
+            Unavailable: The agent API does not answer.
+        """
         return self._send(_TOOLS)
 
     def close(self) -> None:
@@ -229,7 +417,16 @@ class Door(_Operations[Status, Any]):
 
 
 class AsyncDoor(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
-    """`Door` for asyncio, in any number of event loops. It cancels a ``run`` at its `max_runtime_sec`."""
+    """`Door` for asyncio, with the same arguments and methods, in any number of event loops.
+
+    It cancels a `run` at its `max_runtime_sec`.
+
+    Example:
+        ```python
+        async with AsyncDoor() as client:
+            status = await client.call("job.refund.pay", {"amount": 40}, lambda payload: pay(**payload))
+        ```
+    """
 
     async def tools(self) -> dict[str, Any]:
         """As `Door.tools`."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Collection, Coroutine
-from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import Any, Generic, ParamSpec, Protocol, TypeVar, Unpack, cast, overload
 
-from sluicegate.adapters.client import WAIT_SEC, AsyncDoor, Door, Status, new_id
+from sluicegate.adapters.client import WAIT_SEC, AsyncDoor, Door, JobOptions, Status, new_id
 from sluicegate.schemas.errors import BadInput
 
 P = ParamSpec("P")
@@ -15,16 +15,42 @@ Answer_co = TypeVar("Answer_co", covariant=True)
 
 
 class Gated(Protocol, Generic[P, Answer_co]):
-    """A gated function. It returns a `Status`, and raises as `Door.call` does."""
+    """A function under `gated`. A call returns a `Status`, and raises as `Door.call` does.
+
+    Example:
+        ```python
+        status = pay.once("o-1")("o-1", 900)
+        while status.pending:
+            status = pay.resume(status.job_id)
+        ```
+    """
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Answer_co:
         """Ask for a new job."""
 
     def once(self, key: str) -> Callable[P, Answer_co]:
-        """The function with your own key (letters, digits, `_.:@+=-`): the same call after a crash is the same job."""
+        """Make a call safe to repeat: with the same key, the same call after a crash is the same job.
+
+        Args:
+            key: Your own key, of letters, digits and `_.:@+=-`.
+
+        Returns:
+            The function, to be called with its usual arguments.
+        """
 
     def resume(self, job_id: str, *, wait_sec: float = WAIT_SEC) -> Answer_co:
-        """Go on with a call that was not ``done``, in any process. Raises BadInput for a job of another topic."""
+        """Go on with a call that was not `done`, in any process.
+
+        Args:
+            job_id: That of the call's status.
+            wait_sec: How many seconds to wait.
+
+        Returns:
+            Where the job stands.
+
+        Raises:
+            BadInput: The job has another topic.
+        """
 
 
 class _Decorator(Protocol):
@@ -41,12 +67,34 @@ def gated(
     wait_sec: float = WAIT_SEC,
     enforces: Collection[str] = (),
     door: Door | AsyncDoor | None = None,
-    **more: Any,
+    work_sec: float = WAIT_SEC,
+    **options: Unpack[JobOptions],
 ) -> _Decorator:
     """Make each call of a function, plain or `async`, a job. Its arguments by name are the payload.
 
-    The options are those of `Door.call`. Without a ``door``, the first call reads the environment. Raises BadInput for
-    a generator, a method without its object, or the wrong kind of door.
+    Args:
+        topic: The kind of action, such as `job.refund.pay`.
+        wait_sec: How many seconds a call waits for a person.
+        enforces: The constraints that the function keeps. With any other one, it is not called.
+        door: The client of the agent API; by default the first call makes one from the environment.
+        work_sec: How many seconds a call waits at least for a worker.
+        **options: More about the job, such as `question` and `context`; see `JobOptions`.
+
+    Returns:
+        A decorator that turns the function into a `Gated`.
+
+    Raises:
+        BadInput: The topic is missing, the function is a generator or a method without its object, or the client is of
+            the wrong kind for it.
+
+    Example:
+        ```python
+        @gated("job.refund.pay")
+        def pay(order: str, amount: int) -> str:
+            return f"paid {amount} for {order}"
+
+        print(pay("o-1", 900).text)
+        ```
     """
     if callable(topic):
         raise BadInput('`@gated` needs a topic; write `@gated("job.refund.pay")`')
@@ -66,8 +114,8 @@ def gated(
             def call(*args: Any, **kwargs: Any) -> Any:
                 bound, job_id = signature.bind(*args, **kwargs), f"{topic}:{new_id() if key is None else key}"
                 bound.apply_defaults()  # rules and reviewers see all that the function gets
-                options = {"job_id": job_id, "wait_sec": wait_sec, "enforces": enforces, **more}
-                return client().call(topic, dict(bound.arguments), run, **options)
+                keywords = {"job_id": job_id, "wait_sec": wait_sec, "work_sec": work_sec, "enforces": enforces}
+                return client().call(topic, dict(bound.arguments), run, **keywords | dict(options))
 
             async def call_async(*args: Any, **kwargs: Any) -> Any:
                 return await call(*args, **kwargs)

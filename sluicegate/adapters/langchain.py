@@ -25,10 +25,19 @@ _LOCAL_TYPES: Final = ("function", "custom", "bash_", "text_editor_", "memory_",
 
 
 class Sluicegate(ToolGate[Sequence[Interrupt], Command[Any]], AgentMiddleware[Any, Any]):
-    """The middleware; see `ToolGate` for its options. Put it last, so that no other one sees an unreviewed output.
+    """The middleware for LangChain and LangGraph; see `ToolGate` for its arguments and methods.
 
-    A parked run is its list of interrupts, and needs a checkpointer. A tool that the model's provider runs raises
-    BadInput, unless it is in ``ungated``.
+    Put it last, so that no other middleware sees an unreviewed output. A parked run is its list of interrupts, and
+    needs a checkpointer. A tool that the model's provider runs raises `BadInput`, unless it is in `ungated`.
+
+    Example:
+        ```python
+        gate, config = Sluicegate("refund"), {"configurable": {"thread_id": "1"}}
+        agent = create_agent(model, [pay], middleware=[gate], checkpointer=InMemorySaver())
+        result = agent.invoke({"messages": "Refund order o-1"}, config)
+        while parked := result.get("__interrupt__"):
+            result = agent.invoke(gate.resume(parked), config)
+        ```
     """
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Result]) -> Result:

@@ -37,12 +37,31 @@ _Invoker = sdk._FailureHandlingFunctionToolInvoker
 
 
 class Sluicegate(ToolGate[State, State]):
-    """Gates tools and agents; see `ToolGate` for its options. A parked run is its `RunState`."""
+    """Gates tools and agents of the OpenAI Agents SDK; see `ToolGate` for its arguments and methods.
+
+    A parked run is its `RunState`.
+
+    Example:
+        ```python
+        gate = Sluicegate("refund")
+        agent = gate.gated(Agent("helper", model=model, tools=[function_tool(pay)]))
+        result = Runner.run_sync(agent, "Refund order o-1")
+        while result.interruptions:
+            result = Runner.run_sync(agent, gate.resume(result.to_state()))
+        ```
+    """
 
     def gated(self, what: Gateable) -> Gateable:
-        """A gated copy of a tool, or of an agent with all its tools and the agents that it hands off to or runs.
+        """Gate a tool, or an agent with all its tools and the agents that it hands off to or runs.
 
-        Raises BadInput for a tool that is no function tool and is not named in ``ungated``.
+        Args:
+            what: The tool or the agent. It is not changed.
+
+        Returns:
+            A gated copy.
+
+        Raises:
+            BadInput: A tool is no function tool, and is not named in `ungated`.
         """
         gated: Gateable = _Copier(self, parks=True, copies={}).copy_part(what)
         return gated

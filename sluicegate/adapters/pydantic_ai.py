@@ -42,9 +42,20 @@ _BOOKKEEPING_FIELDS: Final = ("tool_call_id", "enqueue_id", "timestamp", "_tool_
 
 
 class Sluicegate(ToolGate[DeferredToolRequests, DeferredToolResults], AbstractCapability[Any]):
-    """A capability that gates an agent's tools and output functions, and the agents that these run; see `ToolGate`.
+    """A capability of Pydantic AI; see `ToolGate` for its arguments and methods.
 
-    A parked run is its `DeferredToolRequests`, which must be among the agent's output types.
+    It gates an agent's tools and output functions, and the agents that these run. A parked run is its
+    `DeferredToolRequests`, which must be among the agent's output types.
+
+    Example:
+        ```python
+        gate = Sluicegate("refund")
+        agent = Agent(model, tools=[pay], capabilities=[gate], output_type=[str, DeferredToolRequests])
+        result = agent.run_sync("Refund order o-1")
+        while isinstance(result.output, DeferredToolRequests):
+            answers = gate.resume(result.output)
+            result = agent.run_sync(message_history=result.all_messages(), deferred_tool_results=answers)
+        ```
     """
 
     parks = True

@@ -16,11 +16,31 @@ _UNFIT: Final = ("unfit_payload", "not_json", "too_large", "payload_bytes_max", 
 
 @dataclass(frozen=True)
 class Status:
-    """Where a job stands: `JobStatus` of the door's OpenAPI document. ``job_id`` is its handle in any process.
+    """Where a job stands: `JobStatus` of the agent API's OpenAPI document.
 
-    ``output`` has the function's own objects wherever review has changed nothing. ``reason`` and ``error`` (what the
-    function raised in this process) are for your logs, never for the model. ``permitted_here`` says that this call of
-    the client took the permission, and ``submission`` is what this process submitted.
+    Attributes:
+        job_id: The job's handle in any process.
+        state: Such as `waiting`, `permitted`, `succeeded` or `denied`.
+        done: Whether the job has ended.
+        message: What the model may read about the state.
+        reason: Why; for your logs, never for the model.
+        run_by: `agent` or `worker`.
+        payload: With a permission: the arguments to run it with.
+        constraints: With a permission: its limits, by name.
+        output: The reviewed output. It has the function's own objects wherever review has changed nothing.
+        review: What the review did with the output.
+        reviewer_question: A question that waits for `Door.answer`.
+        interrupted: Whether the run was cancelled, deferred or paused.
+        payload_types: Says which types the payload's values had.
+        error: What the function raised in this process; for your logs, never for the model.
+        permitted_here: Whether this call of the client took the permission.
+        submission: What this process submitted.
+
+    Example:
+        ```python
+        status = pay("o-1", 900)
+        print(status.output if status.ok else status.message)
+        ```
     """
 
     job_id: str
@@ -66,7 +86,21 @@ class Status:
 
 
 class Refused(BadInput):
-    """The door does not accept a request. ``code`` says why in one word; ``status`` is the HTTP status."""
+    """The agent API does not accept a request.
+
+    Args:
+        detail: The message.
+        code: Why, in one word; also an attribute.
+        status: The HTTP status; also an attribute.
+
+    Example:
+        ```python
+        try:
+            client.withdraw(job_id)
+        except Refused as error:
+            has_started = error.code == "too_late"
+        ```
+    """
 
     def __init__(self, detail: str, code: str = "", status: int = 0) -> None:
         super().__init__(detail)
@@ -74,13 +108,30 @@ class Refused(BadInput):
 
 
 class Unreported(Unavailable):
-    """A job has run, but the door has not confirmed its output. It may end as `unknown`. Do not run it again."""
+    """A job has run, but the agent API has not confirmed its output. It may end as `unknown`. Do not run it again.
+
+    Example:
+        ```python
+        try:
+            pay("o-1", 900)
+        except Unreported:
+            print("paid, but not recorded")
+        ```
+    """
 
 
 class Failed(Exception):
-    """Raise it in a gated function to report a failure with your own ``output``.
+    """Raise it in a gated function to report a failure with your own output.
 
-    An ``interrupted`` call was cancelled, deferred or paused. It counts neither for nor against the agent.
+    Args:
+        output: What to report, as JSON.
+        interrupted: Whether the call was cancelled, deferred or paused. It then counts neither for nor against the
+            agent.
+
+    Example:
+        ```python
+        raise Failed({"error": "the order does not exist"})
+        ```
     """
 
     def __init__(self, output: Any, *, interrupted: bool = False) -> None:

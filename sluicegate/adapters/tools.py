@@ -55,11 +55,28 @@ def _without_result(job_id: str, tool: str, error: SluicegateError) -> Status:
 
 
 class ToolGate(ABC, Generic[Parked, Resumed]):
-    """Gates all tools but those named in ``ungated``. A tool is `job.GROUP.TOOL`, unless ``topics`` has its name.
+    """The base of each framework's `Sluicegate`: it gates all tools of an agent.
 
-    ``enforces`` gives, by name of the tool, the constraints that it keeps. A call waits ``wait_sec`` seconds for a
-    person and 30 s for a worker; then its run is parked. ``connection`` are the arguments of `Door`. Raises BadInput.
-    An error of the door during a call goes to the logger `sluicegate.adapters`, and the model reads a fixed text.
+    An error of the agent API during a call goes to the logger `sluicegate.adapters`, and the model reads a fixed text.
+
+    Args:
+        group: Names the topics: a tool is `job.GROUP.TOOL`.
+        topics: Other topics, by name of the tool.
+        ungated: The names of tools to leave out.
+        enforces: By name of the tool, the constraints that it keeps.
+        wait_sec: How many seconds a call waits for a person before its run is parked. For a worker it waits 30.
+        url: The address of the agent API; by default the variable `SLUICEGATE_URL`.
+        token: The agent's token; by default the variable `SLUICEGATE_TOKEN`.
+        ca_file: Your own CA, as PEM; by default the variable `SLUICEGATE_CA_FILE`.
+        retry_sec: For how many seconds a failed request is repeated.
+
+    Raises:
+        BadInput: The URL or the token is missing, or `ungated` is not a list.
+
+    Example:
+        ```python
+        gate = Sluicegate("refund", ungated=["search"], topics={"pay": "job.bank.pay"}, wait_sec=60)
+        ```
     """
 
     def __init__(
@@ -70,25 +87,44 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         ungated: Collection[str] = (),
         enforces: Mapping[str, Collection[str]] | None = None,
         wait_sec: float = 0,
-        **connection: Any,
+        url: str | None = None,
+        token: str | None = None,
+        ca_file: str | None = None,
+        retry_sec: float = 10,
     ) -> None:
         if isinstance(ungated, str):
             raise BadInput(f'`ungated` is a list of names; write `["{ungated}"]`')
-        self.door, self.async_door = Door(**connection), AsyncDoor(**connection)
+        self.door = Door(url, token, ca_file=ca_file, retry_sec=retry_sec)
+        self.async_door = AsyncDoor(url, token, ca_file=ca_file, retry_sec=retry_sec)
         self.ungated, self.wait_sec = frozenset(ungated), wait_sec
         self._group, self._topics, self._enforces = group, topics or {}, enforces or {}
 
     @abstractmethod
     def job_ids(self, parked: Parked) -> list[str]:
-        """The jobs that a parked run waits for."""
+        """Find the jobs that a parked run waits for.
+
+        Args:
+            parked: The parked run, as the framework returned it.
+
+        Returns:
+            Their ids.
+        """
 
     @abstractmethod
     def _resumed(self, parked: Parked, pending: Collection[str]) -> Resumed: ...
 
     def resume(self, parked: Parked, *, wait_sec: float = WAIT_SEC) -> Resumed:
-        """Wait up to ``wait_sec`` seconds for the jobs of a parked run; what the framework needs to go on with it.
+        """Wait for the jobs of a parked run. It approves no job: a call that still waits parks the run again.
 
-        It approves no job: a call that still waits parks the run again. Raises Unavailable; the run then stays parked.
+        Args:
+            parked: The parked run, as the framework returned it.
+            wait_sec: How many seconds to wait.
+
+        Returns:
+            What the framework needs to go on with the run.
+
+        Raises:
+            Unavailable: The agent API does not answer. The run stays parked.
         """
         deadline, pending = time.monotonic() + wait_sec, []
         for job_id in self.job_ids(parked):
@@ -98,7 +134,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         return self._resumed(parked, pending)
 
     async def aresume(self, parked: Parked, *, wait_sec: float = WAIT_SEC) -> Resumed:
-        """`resume` for asyncio."""
+        """As `resume`, for asyncio."""
         deadline, pending = time.monotonic() + wait_sec, []
         for job_id in self.job_ids(parked):
             with _accepting("unknown_job"):
@@ -107,13 +143,27 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         return self._resumed(parked, pending)
 
     def withdraw(self, parked: Parked) -> None:
-        """Close a parked run: withdraw its jobs that have not started. Raises Unavailable."""
+        """Give up a parked run: withdraw its jobs that have not started.
+
+        Args:
+            parked: The parked run, as the framework returned it.
+
+        Raises:
+            Unavailable: The agent API does not answer.
+        """
         for job_id in self.job_ids(parked):
             with _accepting("unknown_job", "too_late"):
                 self.door.withdraw(job_id)
 
     def topic(self, tool: str) -> str:
-        """The topic of a tool."""
+        """Look up the topic of a tool.
+
+        Args:
+            tool: The name of the tool.
+
+        Returns:
+            The topic of its jobs.
+        """
         return self._topics.get(tool) or tool_topic(self._group, tool)
 
     def _options(self, tool: str) -> dict[str, Any]:

@@ -14,12 +14,13 @@ import asyncio
 import threading
 import time
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Unpack
 
 from sluicegate.clients.jobs.answers import Answers
 from sluicegate.clients.jobs.intents import (
     INTENTS,
     AgentSigner,
+    IntentOptions,
     build_answer,
     build_intent,
     new_job_id,
@@ -30,7 +31,7 @@ from sluicegate.clients.jobs.outcomes import Handle, OpenQuestion
 from sluicegate.clients.pending import AsyncPending, Pending
 from sluicegate.clients.signing import AsyncClient, SigningClient
 from sluicegate.schemas.errors import BadInput, RecordTooLarge
-from sluicegate.schemas.events import Ask, Event, Withdrawal
+from sluicegate.schemas.events import Ask, Event, Intent, Withdrawal
 from sluicegate.schemas.ids import derived_id
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import KeyringTitles
@@ -46,10 +47,25 @@ if TYPE_CHECKING:
 
 
 class Agent(SigningClient):
-    """The client of one agent. Thread-safe. Call ``close`` at the end, or use it in a ``with`` block.
+    """The client of one agent. Thread-safe. Call `close` at the end, or use it in a `with` block.
 
-    Raises BadInput if this machine has no key for the agent, and LoginRefused or Unavailable if Kafka refuses the login
-    or does not answer.
+    Args:
+        settings: Where Kafka and the keys are.
+        agent_id: The agent's id in the policy.
+        version: The version of the agent's code or model, which is recorded with each job.
+        signer: Signs for the agent; by default its key on this machine.
+
+    Raises:
+        BadInput: This machine has no key for the agent.
+        LoginRefused: Kafka refuses the login.
+        Unavailable: Kafka does not answer.
+
+    Example:
+        ```python
+        with Agent(Settings(), "deployer") as agent:
+            job = agent.submit("job.deploy.web", {"service": "web", "version": "1.4.2"})
+            print(job.result())
+        ```
     """
 
     _signer: AgentSigner
@@ -97,16 +113,32 @@ class Agent(SigningClient):
         plan_hash: str | None = None,
         traceparent: str | None = None,
     ) -> Pending:
-        """Submit a job; returns as soon as Kafka has stored it.
+        """Submit a job, and return as soon as Kafka has stored it.
 
-        ``topic`` names the kind of action, such as ``job.deploy.web``; ``payload`` is any JSON.
-        ``job_id`` is random by default. Choose your own to submit the same job again after a crash: it never runs
-        twice. ``risk_tags`` adds to the tags that the policy sets. ``confidence`` is the agent's own, from 0 to 1.
-        ``context`` is any JSON that helps a reviewer to decide. ``ask`` requests a person's approval even if the policy
-        does not. ``traceparent`` is the parent of the job's trace; by default the current span of OpenTelemetry.
+        Args:
+            topic: The kind of action, such as `job.deploy.web`.
+            payload: Its arguments: any JSON, as a value or as bytes.
+            risk_tags: Tags to add to those that the policy sets.
+            job_id: Random by default. Choose your own to submit the same job again after a crash: it never runs twice.
+            confidence: How sure the agent is, from 0 to 1.
+            context: Any JSON that helps a reviewer to decide.
+            ask: A question that requests a person's approval even if the policy does not.
+            correlation_id: The conversation or task that the job belongs to.
+            on_behalf_of: The user for whom the agent acts.
+            parents: The ids of the jobs that led to this one.
+            run_id: The workflow run that the job belongs to.
+            plan_hash: The hash of the plan that the job is a part of.
+            traceparent: The parent of the job's trace; by default the current span of OpenTelemetry.
 
-        Raises BadInput, BadPayload or RecordTooLarge before anything is sent, and NotPermitted or Unavailable if Kafka
-        does not accept the job.
+        Returns:
+            The job, to wait for its decision and its result.
+
+        Raises:
+            BadInput: An argument is invalid. Nothing was sent.
+            BadPayload: The payload or the context is not strict JSON. Nothing was sent.
+            RecordTooLarge: The job does not fit into a record. Nothing was sent.
+            NotPermitted: Kafka does not let this login write.
+            Unavailable: Kafka does not answer.
         """
         intent = build_intent(
             self._signer,
@@ -129,7 +161,9 @@ class Agent(SigningClient):
             run_id=run_id,
             plan_hash=plan_hash,
         )
-        traceparent = traceparent or current_traceparent()
+        return self._send_intent(intent, traceparent or current_traceparent())
+
+    def _send_intent(self, intent: Intent, traceparent: str | None) -> Pending:
         extra = (("traceparent", traceparent.encode()),) if traceparent else ()
         reader = self._reader()
         decisions_from, results_from = reader.positions()
@@ -148,9 +182,16 @@ class Agent(SigningClient):
         return pending
 
     def resume(self, handle: Handle | str) -> Pending:
-        """Continue to wait for a job, by the handle that `result` or `decision` returned here or in another process.
+        """Continue to wait for a job, in this process or another.
 
-        Raises BadInput for a handle of another agent.
+        Args:
+            handle: What `Pending.result` or `Pending.decision` returned on a timeout, or its `text`.
+
+        Returns:
+            The job.
+
+        Raises:
+            BadInput: The handle is invalid, or belongs to another agent.
         """
         found = Handle.parse(handle) if isinstance(handle, str) else handle
         if found.agent_id != self.agent_id:
@@ -163,13 +204,28 @@ class Agent(SigningClient):
         return pending
 
     def find(self, job_id: str) -> Pending:
-        """Wait for a job by its id. Slower than `resume`: it reads the whole history of this agent."""
+        """Wait for a job by its id. Slower than `resume`: it reads the whole history of this agent.
+
+        Args:
+            job_id: The id of a job of this agent.
+
+        Returns:
+            The job.
+        """
         return self.resume(Handle.of_job(self.agent_id, job_id))
 
     def answer(self, question: OpenQuestion, answer: Any) -> None:
-        """Answer a reviewer's question (see `Pending.question`) with a text or any JSON.
+        """Answer a reviewer's question, and return as soon as Kafka has stored the answer.
 
-        Returns as soon as Kafka has stored it. Raises BadPayload, RecordTooLarge, NotPermitted or Unavailable.
+        Args:
+            question: What `Pending.question` returned.
+            answer: A text, or any JSON.
+
+        Raises:
+            BadPayload: The answer is not strict JSON.
+            RecordTooLarge: The answer does not fit into a record.
+            NotPermitted: Kafka does not let this login write.
+            Unavailable: Kafka does not answer.
         """
         now_ms = time.time_ns() // 1_000_000
         tenant = self._settings.tenant
@@ -197,16 +253,35 @@ class Agent(SigningClient):
 
 
 class AsyncAgent(AsyncClient[Agent]):
-    """`Agent` for asyncio: ``async with AsyncAgent(settings, "deployer") as agent``, with the same methods."""
+    """`Agent` for asyncio, with the same arguments and methods. It connects in an `async with` block.
 
-    def __init__(self, settings: Settings, agent_id: str, **more: Any) -> None:
-        super().__init__(lambda: Agent(settings, agent_id, **more))
+    Example:
+        ```python
+        async with AsyncAgent(Settings(), "deployer") as agent:
+            job = await agent.submit("job.deploy.web", {"service": "web", "version": "1.4.2"})
+            print(await job.result())
+        ```
+    """
+
+    def __init__(
+        self, settings: Settings, agent_id: str, *, version: str = "", signer: AgentSigner | None = None
+    ) -> None:
+        super().__init__(lambda: Agent(settings, agent_id, version=version, signer=signer))
 
     async def submit(
-        self, topic: str, payload: Mapping[str, Any] | Sequence[Any] | bytes | None, **more: Any
+        self,
+        topic: str,
+        payload: Mapping[str, Any] | Sequence[Any] | bytes | None,
+        *,
+        job_id: str | None = None,
+        traceparent: str | None = None,
+        **options: Unpack[IntentOptions],
     ) -> AsyncPending:
         """As `Agent.submit`, with the same keyword arguments."""
-        return AsyncPending(await asyncio.to_thread(self.connected().submit, topic, payload, **more))
+        submit = self.connected().submit
+        return AsyncPending(
+            await asyncio.to_thread(submit, topic, payload, job_id=job_id, traceparent=traceparent, **options)
+        )
 
     async def resume(self, handle: Handle | str) -> AsyncPending:
         """As `Agent.resume`."""

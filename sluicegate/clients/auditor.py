@@ -25,9 +25,21 @@ _START: Final = "start `sluicegate up`, or `sluicegate run projector`"
 
 
 class Table(msgspec.Struct, frozen=True):
-    """The rows of an answer. ``truncated`` means that there were more rows than the service returns.
+    """The rows of an answer of `Auditor`.
 
-    They include every event up to ``projected_to``; ``behind`` counts the events that ClickHouse does not have yet.
+    Attributes:
+        columns: The names of the columns.
+        types: Their types in ClickHouse.
+        rows: The values, in the order of the columns.
+        truncated: Whether there were more rows than the service returns.
+        projected_to: The time up to which every event is included.
+        behind: How many events ClickHouse does not have yet.
+
+    Example:
+        ```python
+        for event in auditor.timeline("job-1").dicts():
+            print(event["type"])
+        ```
     """
 
     columns: list[str]
@@ -38,7 +50,11 @@ class Table(msgspec.Struct, frozen=True):
     behind: int | None = None
 
     def dicts(self) -> list[dict[str, Any]]:
-        """The rows as dictionaries."""
+        """Name the values of each row.
+
+        Returns:
+            One dictionary for each row, by column.
+        """
         return [dict(zip(self.columns, row, strict=True)) for row in self.rows]
 
 
@@ -52,7 +68,19 @@ def checked_events(timeline: Table) -> list[dict[str, Any]]:
 
 
 class Auditor:
-    """Reads the audit database. Raises BadInput for an invalid query, Unavailable if the service does not answer."""
+    """Reads the audit database, through the audit service.
+
+    Args:
+        settings: Where the service is: `audit_url`, or else the run folder.
+
+    Raises:
+        BadInput: `audit_url` is set, but this machine has no token or certificate for it.
+
+    Example:
+        ```python
+        print(Auditor(Settings()).query("SELECT count() FROM granted").rows)
+        ```
+    """
 
     def __init__(self, settings: Settings) -> None:
         self._run_dir = Path(settings.run_dir)
@@ -60,22 +88,57 @@ class Auditor:
         self._tls = client_context(settings, "audit") if settings.audit_url else None
 
     def timeline(self, job_id: str) -> Table:
-        """Every event about one job, oldest first."""
+        """Read every event about one job.
+
+        Args:
+            job_id: The id of the job.
+
+        Returns:
+            The events, oldest first.
+
+        Raises:
+            Unavailable: The audit service does not answer.
+        """
         return self._table("/timeline?" + urllib.parse.urlencode({"job": job_id}))
 
     def query(self, sql: str) -> Table:
-        """The result of one read-only SELECT, of at most 10 s and 10,000 rows."""
+        """Run one read-only SELECT, for at most 10 seconds.
+
+        Args:
+            sql: The query, in ClickHouse's SQL.
+
+        Returns:
+            At most 10,000 rows.
+
+        Raises:
+            BadInput: The query is invalid or not allowed.
+            Unavailable: The audit service does not answer.
+        """
         return self._table("/query", sql.encode())
 
     def coverage(self, wait_sec: float = 0) -> Table:
-        """For each partition, how much of it ClickHouse has.
+        """Compare ClickHouse with Kafka.
 
-        With ``wait_sec``, waits until ClickHouse has all that is in Kafka now; raises Unavailable after that time.
+        Args:
+            wait_sec: How many seconds to wait until ClickHouse has all that is in Kafka now; 0 only looks.
+
+        Returns:
+            For each partition, how much of it ClickHouse has.
+
+        Raises:
+            Unavailable: The audit service does not answer, or ClickHouse is still behind after the wait.
         """
         return self._table("/coverage?" + urllib.parse.urlencode({"wait_sec": wait_sec}), wait_sec=wait_sec)
 
     def health(self) -> dict[str, Any]:
-        """The status of the projector."""
+        """Ask how the projector is.
+
+        Returns:
+            Its status, as its health endpoint gives it.
+
+        Raises:
+            Unavailable: The audit service does not answer.
+        """
         found = self._ask("/health", None, 0)
         if not isinstance(found, dict):
             raise Unavailable(f"the audit service sent no status; {_START}")

@@ -29,26 +29,68 @@ class Deskwork:
         self._looks: set[tuple[str, bool]] = set()
 
     def claim(self, request_id: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
-        """Claim a request for some minutes, until ``until_ms`` of the answer. Claim again to renew."""
+        """Claim a request for some minutes. Claim it again to renew that.
+
+        Args:
+            request_id: The id of the request.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; its `until_ms` is the end of the claim.
+        """
         return self._handle(request_id, "claim", timeout_sec)
 
     def release_claim(self, request_id: str, person: str | None = None, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
-        """End your claim. A lead can end the claim of another ``person``."""
+        """End your claim.
+
+        Args:
+            request_id: The id of the request.
+            person: For a lead: the person whose claim to end.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
         return self._handle(request_id, "release", timeout_sec, to=person)
 
     def hand_over(self, request_id: str, to: str, note: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
-        """Hand a claimed request over to another person, with a note for them."""
+        """Hand a claimed request over to another person.
+
+        Args:
+            request_id: The id of the request.
+            to: The id of that person.
+            note: What they should know.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
         return self._handle(request_id, "hand_over", timeout_sec, to=to, note=note)
 
     def snooze(self, request_id: str, until_ms: int, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
-        """End your claim, and do not be offered the request until ``until_ms``, which must be before its deadline."""
+        """End your claim, and do not be offered the request for some time.
+
+        Args:
+            request_id: The id of the request.
+            until_ms: Until when, in milliseconds since the epoch; before the request's deadline.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
         return self._handle(request_id, "snooze", timeout_sec, until_ms=until_ms)
 
     def look(self, request_id: str, shown_ms: int | None = None, *, whole: bool = False, once: bool = False) -> None:
-        """Record that you are given a request's texts, or with ``shown_ms`` how long it was open.
+        """Record that you are given a request's texts. It waits for Kafka, but not for the desk.
 
-        ``whole``: all of them. ``once``: write nothing if this client has recorded as much before. It waits for Kafka
-        but not for the desk, and raises Unavailable; then show nothing.
+        Args:
+            request_id: The id of the request.
+            shown_ms: For how many milliseconds it was open, when you close it.
+            whole: Whether you are given all its texts.
+            once: Write nothing if this client has recorded as much before.
+
+        Raises:
+            Unavailable: Kafka does not answer. Show nothing then.
         """
         if once and not self._looks.isdisjoint({(request_id, whole), (request_id, True)}):
             return
@@ -58,37 +100,106 @@ class Deskwork:
         self._looks.add((request_id, whole))
 
     def extend(self, request_id: str, until_ms: int, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
-        """Extend the deadline, at most to ``latest_ms`` of the request."""
+        """Extend the deadline of a request.
+
+        Args:
+            request_id: The id of the request.
+            until_ms: The new deadline, in milliseconds since the epoch; at most `Request.latest_ms`.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
         return self._handle(request_id, "extend", timeout_sec, until_ms=until_ms)
 
     def escalate(self, request_id: str, note: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
-        """Escalate a request to the next queue now. Raises BadInput if ``note`` is empty."""
+        """Escalate a request to the next queue now.
+
+        Args:
+            request_id: The id of the request.
+            note: What the people there should know.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+
+        Raises:
+            BadInput: The note is empty.
+        """
         _said(note, "an escalation needs a note for the people who get the request")
         return self._handle(request_id, "escalate", timeout_sec, note=note)
 
     def ask(self, request_id: str, question: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
-        """Ask the agent. Its answer appears in ``inquiries`` of the request. Raises BadInput for an empty question."""
+        """Ask the agent. Its answer appears in `Request.inquiries`.
+
+        Args:
+            request_id: The id of the request.
+            question: What you want to know.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+
+        Raises:
+            BadInput: The question is empty.
+        """
         _said(question, "the question is empty")
         return self._handle(request_id, "ask", timeout_sec, note=question)
 
     def rest(
         self, until_ms: int, reason: str | None = None, person: str | None = None, timeout_sec: float = WAIT_SEC
     ) -> VerdictAnswer:
-        """Take a break: no new requests until ``until_ms``. A lead can do this for another ``person``."""
+        """Take a break, in which you get no new requests.
+
+        Args:
+            until_ms: Its end, in milliseconds since the epoch.
+            reason: Why; the log keeps it.
+            person: For a lead: the person who takes the break.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
         return self._duty("rest", person, timeout_sec, until_ms=until_ms, reason=reason)
 
     def back(self, person: str | None = None, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
-        """End the break. A lead can do this for another ``person``. A break after many approvals ends by itself."""
+        """End the break. One that follows many approvals ends by itself.
+
+        Args:
+            person: For a lead: the person whose break ends.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
         return self._duty("back", person, timeout_sec)
 
     def delegate(
         self, to: str, until_ms: int, queues: Sequence[str] = (), timeout_sec: float = WAIT_SEC
     ) -> VerdictAnswer:
-        """Let somebody decide in your place until ``until_ms``, in some queues or in all."""
+        """Let somebody decide in your place.
+
+        Args:
+            to: The id of that person.
+            until_ms: Until when, in milliseconds since the epoch.
+            queues: In which queues; by default in all.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
         return self._duty("delegate", None, timeout_sec, to=to, until_ms=until_ms, queues=queues)
 
     def undelegate(self, to: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
-        """End a delegation."""
+        """End a delegation.
+
+        Args:
+            to: The id of the person who decides in your place.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
         return self._duty("undelegate", None, timeout_sec, to=to)
 
     def _handle(

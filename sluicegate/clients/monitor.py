@@ -22,10 +22,24 @@ CHARS_MAX: Final = 4_000
 
 
 class Monitor(SigningClient):
-    """The client of one monitor. Call ``close`` at the end, or use it in a ``with`` block.
+    """The client of one monitoring system. Call `close` at the end, or use it in a `with` block.
 
-    Raises BadInput if this machine has no key for the monitor, and LoginRefused, NotPermitted or Unavailable if Kafka
-    cannot be used.
+    Args:
+        settings: Where Kafka and the keys are.
+        monitor_id: The name under which incidents are signed.
+        user: The Kafka login.
+        signer: Signs for the monitor; by default its key on this machine.
+
+    Raises:
+        BadInput: This machine has no key for the monitor.
+        LoginRefused: Kafka refuses the login.
+        Unavailable: Kafka does not answer.
+
+    Example:
+        ```python
+        with Monitor(Settings()) as monitor:
+            monitor.report("supporter", "wrong-refund", "refunded order o-1 twice")
+        ```
     """
 
     def __init__(
@@ -36,11 +50,22 @@ class Monitor(SigningClient):
     def report(
         self, agent_id: str, kind: str, note: str, job_id: str | None = None, incident_id: str | None = None
     ) -> str:
-        """Report an incident of an agent; returns its id.
+        """Report an incident of an agent, which loses its autonomy level at once.
 
-        ``kind`` is your own short name for it, such as ``wrong-refund``; ``note`` says what happened. Give an
-        ``incident_id`` to report the same incident again without counting it twice. Raises BadInput if the kind or the
-        note is empty or too long.
+        Args:
+            agent_id: The agent that caused it.
+            kind: Your own short name for it, such as `wrong-refund`.
+            note: What happened.
+            job_id: The job that caused it, if that is known.
+            incident_id: Give your own to report the same incident again without counting it twice.
+
+        Returns:
+            The id of the incident.
+
+        Raises:
+            BadInput: The kind or the note is empty, or longer than 4,000 characters.
+            NotPermitted: Kafka does not let this login write.
+            Unavailable: Kafka does not answer.
         """
         for name, text in (("kind", kind), ("note", note)):
             if not text.strip() or len(text) > CHARS_MAX:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypedDict, Unpack
 
 import msgspec
 
@@ -91,11 +91,81 @@ def folded_control(
     return state
 
 
-class Operator(SigningClient):
-    """Signs commands as an operator, or as ``person`` for sign-offs and emergency access. Use it in a ``with`` block.
+class CommandFields(TypedDict, total=False):
+    """What `Operator.command` takes for some kinds of commands.
 
-    ``user`` is the Kafka login. Raises BadInput if this machine has no key for them, and LoginRefused, NotPermitted or
-    Unavailable if Kafka cannot be used.
+    Attributes:
+        policy_snapshot: For `activate` and `sign_off`: the name of the snapshot.
+        policy_digest: For the same: its SHA-256, in hex.
+        settings: For `activate`: the settings that decisions depend on, as canonical JSON.
+        previous: For `activate`: the snapshot that was active before.
+        difference: For `activate`: what changes, in words.
+        ref: For `sign_off`: the id of the command that is agreed to.
+        until_ms: For `break_glass`: when emergency access ends, in milliseconds since the epoch.
+        level: For `set_level`: the autonomy level.
+        domain: For `set_level`: the domain of topics; None for all.
+        epoch: For `epoch` and `reveal`: the number of the period of sampled audits.
+        commitment: For `epoch`: the SHA-256 of the period's key, in hex.
+        scale: For `epoch`: a factor for all sampling rates, as a decimal.
+        revealed: For `reveal`: the period's key, in hex.
+    """
+
+    policy_snapshot: str | None
+    policy_digest: str | None
+    settings: str
+    previous: str | None
+    difference: list[str]
+    ref: str | None
+    until_ms: int | None
+    level: int | None
+    domain: str | None
+    epoch: int | None
+    commitment: str | None
+    scale: str | None
+    revealed: str | None
+
+
+class MemberFields(TypedDict, total=False):
+    """What `Operator.change_member` takes: `reason` to revoke, the others to enrol.
+
+    Attributes:
+        role: `agent`, `worker`, `reviewer`, `operator`, or the name of a process.
+        name: What operators call the member.
+        subject: The agent, pool, person or operator that it acts for.
+        public_key: Its Ed25519 public key, in base64.
+        consent: For a reviewer: the signature of the person's own key over this key; else empty.
+        reason: Why it is revoked.
+    """
+
+    role: str
+    name: str
+    subject: str
+    public_key: str
+    consent: bytes
+    reason: str | None
+
+
+class Operator(SigningClient):
+    """Signs and sends commands. Use it in a `with` block.
+
+    Its methods return when Kafka has stored a command. The gate obeys or refuses it afterwards.
+
+    Args:
+        settings: Where Kafka and the keys are.
+        name: The operator who signs.
+        person: A person who signs instead, for sign-offs and emergency access.
+        user: The Kafka login.
+
+    Raises:
+        BadInput: This machine has no key for them.
+        LoginRefused: Kafka refuses the login.
+        Unavailable: Kafka does not answer.
+
+    Example:
+        ```python
+        with Operator(Settings()) as operator:
+            operator.command("pause", "topic:job.migrate.*", "the database is being restored")
+        ```
     """
 
     def __init__(self, settings: Settings, name: str = OPERATOR, *, person: str = "", user: str = OPERATOR) -> None:
@@ -104,7 +174,21 @@ class Operator(SigningClient):
         self._by = without_member(signer.key_id)
 
     def publish_snapshot(self, snapshot: Snapshot, git_commit: str | None, git_dirty: bool) -> Published:
-        """Publish a policy snapshot. It has no effect before `activate`. Raises BadInput on an enrolled host."""
+        """Publish a policy snapshot. It has no effect before `activate`.
+
+        Args:
+            snapshot: The policy files, with their name and hash.
+            git_commit: The commit that they come from, if any.
+            git_dirty: Whether they differ from that commit.
+
+        Returns:
+            Where Kafka has stored it.
+
+        Raises:
+            BadInput: This is an enrolled host.
+            NotPermitted: Kafka does not let this login write.
+            Unavailable: Kafka does not answer.
+        """
         # Snapshots and enrolments are in two topics, so processes could disagree about which came first.
         self._settings.refuse_if_enrolled("publish policies")
         event = SnapshotPublished(
@@ -118,11 +202,29 @@ class Operator(SigningClient):
         return self._write(SNAPSHOTS, event.digest, event, f"snapshot-{uuid.uuid4().hex}")
 
     def activate(
-        self, snapshot: Snapshot, reason: str | None = None, settings: StepSettings | None = None, **more: Any
+        self,
+        snapshot: Snapshot,
+        reason: str | None = None,
+        settings: StepSettings | None = None,
+        *,
+        previous: str | None = None,
+        difference: Sequence[str] = (),
     ) -> str:
-        """Activate a published snapshot; returns the id of the command.
+        """Activate a published snapshot.
 
-        ``settings`` replace those of the constructor. ``more`` are fields of `Command` that describe the change.
+        Args:
+            snapshot: What was given to `publish_snapshot`.
+            reason: Why; the log keeps it.
+            settings: The settings that decisions depend on; by default those of the constructor.
+            previous: The name of the snapshot that was active before.
+            difference: What changes in the policy, in words.
+
+        Returns:
+            The id of the command.
+
+        Raises:
+            NotPermitted: Kafka does not let this login write.
+            Unavailable: Kafka does not answer.
         """
         encoded = msgspec.json.encode(settings or self._settings.step_settings(), order="sorted").decode()
         return self.command(
@@ -132,27 +234,70 @@ class Operator(SigningClient):
             policy_snapshot=snapshot.name,
             policy_digest=snapshot.digest,
             settings=encoded,
-            **more,
+            previous=previous,
+            difference=list(difference),
         )
 
-    def command(self, kind: CommandKind, scope: str, reason: str | None, **more: Any) -> str:
-        """Send a command; returns its id."""
+    def command(self, kind: CommandKind, scope: str, reason: str | None, **fields: Unpack[CommandFields]) -> str:
+        """Send a command.
+
+        Args:
+            kind: What to do, such as `pause`, `resume` or `stop`.
+            scope: To what: `everything`, `agent:ID`, `topic:PATTERN`, `tag:TAG` or `job:ID`.
+            reason: Why; the log keeps it.
+            **fields: What this kind needs besides; see `CommandFields`.
+
+        Returns:
+            The id of the command.
+
+        Raises:
+            NotPermitted: Kafka does not let this login write.
+            Unavailable: Kafka does not answer.
+        """
         command_id = f"command-{uuid.uuid4().hex}"
-        event = Command(command_id=command_id, kind=kind, scope=scope, reason=reason, by=self._by, **more)
+        event = Command(command_id=command_id, kind=kind, scope=scope, reason=reason, by=self._by, **fields)
         self._write(COMMANDS, scope, event, command_id)
         return command_id
 
     def set_token(self, agent_id: str, token_sha256: str | None) -> str:
-        """Replace an agent's token for the door, or with None revoke it; returns the id of the command."""
+        """Replace or revoke an agent's token for the agent API.
+
+        Args:
+            agent_id: The agent.
+            token_sha256: The SHA-256 of the new token, in hex; None revokes the token.
+
+        Returns:
+            The id of the command.
+
+        Raises:
+            NotPermitted: Kafka does not let this login write.
+            Unavailable: Kafka does not answer.
+        """
         command_id, scope = f"command-{uuid.uuid4().hex}", f"agent:{agent_id}"
         event = TokenChanged(command_id=command_id, scope=scope, token_sha256=token_sha256, by=self._by)
         self._write(COMMANDS, scope, event, command_id)
         return command_id
 
-    def change_member(self, kind: type[MemberEnrolled | MemberRevoked], member_id: str, **fields: Any) -> str:
-        """Enrol or revoke a member; ``fields`` are those of the event. Returns the id of the command."""
+    def change_member(
+        self, kind: type[MemberEnrolled | MemberRevoked], member_id: str, **fields: Unpack[MemberFields]
+    ) -> str:
+        """Enrol or revoke a member: a host with one role.
+
+        Args:
+            kind: `MemberEnrolled` or `MemberRevoked`.
+            member_id: The id of the member.
+            **fields: The other fields of that event; see `MemberFields`.
+
+        Returns:
+            The id of the command.
+
+        Raises:
+            NotPermitted: Kafka does not let this login write.
+            Unavailable: Kafka does not answer.
+        """
         command_id = f"command-{uuid.uuid4().hex}"
-        event = kind(command_id=command_id, member_id=member_id, by=self._by, **fields)
+        values: dict[str, Any] = {"command_id": command_id, "member_id": member_id, "by": self._by, **fields}
+        event = kind(**values)
         self._write(COMMANDS, f"member:{member_id}", event, command_id)
         return command_id
 

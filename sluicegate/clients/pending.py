@@ -24,7 +24,15 @@ Answer = TypeVar("Answer")
 
 
 class Pending:
-    """One submitted job. A denied or failed job raises nothing; waiting only raises if Kafka cannot be read."""
+    """One submitted job, as `Agent.submit` returns it. A denied or failed job raises nothing.
+
+    Example:
+        ```python
+        job = agent.submit("job.deploy.web", {"service": "web", "version": "1.4.2"})
+        while not (outcome := job.result()).done:
+            print(job.state)
+        ```
+    """
 
     def __init__(self, agent: Agent, answers: Answers, handle: Handle) -> None:
         self._agent, self._answers, self._handle = agent, answers, handle
@@ -48,7 +56,11 @@ class Pending:
             return self._fold.state
 
     def title(self) -> Title | None:
-        """How people see the job named; None if it has no title yet, or if that cannot be decrypted now."""
+        """How people see the job named.
+
+        Returns:
+            The title; None if the job has none yet, or if it cannot be decrypted now.
+        """
         with self._changed:
             sealed = self._fold.title
         if sealed is None:
@@ -94,29 +106,89 @@ class Pending:
             listener()
 
     def decision(self, timeout_sec: float = WAIT_SEC) -> Judged | Handle:
-        """The policy's decision, or the handle if there is none after ``timeout_sec``, as for a paused agent."""
+        """Wait for the policy's decision.
+
+        Args:
+            timeout_sec: How many seconds to wait.
+
+        Returns:
+            The decision, or on timeout a handle for `Agent.resume`. The job of a paused agent has no decision yet.
+
+        Raises:
+            Unavailable: Kafka or the key service cannot be reached.
+        """
         return self._wait(self._judged, timeout_sec)
 
     def result(self, timeout_sec: float = WAIT_SEC) -> Outcome | Handle:
-        """How the job ended, or the handle if it has not after ``timeout_sec``. Check ``done`` to tell them apart."""
+        """Wait for the job to end.
+
+        Args:
+            timeout_sec: How many seconds to wait. The job continues after a timeout.
+
+        Returns:
+            The outcome, or on timeout a handle for `Agent.resume`; `done` tells them apart. A denial is an outcome, not
+            an exception.
+
+        Raises:
+            Unavailable: Kafka or the key service cannot be reached.
+        """
         return self._wait(self._outcome, timeout_sec)
 
     def question(self, timeout_sec: float = 0.0) -> OpenQuestion | None:
-        """A reviewer's unanswered question, or None if there is none after ``timeout_sec`` or when the job ends."""
+        """Wait for a reviewer's question.
+
+        Args:
+            timeout_sec: How many seconds to wait; by default it only looks.
+
+        Returns:
+            The unanswered question; None on timeout, or when the job has ended.
+
+        Raises:
+            Unavailable: Kafka or the key service cannot be reached.
+        """
         found = self._wait(self._asked, timeout_sec)
         return found if isinstance(found, OpenQuestion) else None
 
     def answered(self, question: OpenQuestion, timeout_sec: float = WAIT_SEC) -> bool:
-        """Whether the reviewer can see the answer to a question, at the latest after ``timeout_sec``."""
+        """Wait until the reviewer can see the answer to a question.
+
+        Args:
+            question: The question that was given to `Agent.answer`.
+            timeout_sec: How many seconds to wait.
+
+        Returns:
+            False on timeout.
+
+        Raises:
+            Unavailable: Kafka or the key service cannot be reached.
+        """
         return self._wait(lambda: self._fold.was_answered(question.question_id) or None, timeout_sec) is True
 
     def cancel(self, reason: str | None = None, timeout_sec: float = WAIT_SEC) -> Outcome | NotCancelled | Handle:
-        """Withdraw the job. Returns its outcome, NotCancelled if too late, or after ``timeout_sec`` the handle."""
+        """Withdraw the job, and wait for the gate's answer.
+
+        Args:
+            reason: Why; it is encrypted in the log.
+            timeout_sec: How many seconds to wait.
+
+        Returns:
+            The job's outcome, `NotCancelled` if it is too late, or on timeout a handle.
+
+        Raises:
+            Unavailable: Kafka or the key service cannot be reached.
+        """
         self.withdraw(reason)
         return self._wait(self._cancelled, timeout_sec)
 
     def withdraw(self, reason: str | None = None) -> None:
-        """Withdraw the job without waiting for an answer."""
+        """Withdraw the job without waiting for an answer.
+
+        Args:
+            reason: Why; it is encrypted in the log.
+
+        Raises:
+            Unavailable: Kafka or the key service cannot be reached.
+        """
         self.hold_back()
         try:
             place = self._agent.publish_withdrawal(self.job_id, reason)
@@ -184,7 +256,14 @@ class Pending:
 
 
 class AsyncPending:
-    """`Pending` for asyncio. It blocks no thread while it waits."""
+    """`Pending` for asyncio, as `AsyncAgent.submit` returns it. It blocks no thread while it waits.
+
+    Example:
+        ```python
+        job = await agent.submit("job.deploy.web", {"service": "web", "version": "1.4.2"})
+        outcome = await job.result(timeout_sec=600)
+        ```
+    """
 
     def __init__(self, pending: Pending) -> None:
         self._pending = pending

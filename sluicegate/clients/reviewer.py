@@ -38,15 +38,33 @@ BATCH_MAX: Final = 100
 
 
 class Reviewer(Deskwork):
-    """The client of one reviewer. Thread-safe. Call ``close`` at the end, or use it in a ``with`` block.
+    """The client of one reviewer. Thread-safe. Call `close` at the end, or use it in a `with` block.
 
-    Methods that change something return a `VerdictAnswer`: ``status`` says whether the desk accepted it, ``message``
-    why not. ``view`` is a view of the desk to share between reviewers; by default the client opens its own.
-    ``payload_fault`` says what is wrong with a payload of a topic by the active policy, which clients do not read. With
-    it, an edit that breaks the topic's schema is refused before it is sent; without it, the gate denies the job.
+    A refusal by the desk is an answer, not an exception: check `status` of the `VerdictAnswer`.
 
-    Raises BadInput if this machine has no key for the person, and LoginRefused, NotPermitted or Unavailable if Kafka
-    cannot be used.
+    Args:
+        settings: Where Kafka and the keys are.
+        person_id: The reviewer's id in the policy.
+        desk: The name of the desk; a tenant has one.
+        user: The Kafka login.
+        signer: Signs for the person; by default their key on this machine.
+        view: A view of the desk to share between reviewers; by default the client opens its own.
+        payload_fault: Says what is wrong with a payload of a topic by the active policy, which clients do not read.
+            With it, an edit that breaks the topic's schema is refused before it is sent; without it, the gate denies
+            the job.
+
+    Raises:
+        BadInput: This machine has no key for the person.
+        NotPermitted: The login may not read requests.
+        LoginRefused: Kafka refuses the login.
+        Unavailable: Kafka does not answer.
+
+    Example:
+        ```python
+        with Reviewer(Settings(), "ken") as reviewer:
+            for request in reviewer.requests():
+                print(reviewer.approve(request.request_id, "tests are green").status)
+        ```
     """
 
     def __init__(
@@ -82,21 +100,52 @@ class Reviewer(Deskwork):
             self.desk_view.close()
 
     def requests(self, queue: str | None = None, *, texts: bool = True) -> list[Request]:
-        """The open requests now, oldest first.
+        """List the open requests.
 
-        With ``texts`` the log records that you got each one's. Without, only titles are decrypted, which is faster.
+        Args:
+            queue: Only those of this queue.
+            texts: Whether to decrypt their texts; the log records that you got them. Without, only titles are
+                decrypted, which is faster.
+
+        Returns:
+            The requests, oldest first.
+
+        Raises:
+            Unavailable: Kafka does not answer.
         """
         self.desk_view.refresh()
         views = self.desk_view.requests(queue, reader=self.person_id)
         return self.with_texts(views) if texts else views
 
     def with_texts(self, views: Iterable[Request]) -> list[Request]:
-        """These requests with their decrypted texts. The log records that you got them."""
+        """Decrypt the texts of requests. The log records that you got them.
+
+        Args:
+            views: Requests that were listed without texts.
+
+        Returns:
+            The same requests with their texts.
+
+        Raises:
+            Unavailable: Kafka does not answer.
+        """
         found = [self.desk_view.find(view.request_id, self.keys, reader=self.person_id) for view in views]
         return [self._record_look(request) for request in found if request is not None]
 
     def show(self, request_id: str, *, texts: bool = True) -> Request:
-        """One request, open or closed; ``texts`` as in `requests`. Raises BadInput if there is none with this id."""
+        """Read one request, open or closed.
+
+        Args:
+            request_id: The id of the request.
+            texts: Whether to decrypt its texts; the log records that you got them.
+
+        Returns:
+            The request.
+
+        Raises:
+            BadInput: There is no request with this id.
+            Unavailable: Kafka does not answer.
+        """
         self.desk_view.refresh()
         request = self._found(request_id, texts=texts)
         return self._record_look(request) if texts else request
@@ -126,13 +175,26 @@ class Reviewer(Deskwork):
     ) -> VerdictAnswer:
         """Approve a request.
 
-        ``constraints`` can only tighten those of the request. ``edits`` maps payload paths from ``editable`` of the
-        request to new values, and approves the edited payload. ``permit`` also approves repeats of the same action,
-        within the limits of the request's ``permit``. ``choice`` is the path a workflow takes, if its step offers some.
+        The verdict says `shown_whole` if you were given all texts before: by `show`, `requests`, the web UI or the
+        shell. The desk refuses the approval if a text cannot be decrypted.
 
-        The verdict says `shown_whole` if you were given all texts before: by `show`, `requests`, the page or the shell.
-        Set ``summary_only`` if your program fetched them but showed a summary. The desk refuses the approval if a text
-        cannot be decrypted, or if you set ``shown_whole`` to False.
+        Args:
+            request_id: The id of the request.
+            reason: Why; the log keeps it.
+            constraints: Limits that are tighter than those of the request.
+            timeout_sec: How many seconds to wait for the desk's answer.
+            edits: Maps payload paths from `Request.editable` to new values. The edited payload is approved.
+            permit: Also approves repeats of the same action, within the limits of `Request.permit`.
+            choice: The path that a workflow takes, if its step offers some.
+            shown_whole: False if the person did not see everything; the desk then refuses the approval.
+            summary_only: Set it if your program fetched the texts but showed a summary.
+
+        Returns:
+            The desk's answer; check its `status`.
+
+        Raises:
+            BadInput: There is no request with this id, or an edit is invalid.
+            Unavailable: Kafka does not answer.
         """
         return self._decide(
             request_id,
@@ -150,12 +212,39 @@ class Reviewer(Deskwork):
     def release(
         self, request_id: str, reason: str | None = None, *, redacted: bool, timeout_sec: float = WAIT_SEC
     ) -> VerdictAnswer:
-        """Release a held output to the agent, in full or ``redacted`` as the request shows it."""
+        """Release a held output to the agent.
+
+        Args:
+            request_id: The id of the request.
+            reason: Why; the log keeps it.
+            redacted: True to release it masked, as the request shows it; False to release all of it.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+
+        Raises:
+            BadInput: There is no request with this id.
+            Unavailable: Kafka does not answer.
+        """
         choice = "release_redacted" if redacted else "release"
         return self._decide(request_id, "approve", reason, timeout_sec, choice=choice)
 
     def destroy(self, request_id: str, reason: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
-        """Destroy a held output: the agent never gets it. Raises BadInput without a reason."""
+        """Destroy a held output: the agent never gets it.
+
+        Args:
+            request_id: The id of the request.
+            reason: Why; the agent sees it.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+
+        Raises:
+            BadInput: The reason is empty, or there is no request with this id.
+            Unavailable: Kafka does not answer.
+        """
         if not reason.strip():
             raise BadInput("to destroy an output, give a reason; the agent sees it")
         return self._decide(request_id, "deny", reason, timeout_sec, choice="destroy")
@@ -170,17 +259,42 @@ class Reviewer(Deskwork):
         severity: Severity | None = None,
         timeout_sec: float = WAIT_SEC,
     ) -> VerdictAnswer:
-        """Review a finished job: `correct`, `wrong` or `harmful`. An error needs a note, a class and a severity."""
+        """Review a finished job that was sampled.
+
+        Args:
+            request_id: The id of the request.
+            finding: `correct`, `wrong` or `harmful`. The last two need a note, a class and a severity.
+            note: What you found.
+            error_class: The kind of error.
+            severity: How bad it is.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+
+        Raises:
+            BadInput: There is no request with this id.
+            Unavailable: Kafka does not answer.
+        """
         word: VerdictWord = "approve" if finding == "correct" else "deny"
         return self._decide(
             request_id, word, note, timeout_sec, choice=finding, error_class=error_class, severity=severity
         )
 
     def view(self, request_id: str, timeout_sec: float = WAIT_SEC) -> str:
-        """The unmasked text of a held output. Your viewing is recorded.
+        """Read a held output without its masks. Your viewing is recorded.
 
-        Raises BadInput if nothing is masked or the desk refuses, Unavailable if the desk or the key service does not
-        answer, and KeyErased.
+        Args:
+            request_id: The id of the request.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The output as safe text.
+
+        Raises:
+            BadInput: Nothing is masked, or the desk refuses.
+            Unavailable: The desk or the key service does not answer.
+            KeyErased: The job's key was erased.
         """
         at_ms = now_ms()
         self.show(request_id, texts=False)
@@ -201,22 +315,58 @@ class Reviewer(Deskwork):
         return opened_text(raw, self.keys(request_id))
 
     def deny(self, request_id: str, reason: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
-        """Deny a request; the agent sees the reason. Raises BadInput without one."""
+        """Deny a request.
+
+        Args:
+            request_id: The id of the request.
+            reason: Why; the agent sees it.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+
+        Raises:
+            BadInput: The reason is empty, or there is no request with this id.
+            Unavailable: Kafka does not answer.
+        """
         _check_denial(reason)
         return self._decide(request_id, "deny", reason, timeout_sec)
 
     def deny_many(self, request_ids: Iterable[str], reason: str, timeout_sec: float = WAIT_SEC) -> list[VerdictAnswer]:
-        """Deny several requests for the same reason; returns an answer for each, in the same order."""
+        """Deny several requests for the same reason.
+
+        Args:
+            request_ids: The ids of 1 to 100 requests.
+            reason: Why; the agents see it.
+            timeout_sec: How many seconds to wait for all answers.
+
+        Returns:
+            The desk's answer for each, in the same order.
+
+        Raises:
+            BadInput: The reason is empty, an id is unknown, or there are too many. Nothing was sent.
+            Unavailable: Kafka does not answer.
+        """
         _check_denial(reason)
         return self._decide_many("deny", self._batch(request_ids), reason, timeout_sec)
 
     def approve_many(
         self, request_ids: Iterable[str], reason: str, timeout_sec: float = WAIT_SEC, *, summary_only: bool = False
     ) -> list[VerdictAnswer]:
-        """Approve several requests of one kind; returns an answer for each, in the same order.
+        """Approve several requests of one kind. Each verdict says `shown_whole` by itself; see `approve`.
 
-        Each verdict says `shown_whole` by itself; see `approve`, also for ``summary_only``.
-        Raises BadInput, before anything is sent, if their topics or rules differ, or if one of them is high-risk.
+        Args:
+            request_ids: The ids of 1 to 100 requests.
+            reason: Why; the log keeps it.
+            timeout_sec: How many seconds to wait for all answers.
+            summary_only: Set it if your program fetched the texts but showed a summary.
+
+        Returns:
+            The desk's answer for each, in the same order.
+
+        Raises:
+            BadInput: Their topics or rules differ, or one is high-risk or unknown. Nothing was sent.
+            Unavailable: Kafka does not answer.
         """
         found = self._batch(request_ids)
         if len({(request.kind, request.topic, request.rules) for request in found}) > 1:
@@ -354,10 +504,32 @@ def _in_thread(
 
 
 class AsyncReviewer(AsyncClient[Reviewer]):
-    """`Reviewer` for asyncio: ``async with AsyncReviewer(settings, "rosa") as reviewer``, with the same methods."""
+    """`Reviewer` for asyncio, with the same arguments and methods. It connects in an `async with` block.
 
-    def __init__(self, settings: Settings, person_id: str, **more: Any) -> None:
-        super().__init__(lambda: Reviewer(settings, person_id, **more))
+    Example:
+        ```python
+        async with AsyncReviewer(Settings(), "ken") as reviewer:
+            for request in await reviewer.requests():
+                await reviewer.deny(request.request_id, "not during the freeze")
+        ```
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        person_id: str,
+        *,
+        desk: str = DEFAULT_DESK,
+        user: str = "reviewer",
+        signer: Signer | None = None,
+        view: DeskView | None = None,
+        payload_fault: Callable[[str, Any], str | None] | None = None,
+    ) -> None:
+        super().__init__(
+            lambda: Reviewer(
+                settings, person_id, desk=desk, user=user, signer=signer, view=view, payload_fault=payload_fault
+            )
+        )
 
     requests = _in_thread(Reviewer.requests)
     with_texts = _in_thread(Reviewer.with_texts)

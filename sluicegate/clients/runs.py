@@ -56,7 +56,22 @@ RunEvent = RunStarted | StepChanged | RunChanged | RunEnded | Refused | Noted
 
 
 class RunResult(msgspec.Struct, frozen=True):
-    """How a run ended. ``outcome`` is None while it runs; ``refused`` is the error code if it could not start."""
+    """How a workflow run ended.
+
+    Attributes:
+        run_id: The id of the run.
+        outcome: Such as `completed` or `failed`; None while it runs, or if it could not start.
+        reason: Why it ended as it did.
+        value: Its output; None if it has none, or its key was erased.
+        refused: The error code if it could not start.
+
+    Example:
+        ```python
+        result = runs.result(run_id)
+        if result.outcome == "completed":
+            print(result.value)
+        ```
+    """
 
     run_id: str
     outcome: RunOutcome | None
@@ -66,9 +81,24 @@ class RunResult(msgspec.Struct, frozen=True):
 
 
 class Runs(SigningClient):
-    """The workflow runs of one agent. Use it in a ``with`` block.
+    """The workflow runs of one agent. Use it in a `with` block.
 
-    Raises BadInput if this machine has no key for the agent, and LoginRefused or Unavailable if Kafka cannot be used.
+    Args:
+        settings: Where Kafka and the keys are.
+        agent_id: The agent's id in the policy.
+        signer: Signs for the agent; by default its key on this machine.
+
+    Raises:
+        BadInput: This machine has no key for the agent.
+        LoginRefused: Kafka refuses the login.
+        Unavailable: Kafka does not answer.
+
+    Example:
+        ```python
+        with Runs(Settings(), "support-bot") as runs:
+            run_id = runs.begin("support.refund.requested", {"order": "A-17"})
+            print(runs.result(run_id))
+        ```
     """
 
     _signer: AgentSigner
@@ -87,10 +117,22 @@ class Runs(SigningClient):
         on_behalf_of: str | None = None,
         correlation_id: str | None = None,
     ) -> str:
-        """Start the workflow with this trigger; returns the id of the run as soon as Kafka has stored it.
+        """Start a workflow, and return as soon as Kafka has stored the trigger.
 
-        Give your own ``run_id`` to be able to repeat the call after a crash: the run starts only once. Raises
-        BadPayload, NotPermitted or Unavailable.
+        Args:
+            trigger: The trigger that the workflow waits for.
+            payload: The run's input, as JSON.
+            run_id: Random by default. Give your own to repeat the call after a crash: the run starts only once.
+            on_behalf_of: The user for whom the agent acts.
+            correlation_id: The conversation or task that the run belongs to.
+
+        Returns:
+            The id of the run.
+
+        Raises:
+            BadPayload: The payload is not strict JSON.
+            NotPermitted: Kafka does not let this login write.
+            Unavailable: Kafka does not answer.
         """
         run_id, now_ms, tenant = run_id or f"run-{uuid.uuid4().hex}", time.time_ns() // 1_000_000, self._settings.tenant
         key_id = job_key(tenant, self.agent_id, now_ms, run_id).text
@@ -107,7 +149,16 @@ class Runs(SigningClient):
         return run_id
 
     def cancel(self, run_id: str, reason: str | None = None) -> None:
-        """Cancel a run that this agent started; ``reason`` is encrypted."""
+        """Cancel a run that this agent started, without waiting for an answer.
+
+        Args:
+            run_id: The id of the run.
+            reason: Why; it is encrypted in the log.
+
+        Raises:
+            NotPermitted: Kafka does not let this login write.
+            Unavailable: Kafka does not answer.
+        """
         command_id = f"command-{uuid.uuid4().hex}"
         now_ms, tenant = time.time_ns() // 1_000_000, self._settings.tenant
         about = (self._signer, tenant, self.agent_id, run_id)
@@ -116,7 +167,18 @@ class Runs(SigningClient):
         self._write(TRIGGERS, run_id, event, command_id)
 
     def result(self, run_id: str, timeout_sec: float = RESULT_SEC) -> RunResult:
-        """How a run ended, or a result without an ``outcome`` if it still runs after ``timeout_sec``."""
+        """Wait for a run to end.
+
+        Args:
+            run_id: The id of the run.
+            timeout_sec: How many seconds to wait. The run continues after a timeout.
+
+        Returns:
+            How it ended; on timeout a result without an `outcome`.
+
+        Raises:
+            Unavailable: Kafka or the key service cannot be reached.
+        """
         return self._outcome(run_id, follow(self._settings, run_id, timeout_sec, user=self._user))
 
     def _outcome(self, run_id: str, events: Iterable[RunEvent]) -> RunResult:

@@ -81,9 +81,33 @@ H = TypeVar("H", bound=Handler)
 class Worker:
     """One worker of a pool. Register handlers with `handles`, then call `run`, or `start` and `stop`.
 
-    ``instance`` must be unique in the pool and stay the same over restarts. ``jobs_max`` is how many jobs run at once,
-    by default the setting `handlers_max`. ``credentials`` maps constraints such as ``read_only`` to the credentials for
-    jobs with that constraint (see `sluicegate.clients.handler.capabilities`). ``control`` is for tests.
+    Each call of a handler runs in a process of its own: open connections inside the handler, and return the result.
+
+    Args:
+        settings: Where Kafka and the keys are.
+        pool: The pool whose jobs it takes.
+        handlers: Handlers by topic pattern, as an alternative to `handles`.
+        control: For tests: replaces the reader of operators' commands.
+        instance: Its name, which must be unique in the pool and stay the same over restarts.
+        jobs_max: How many jobs run at once; by default the setting `handlers_max`.
+        credentials: Maps constraints such as `read_only` to the credentials for jobs with that constraint.
+        environment: Variables for handlers, which otherwise see only paths and locale.
+        handler_log: The file to which what handlers print is appended; by default it is discarded.
+        clock_ms: For tests: returns the time in milliseconds since the epoch.
+
+    Raises:
+        BadInput: `jobs_max` is below 1, or no grant could select a set of `credentials`.
+
+    Example:
+        ```python
+        worker = Worker(Settings(), "deploy")
+
+        @worker.handles("job.deploy.*")
+        def deploy(call):
+            return {"deployed": call.payload["version"]}
+
+        worker.run()
+        ```
     """
 
     def __init__(
@@ -138,12 +162,19 @@ class Worker:
         spends: Collection[str] = (),
         enforces: Collection[str] = (),
     ) -> Callable[[H], H]:
-        """Register a handler for the topics that match ``glob``; ``*`` matches any characters. The first match is used.
+        """Register a handler. The first one whose pattern matches a job's topic runs it.
 
         The worker enforces run time, output size and network access for every handler. For other constraints, say how
-        they are enforced: ``limits`` maps a constraint to the payload path to check, ``spends`` names those that the
-        handler takes from `Call.budget`, ``enforces`` those that the handler checks itself. Jobs with any other
-        constraint are refused. ``run`` raises BadInput if the handler cannot be pickled.
+        they are enforced. Jobs with any other constraint are refused.
+
+        Args:
+            glob: The pattern of topics; `*` matches any characters.
+            limits: Maps a constraint to the payload path that the worker checks against it.
+            spends: The constraints that the handler takes from `Call.budget`.
+            enforces: The constraints that the handler checks itself.
+
+        Returns:
+            A decorator for a function, plain or `async`, that takes a `Call` and returns JSON.
         """
 
         def register(handler: H) -> H:
@@ -158,15 +189,25 @@ class Worker:
         return self._handlers.isolation
 
     def manifest(self) -> dict[str, Any]:
-        """The constraints that this worker can enforce, for `sluicegate policy check --workers`."""
+        """Describe the constraints that this worker can enforce.
+
+        Returns:
+            JSON for `sluicegate policy check --workers`.
+        """
         return manifest(self.pool, self._handlers.capabilities, self._handlers.credential_sets)
 
     def run(self) -> None:
         """Run jobs until `stop`. In the main thread SIGTERM means `stop`, and it serves health on `metrics_port`.
 
         Once it was ready, it survives that Kafka is away or does not confirm a commit: it connects again and goes on.
-        Raises BadInput without a usable handler, LoginRefused or NotPermitted, and Unavailable, StaleControl or
-        IndeterminateCommit if Kafka cannot be used from the start.
+
+        Raises:
+            BadInput: There is no handler, or one cannot be pickled.
+            LoginRefused: Kafka refuses the login.
+            NotPermitted: The login may not read this pool's grants.
+            Unavailable: Kafka does not answer from the start.
+            StaleControl: The operators' commands cannot be read from the start.
+            IndeterminateCommit: Kafka does not confirm a commit before the worker is ready.
         """
         if not self._handlers:
             raise BadInput(
@@ -244,7 +285,15 @@ class Worker:
         return physical(self._settings.tenant, f"{self._user}.{self._instance}")
 
     def start(self, timeout_sec: float = 30.0) -> None:
-        """Run in a thread; returns when the worker is ready. Raises Unavailable or the error that ended it."""
+        """Run in a thread, and return when the worker is ready.
+
+        Args:
+            timeout_sec: How many seconds to wait for that.
+
+        Raises:
+            Unavailable: It is not ready in time.
+            SluicegateError: What `run` raises.
+        """
         self._stopping.clear()
         self._thread = threading.Thread(target=self._run_quietly, name=f"worker {self.worker_id}", daemon=True)
         self._thread.start()
@@ -264,7 +313,11 @@ class Worker:
             _LOGGER.warning("worker %s ended: %s", self.worker_id, error)
 
     def stop(self) -> None:
-        """Take no new jobs and wait up to 30 s for running ones. Raises the error that ended the worker, if any."""
+        """Take no new jobs, and wait up to 30 seconds for running ones.
+
+        Raises:
+            SluicegateError: The error that ended the worker after `start`, if there was one.
+        """
         self._stopping.set()
         if self._thread is not None:
             self._thread.join()

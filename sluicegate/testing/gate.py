@@ -7,11 +7,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import datetime, timedelta
 from itertools import count
 from pathlib import Path
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self, TypedDict, TypeVar, Unpack
 
 from sluicegate.clients.grants.handlers import Credentials
 from sluicegate.clients.handler.call import Handler
-from sluicegate.clients.jobs.intents import build_intent, why_cancelled
+from sluicegate.clients.jobs.intents import IntentOptions, build_intent, why_cancelled
 from sluicegate.clients.jobs.outcomes import Handle
 from sluicegate.clients.jobs.strict_json import json_bytes
 from sluicegate.policies.snapshot.load import read_folder
@@ -43,27 +43,45 @@ STEPS_MAX: Final = 1_000
 
 
 class VerdictRefused(SluicegateError):
-    """The desk did not count a verdict, for example because the reviewer owns the agent. ``code`` names the rule."""
+    """The desk did not count a verdict, for example because the reviewer owns the agent.
+
+    Args:
+        code: Names the rule; also an attribute.
+        message: The same for people.
+
+    Example:
+        ```python
+        with pytest.raises(VerdictRefused):
+            gate.approve(job, by="the-owner")
+        ```
+    """
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(f"{code}: {message}")
         self.code = code
 
 
+class GateSettings(TypedDict, total=False):
+    """The settings that decisions depend on, as `Gate` takes them. `docs/operate.md` has their meanings and units."""
+
+    request_timeout_sec: int
+    start_within_sec: int
+    attempt_lease_sec: int
+    attempts_max: int
+    hold_first_sec: int
+    hold_max_sec: int
+    unmatched_wait_sec: int
+    payload_bytes_max: int
+    intents_per_min_max: int
+    in_flight_max: int
+    open_requests_max: int
+    topics_per_day_max: int
+    parked_max: int
+    sealing: str
+
+
 class Gate:
     """Your policies, agents, handlers and reviewers in one process, without Kafka.
-
-        with Gate("policies/") as gate:
-            gate.handles("job.support.refund")(pay_refund)
-            job = gate.submit("job.support.refund", {"amount": 400}, agent="helper")
-            assert job.decision == "REQUIRE_APPROVAL"
-            gate.approve(job, by="mei", constraints={"max_amount_usd": 200})
-            assert job.result == {"refunded_usd": 200}
-
-    ``policies`` is a folder, a file, or texts by file name. ``agents`` and ``reviewers`` add people and agents that the
-    policies do not list. ``credentials`` are those of the worker, as `sluicegate.clients.Worker` takes them. ``now`` is
-    the time at which the test begins (default: 1 January 2026, 00:00 UTC); it moves only by `advance`. Further keywords
-    are settings that decisions depend on, such as ``request_timeout_sec=600``. Raises PolicyFaults, PolicyUnreadable.
 
     The gate, the desk, output review and workflows are the real ones. What differs from production:
 
@@ -73,6 +91,28 @@ class Gate:
     - `network_allowlist` holds for Python's own sockets. It is a check, not a sandbox.
     - Everybody signs with keys of the kit, payloads are not encrypted, and `sign_off` of the policy is left out.
     - Measurements over time (`oversight`), notifications and ClickHouse are not there.
+
+    Args:
+        policies: A folder, a file, or texts by file name.
+        agents: Agents to add to those that the policies list.
+        reviewers: People to add to those that the policies list.
+        credentials: Those of the worker, as `Worker` takes them.
+        now: When the test begins; by default 1 January 2026, 00:00 UTC. Time moves only by `advance`.
+        **settings: Settings that decisions depend on, such as `request_timeout_sec=600`; see `GateSettings`.
+
+    Raises:
+        PolicyFaults: The policies have errors.
+        PolicyUnreadable: They cannot be read.
+
+    Example:
+        ```python
+        with Gate("policies/") as gate:
+            gate.handles("job.support.refund")(pay_refund)
+            job = gate.submit("job.support.refund", {"amount": 400}, agent="helper")
+            assert job.decision == "REQUIRE_APPROVAL"
+            gate.approve(job, by="mei", constraints={"max_amount_usd": 200})
+            assert job.result == {"refunded_usd": 200}
+        ```
     """
 
     def __init__(
@@ -83,7 +123,7 @@ class Gate:
         reviewers: Iterable[str] = (),
         credentials: Credentials | None = None,
         now: datetime | None = None,
-        **settings: Any,
+        **settings: Unpack[GateSettings],
     ) -> None:
         texts = policies if isinstance(policies, Mapping) else read_folder(policies)
         bundle = bundle_for_tests(tuple(sorted(texts.items())), tuple(agents), tuple(reviewers))
@@ -112,12 +152,23 @@ class Gate:
         *,
         agent: str | None = None,
         job_id: str | None = None,
-        **more: Any,
+        **options: Unpack[IntentOptions],
     ) -> Job:
         """Submit a job, and run it if it may run and a handler takes its topic.
 
-        ``agent`` is by default the first one of the policies. ``more`` is what `sluicegate.clients.Agent.submit` takes:
-        ``confidence``, ``risk_tags``, ``context``, ``ask``, ``on_behalf_of``, ... Raises BadInput, BadPayload.
+        Args:
+            topic: The kind of action, such as `job.refund.pay`.
+            payload: Its arguments, as JSON.
+            agent: Who asks; by default the first agent of the policies.
+            job_id: By default `job-1`, `job-2` and so on.
+            **options: What `Agent.submit` takes besides, such as `confidence`; see `IntentOptions`.
+
+        Returns:
+            The job.
+
+        Raises:
+            BadInput: The agent is unknown, or an argument is invalid.
+            BadPayload: The payload is not strict JSON.
         """
         who = self._known(agent or next(iter(self._agents), "agent"), self._agents, "agent", "agents")
         intent = build_intent(
@@ -130,7 +181,7 @@ class Gate:
             payload_bytes_max=self._settings.payload_bytes_max,
             job_id=job_id or f"job-{next(self._jobs)}",
             now_ms=self._tenant.log.clock_ms,
-            **more,
+            **options,
         )
         place = self._tenant.signed(agent_key(who), "job.intents", who, intent)
         handle = Handle(agent_id=who, job_id=intent.job_id, job_hash=intent.job_hash)
@@ -138,7 +189,12 @@ class Gate:
         return Job(self, handle.at(place.partition, place.offset))
 
     def cancel(self, job: Job, reason: str | None = None) -> None:
-        """Withdraw a job, as its agent."""
+        """Withdraw a job, as its agent.
+
+        Args:
+            job: What `submit` returned.
+            reason: Why.
+        """
         signer = agent_key(job.agent)
         context = why_cancelled(signer, TENANT, job.agent, job.id, reason)
         event = Withdrawal(job_id=job.id, agent_id=job.agent, context=context)
@@ -146,7 +202,19 @@ class Gate:
         self.run()
 
     def start(self, trigger: str, payload: Mapping[str, Any] | None = None, *, agent: str | None = None) -> Run:
-        """Start the workflow that waits for this trigger, and run it as far as it goes."""
+        """Start a workflow, and run it as far as it goes.
+
+        Args:
+            trigger: The trigger that the workflow waits for.
+            payload: The run's input, as JSON.
+            agent: Who asks; by default the first agent of the policies.
+
+        Returns:
+            The run.
+
+        Raises:
+            BadInput: The agent is unknown.
+        """
         who = self._known(agent or next(iter(self._agents), "agent"), self._agents, "agent", "agents")
         run_id = f"run-{next(self._runs)}"
         sealed = NoKeyring().seal(json_bytes(dict(payload or {})), agent_key(who).salt(run_id), "", run_id)
@@ -165,9 +233,16 @@ class Gate:
         spends: Collection[str] = (),
         enforces: Collection[str] = (),
     ) -> Callable[[H], H]:
-        """Register a handler, with the same arguments as `sluicegate.clients.Worker.handles`.
+        """Register a handler. What was granted before and waits for a handler runs at once.
 
-        What was granted before and waits for a handler runs at once.
+        Args:
+            topics: The pattern of topics; `*` matches any characters.
+            limits: Maps a constraint to the payload path that is checked against it.
+            spends: The constraints that the handler takes from `Call.budget`.
+            enforces: The constraints that the handler checks itself.
+
+        Returns:
+            A decorator, as `Worker.handles` does.
         """
 
         def register(handler: H) -> H:
@@ -188,17 +263,33 @@ class Gate:
         constraints: Mapping[str, Any] | None = None,
         choice: str | None = None,
     ) -> None:
-        """Approve what waits for a person, perhaps under tighter ``constraints``; it then runs.
+        """Approve what waits for a person; it then runs.
 
-        For a held output ``choice`` is `release` or `release_redacted`; for a sampled job it is `correct`.
-        Raises VerdictRefused if the desk does not count it, BadInput if nothing waits.
+        Args:
+            about: The job, run or request that waits for a person.
+            by: The id of the reviewer.
+            reason: Why.
+            constraints: Limits that are tighter than those of the request.
+            choice: For a held output `release` or `release_redacted`; for a sampled job `correct`.
+
+        Raises:
+            VerdictRefused: The desk does not count the verdict.
+            BadInput: Nothing waits, or the reviewer is unknown.
         """
         self._decide("approve", about, by, reason, constraints, choice)
 
     def deny(self, about: Job | Run | ApprovalRequest, by: str, reason: str, *, choice: str | None = None) -> None:
-        """Deny it; the agent is told the reason. A held output is destroyed. Raises as `approve`.
+        """Deny what waits for a person. A held output is destroyed.
 
-        For a sampled job ``choice`` is `wrong` or `harmful`.
+        Args:
+            about: The job, run or request that waits for a person.
+            by: The id of the reviewer.
+            reason: Why; the agent is told.
+            choice: For a sampled job `wrong` or `harmful`.
+
+        Raises:
+            VerdictRefused: The desk does not count the verdict.
+            BadInput: Nothing waits, or the reviewer is unknown.
         """
         self._decide("deny", about, by, reason, None, choice)
 
@@ -237,7 +328,11 @@ class Gate:
                 raise VerdictRefused(event.code, event.message)
 
     def requests(self) -> list[ApprovalRequest]:
-        """The approval requests that are open, oldest first."""
+        """List the open approval requests.
+
+        Returns:
+            The requests, oldest first.
+        """
         ended = {event.request_id for event in self.events(Resolution)}
         ended |= {event.request_id for event in self.events(RequestWithdrawn)}
         return [request for request in self.events(ApprovalRequest) if request.request_id not in ended]
@@ -245,11 +340,27 @@ class Gate:
     # --- operators and time
 
     def pause(self, scope: str = "everything", reason: str = "paused in a test") -> None:
-        """Hold everything in a scope, such as `topic:job.support.*` or `agent:helper`."""
+        """Hold everything in a scope.
+
+        Args:
+            scope: Such as `topic:job.support.*` or `agent:helper`.
+            reason: Why.
+
+        Raises:
+            BadInput: The scope is invalid.
+        """
         self._command("pause", scope, reason)
 
     def resume(self, scope: str = "everything", reason: str = "resumed in a test") -> None:
-        """End a pause. The gate judges held jobs again when their timers fire: call `advance(minutes=1)`."""
+        """End a pause. To have held jobs judged again in any case, call `advance(minutes=1)`.
+
+        Args:
+            scope: What was given to `pause`.
+            reason: Why.
+
+        Raises:
+            BadInput: The scope is invalid.
+        """
         self._command("resume", scope, reason)
         self.run()
 
@@ -260,7 +371,14 @@ class Gate:
             raise BadInput(f"scope `{scope}` cannot be used: {last and last.code}; write it like `topic:job.support.*`")
 
     def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
-        """Let time pass: requests expire or escalate, holds are judged again, workflows' timers fire."""
+        """Let time pass: requests expire or escalate, holds are judged again, workflows' timers fire.
+
+        Args:
+            days: How many days. All four amounts are added up.
+            hours: How many hours.
+            minutes: How many minutes.
+            seconds: How many seconds.
+        """
         passed = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
         self._worker.advance(int(passed.total_seconds() * 1000))
         self.run()
@@ -268,7 +386,11 @@ class Gate:
     # --- the log
 
     def run(self) -> None:
-        """Let everything happen that can happen now. Every method that changes something does this itself."""
+        """Let everything happen that can happen now. Every method that changes something does this itself.
+
+        Raises:
+            BadInput: More than 1,000 jobs ran, so a handler or a workflow starts itself again.
+        """
         for _ in range(STEPS_MAX):
             self._tenant.run()
             if not self._worker.work():
@@ -276,11 +398,22 @@ class Gate:
         raise BadInput(f"more than {STEPS_MAX} jobs ran after one call; a handler or a workflow starts itself again")
 
     def events(self, kind: type[E]) -> list[E]:
-        """Every event of one class of `sluicegate.schemas.events`, oldest first: what `audit` would show."""
+        """Read the log, as `audit` would show it.
+
+        Args:
+            kind: A class of `sluicegate.schemas.events`.
+
+        Returns:
+            Every event of that class, oldest first.
+        """
         return [event for _, event in self._tenant.placed(kind)]
 
     def answers(self) -> list[Event]:
-        """Everything that agents may read about their jobs."""
+        """Read the part of the log that agents may read.
+
+        Returns:
+            The events about their jobs.
+        """
         return [event for _, event in self._tenant.read("job.decisions", "job.results")]
 
     @property

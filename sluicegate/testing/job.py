@@ -14,7 +14,15 @@ if TYPE_CHECKING:
 
 
 class Job:
-    """One submitted job, as it is now. Every property is read anew, so it changes after `Gate.approve` and others."""
+    """One submitted job, as it is now. Every property is read anew, so it changes after `Gate.approve` and others.
+
+    Example:
+        ```python
+        job = gate.submit("job.support.refund", {"amount": 400})
+        gate.deny(job, by="mei", reason="too much")
+        assert (job.outcome, job.reason) == ("denied", "too much")
+        ```
+    """
 
     def __init__(self, gate: Gate, handle: Handle) -> None:
         self.id, self.agent = handle.job_id, handle.agent_id
@@ -104,7 +112,14 @@ class Job:
 
 
 class Run:
-    """One run of a workflow, as it is now."""
+    """One run of a workflow, as it is now; `Gate.start` returns it.
+
+    Example:
+        ```python
+        run = gate.start("support.refund.requested", {"order": "A-17"})
+        assert run.outcome == "completed", run.steps
+        ```
+    """
 
     def __init__(self, gate: Gate, run_id: str) -> None:
         self.id = run_id

@@ -109,9 +109,50 @@ class Chain(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
-    """An approval request. ``payload`` and ``context`` are safe text; the context is from the agent and not verified.
+    """An approval request. In safe text, hidden and control characters are escaped.
 
-    ``facts`` are those that the decision used: a name to its value (None if unknown) and its source.
+    All times are in milliseconds since the epoch.
+
+    Attributes:
+        request_id: The id of the request.
+        kind: What is to be decided, such as a job, a held output or a sampled job.
+        queue: The queue that it waits in.
+        job_id: The job that it is about.
+        agent_id: The agent of that job.
+        agent_owner: The person who answers for the agent.
+        agent_version: The version that the agent has stated.
+        on_behalf_of: The user for whom the agent acts.
+        topic: The kind of action.
+        risk_tags: The job's tags, from the policy and the agent.
+        payload: The job's arguments, as safe text.
+        context: What the agent adds for the reviewer, as safe text; not verified.
+        reason: Why a person is asked.
+        rules: The rules that ask for one.
+        facts: Those that the decision used: a name to its value (None if unknown) and its source.
+        level: The agent's autonomy level.
+        constraints: The limits within which the job will run.
+        policy_snapshot: The name of the policy that asks.
+        job_hash: Binds a verdict to this content.
+        attempt: Which start of the job it is about.
+        created_at_ms: When it was opened.
+        expires_at_ms: Its deadline.
+        output_hash: Binds a verdict to a held output.
+        ended: How a sampled job ended.
+        category: Its category in the reviewers' policy.
+        claims: Who has claimed it, and until when.
+        looks: Who has opened it.
+        votes: The accepted verdicts.
+        inquiries: Questions to the agent, with its answers.
+        outcome: How it ended; None while it is open.
+        choice: The choice that it ended with.
+        by: Who ended it.
+        ended_at_ms: When it ended.
+
+    Example:
+        ```python
+        for request in reviewer.requests():
+            print(request.topic, request.reason, request.payload)
+        ```
     """
 
     request_id: str
@@ -200,16 +241,37 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     ended_at_ms: int | None = None
 
     def held_by(self, person: str) -> bool:
-        """Whether a person has claimed the request."""
+        """Look for a person's claim.
+
+        Args:
+            person: The id of the person.
+
+        Returns:
+            Whether they have claimed the request.
+        """
         return bool(self.claims) and any(claim.person == person for claim in self.claims)
 
 
 class VerdictAnswer(msgspec.Struct, frozen=True, kw_only=True):
-    """The desk's answer to a verdict, or to another action of a reviewer; ``verdict_id`` is the id of that action.
+    """The desk's answer to a verdict, or to another action of a reviewer.
 
-    ``status`` is `accepted`, `refused` (``code`` and ``message`` say why), or `unanswered`: the desk did not answer in
-    time, but will still process it. ``winner`` and ``winner_at_ms`` say who decided first, and when. ``until_ms`` is
-    the end of a claim or break, or the new deadline. ``still_needed`` names rules that need more approvals.
+    Attributes:
+        request_id: The id of the request.
+        verdict_id: The id of the action.
+        status: `accepted`, `refused`, or `unanswered`: the desk did not answer in time, but will still process it.
+        code: Why it was refused, in one word.
+        message: Why, for people.
+        winner: Who decided first, if somebody else did.
+        winner_at_ms: When they did, in milliseconds since the epoch.
+        until_ms: The end of a claim or break, or the new deadline, in milliseconds since the epoch.
+        still_needed: The rules that need more approvals.
+
+    Example:
+        ```python
+        answer = reviewer.approve(request.request_id)
+        if answer.status != "accepted":
+            print(answer.message)
+        ```
     """
 
     request_id: str

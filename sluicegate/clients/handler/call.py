@@ -50,7 +50,16 @@ REHEARSALS: Final = 20
 
 
 class BudgetExceeded(SluicegateError):
-    """The grant's limit does not allow this much more. Nothing was deducted: do not go on with the action."""
+    """The grant's limit does not allow this much more. Nothing was deducted: do not go on with the action.
+
+    Example:
+        ```python
+        try:
+            call.budget("max_amount_usd").spend(40)
+        except BudgetExceeded:
+            refunded_usd = 0
+        ```
+    """
 
 
 class Spender(Protocol):
@@ -60,9 +69,13 @@ class Spender(Protocol):
 
 
 class Budget:
-    """The budget of one constraint. The worker keeps it, so forked processes share it.
+    """The budget of one constraint, as `Call.budget` returns it. The worker keeps it, so forked processes share it.
 
-    Raises BadInput if the handler was not registered with this name, in `spends` or `limits`.
+    Example:
+        ```python
+        budget = call.budget("max_amount_usd")
+        budget.spend(min(call.payload["amount"], budget.left))
+        ```
     """
 
     def __init__(self, name: str, spender: Spender | None) -> None:
@@ -81,9 +94,15 @@ class Budget:
         return math.inf if left is None else int(left) if left.isdigit() else float(left)
 
     def spend(self, amount: float | Decimal) -> None:
-        """Deduct ``amount``. Call this before the action that costs it.
+        """Deduct an amount. Call this before the action that costs it.
 
-        Raises BudgetExceeded if too little is left, and then deducts nothing. Raises BadInput for an invalid amount.
+        Args:
+            amount: How much, in the constraint's unit.
+
+        Raises:
+            BudgetExceeded: Too little is left. Nothing was deducted.
+            BadInput: The amount is invalid, or the handler was not registered with this constraint in `spends` or
+                `limits`.
         """
         if isinstance(amount, bool) or not isinstance(amount, int | float | Decimal):
             raise BadInput(f"an amount must be a number, not `{type(amount).__name__}`")
@@ -96,11 +115,26 @@ class Budget:
 class Call(msgspec.Struct, frozen=True, kw_only=True):
     """The job that a handler runs.
 
-    ``payload`` is the JSON that the agent submitted, perhaps edited by a reviewer. ``constraints`` are the limits of
-    the grant. ``attempt`` counts from 1. Call ``progress(note)`` at any time to show people how far it is.
+    Attributes:
+        job_id: The job's id; use it as the idempotency key in other systems.
+        topic: The kind of action, such as `job.deploy.web`.
+        payload: The JSON that the agent submitted, perhaps edited by a reviewer.
+        constraints: The limits of the grant, by name.
+        attempt: Which start of the job this is, from 1.
+        agent_id: The agent that asked for it.
+        on_behalf_of: The user for whom the agent acts.
+        progress: Call it with a note at any time, to show people how far the job is.
+        stopping: Whether the handler should stop. A handler that runs long should check it now and then.
+        credentials: Those that the worker chose for the grant's constraints.
+        spender: Keeps the budgets; use `budget`.
 
-    A long-running handler should check ``stopping`` now and then: `is_set`, `wait` instead of a sleep, or `check`,
-    which raises `Stopped`. ``credentials`` are those that the worker chose for the grant's constraints.
+    Example:
+        ```python
+        @worker.handles("job.deploy.*")
+        def deploy(call: Call):
+            call.progress("starting")
+            return {"deployed": call.payload["version"]}
+        ```
     """
 
     job_id: str
@@ -116,7 +150,14 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
     spender: Spender | None = None
 
     def budget(self, name: str) -> Budget:
-        """The budget of a constraint, such as `max_amount_usd`."""
+        """The budget of a constraint.
+
+        Args:
+            name: The constraint, such as `max_amount_usd`.
+
+        Returns:
+            The budget; it has no limit if the grant has no such constraint.
+        """
         return Budget(name, self.spender)
 
 

@@ -68,7 +68,18 @@ _PROC_READ_ONLY: Final = ("/proc/sys", "/proc/sysrq-trigger", "/proc/irq", "/pro
 
 
 class Isolation(msgspec.Struct, frozen=True):
-    """Whether this machine can isolate handlers with Linux namespaces, and if not, why."""
+    """Whether this machine can isolate handlers with Linux namespaces, and if not, why.
+
+    Attributes:
+        namespaces: Whether handlers are isolated. Never on macOS.
+        why: Why they are not.
+
+    Example:
+        ```python
+        if not worker.isolation.namespaces:
+            raise SystemExit(f"handlers are not isolated: {worker.isolation.why}")
+        ```
+    """
 
     namespaces: bool
     why: str | None = None

@@ -23,13 +23,27 @@ KILLED_WITHIN_SEC: Final = 5.0
 
 
 class Stopped(Exception):
-    """Raise this in a handler that ends early because of a stop request. The job fails and is not repeated."""
+    """Raise this in a handler that ends early because of a stop request. The job fails and is not repeated.
+
+    Example:
+        ```python
+        if call.stopping.is_set():
+            raise Stopped("stopped after 40 of 100 rows")
+        ```
+    """
 
 
 class Stopping:
     """Whether a handler should stop, like a `threading.Event`. ``reason`` says why.
 
     A handler that returns counts as finished. If it ends early, it must raise `Stopped`, for example with `check`.
+
+    Example:
+        ```python
+        for row in call.payload["rows"]:
+            call.stopping.check()
+            migrate(row)
+        ```
     """
 
     def __init__(self) -> None:
@@ -37,15 +51,30 @@ class Stopping:
         self.reason: str | None = None
 
     def is_set(self) -> bool:
-        """Whether the handler should stop now."""
+        """Look for a stop request without waiting.
+
+        Returns:
+            Whether the handler should stop now.
+        """
         return self._event.is_set()
 
     def wait(self, timeout_sec: float | None = None) -> bool:
-        """Wait up to ``timeout_sec`` for a stop request; returns whether there is one. Use it instead of a sleep."""
+        """Wait for a stop request. Use it instead of a sleep.
+
+        Args:
+            timeout_sec: How many seconds to wait; None for no limit.
+
+        Returns:
+            Whether the handler should stop now.
+        """
         return self._event.wait(timeout_sec)
 
     def check(self) -> None:
-        """Raise `Stopped` if the handler should stop now."""
+        """End the handler if it should stop now.
+
+        Raises:
+            Stopped: There is a stop request.
+        """
         if self.is_set():
             raise Stopped(self.reason or "asked to stop")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import uuid
 from collections.abc import Sequence
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, TypedDict
 
 import msgspec
 
@@ -35,6 +35,20 @@ class AgentSigner(Signer, Protocol):
 def new_job_id() -> str:
     """A new, random job id."""
     return f"job-{uuid.uuid4().hex}"
+
+
+class IntentOptions(TypedDict, total=False):
+    """What an agent may say about a job besides topic and payload. `Agent.submit` describes each."""
+
+    risk_tags: Sequence[str]
+    confidence: float | None
+    context: Any
+    ask: Ask | str | None
+    correlation_id: str | None
+    on_behalf_of: str | None
+    parents: Sequence[str]
+    run_id: str | None
+    plan_hash: str | None
 
 
 def build_intent(

@@ -46,7 +46,28 @@ NOT_WITHDRAWN: Final = "not_withdrawn"
 
 
 class Judged(msgspec.Struct, frozen=True, kw_only=True):
-    """The policy's decision. ``rules`` are ``layer/id``; ``code`` is set if the submission itself was invalid."""
+    """The policy's decision about a job.
+
+    Attributes:
+        job_id: The id of the job.
+        decision: `ALLOW`, `ALLOW_WITH_CONSTRAINTS`, `REQUIRE_APPROVAL` or `DENY`.
+        reason: Why, for people.
+        rules: The rules that determined it, each as `layer/id`.
+        missing: The facts that rules asked for and that were not known.
+        constraints: The limits within which the job may run, by name.
+        request_id: The approval request, if a person is asked.
+        policy_snapshot: The name of the policy that decided.
+        mode: `enforce`, or `observe` if the decision is only recorded.
+        code: Set if the submission itself was invalid.
+        done: Always true; it tells this from a `Handle`.
+
+    Example:
+        ```python
+        judged = job.decision()
+        if judged.done and judged.decision == "DENY":
+            print(judged.reason)
+        ```
+    """
 
     job_id: str
     decision: DecisionWord
@@ -68,10 +89,26 @@ class Judged(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
-    """How a job ended. ``value`` is the JSON that the handler returned, after review; None if it did not run.
+    """How a job ended.
 
-    ``outcome`` is `succeeded`, `failed`, `denied`, `expired` (nobody approved it in time), `withdrawn`, `lapsed` (no
-    worker started it in time) or `unknown` (its worker disappeared). ``by`` is who or what decided it.
+    Attributes:
+        job_id: The id of the job.
+        outcome: `succeeded`, `failed`, `denied`, `expired` (nobody approved it in time), `withdrawn`, `lapsed` (no
+            worker started it in time) or `unknown` (its worker disappeared).
+        value: The JSON that the handler returned, after review; None if it did not run.
+        reason: Why it ended as it did, for people.
+        by: Who or what decided it.
+        code: The same reason in one word, for programs.
+        review: What the review of the output decided.
+        redactions: What that review removed.
+        done: Always true; it tells this from a `Handle`.
+
+    Example:
+        ```python
+        outcome = job.result()
+        if outcome.done:
+            print(outcome.value if outcome.succeeded else outcome.reason)
+        ```
     """
 
     job_id: str
@@ -91,7 +128,20 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NotCancelled(msgspec.Struct, frozen=True, kw_only=True):
-    """The job could not be cancelled, for example because it has already started."""
+    """The job could not be cancelled, for example because it has already started.
+
+    Attributes:
+        job_id: The id of the job.
+        code: Why, in one word.
+        reason: Why, for people.
+        done: Always true; it tells this from a `Handle`.
+
+    Example:
+        ```python
+        if isinstance(job.cancel("no longer needed"), NotCancelled):
+            print(job.result())
+        ```
+    """
 
     job_id: str
     code: str
@@ -100,7 +150,21 @@ class NotCancelled(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class OpenQuestion(msgspec.Struct, frozen=True, kw_only=True):
-    """A reviewer's question about a job that waits for approval. Answer it with `Agent.answer`."""
+    """A reviewer's question about a job that waits for approval.
+
+    Attributes:
+        job_id: The id of the job.
+        request_id: The id of its approval request.
+        question_id: The id of the question.
+        text: What the reviewer asks.
+        done: Always true; it tells this from a `Handle`.
+
+    Example:
+        ```python
+        if question := job.question(timeout_sec=30):
+            agent.answer(question, "the release branch")
+        ```
+    """
 
     job_id: str
     request_id: str
@@ -110,7 +174,21 @@ class OpenQuestion(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Handle(msgspec.Struct, frozen=True, kw_only=True):
-    """A job that has not ended yet. Store its `text`, and later call `Agent.resume` with it, in any process."""
+    """A job that has not ended yet. Store its `text`, and later call `Agent.resume` with it, in any process.
+
+    Its other fields say where in Kafka to go on reading; do not rely on them.
+
+    Attributes:
+        agent_id: The agent that submitted the job.
+        job_id: The id of the job.
+        done: Always false; it tells this from an answer.
+
+    Example:
+        ```python
+        saved = job.handle.text
+        print(agent.resume(saved).result())
+        ```
+    """
 
     agent_id: str
     job_id: str
