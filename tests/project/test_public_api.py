@@ -1,0 +1,127 @@
+"""What users import is in docs/api.md, with docstrings that say all they need. The code is read, not imported."""
+
+from __future__ import annotations
+
+import ast
+import re
+import textwrap
+from collections.abc import Iterator
+from functools import cache
+from typing import Any, Final
+
+import griffe
+import pytest
+import yaml
+from house import ROOT
+
+import sluicegate
+from sluicegate import adapters, testing
+from sluicegate.streams.contract.step_settings import StepSettings
+from sluicegate.testing.gate import GateSettings
+
+ENTRIES: Final = {
+    path: (yaml.safe_load(options) or {}).get("options", {})
+    for path, options in re.findall(r"^::: (\S+)\n((?: .*\n)*)", (ROOT / "docs/api.md").read_text(), re.MULTILINE)
+}
+UNITS: Final = {"_sec": "seconds", "_ms": "milliseconds"}
+WITHOUT_ARGS: Final = ("Pending", "AsyncPending", "Budget", "Job", "Run", "Settings")
+"""Users get the first ones from a method. The keywords of `Settings` have a generated table in docs/operate.md."""
+
+
+@cache
+def load_package() -> Any:
+    paths = [ROOT / "tests" / "typings"]
+    return griffe.load("sluicegate", search_paths=paths, allow_inspection=False, try_relative_path=False)
+
+
+def read_section(documented: Any, kind: str) -> Any:
+    sections = documented.docstring.parse("google", warnings=False)
+    return next((section.value for section in sections if section.kind.value == kind), [])
+
+
+def list_members(path: str) -> Iterator[Any]:
+    """The members of a class that the reference shows."""
+    shown, options = load_package()[path.partition(".")[2]], ENTRIES[path]
+    for name, member in (shown.all_members if options.get("inherited_members") else shown.members).items():
+        is_hidden = any(re.search(pattern[1:], name) for pattern in options.get("filters", ["!^_"]))
+        if name in options.get("members", [name]) and not is_hidden:
+            yield member
+
+
+def find_argument_gaps(function: Any, documented: Any) -> Iterator[str]:
+    described = {entry.name.lstrip("*"): entry.description for entry in read_section(documented, "parameters")}
+    for parameter in (parameter for parameter in function.parameters if parameter.name != "self"):
+        unit = next((unit for end, unit in UNITS.items() if parameter.name.endswith(end)), "")
+        if parameter.kind.value == "variadic keyword" and str(parameter.annotation) == "Any":
+            yield f"`**{parameter.name}: Any` is not spelt out"
+        elif re.match(r"As `|`\w+` for asyncio, with the same arguments", documented.docstring.value):
+            continue
+        elif parameter.name not in described:
+            yield f"Args lacks `{parameter.name}`"
+        elif unit not in described[parameter.name]:
+            yield f"`{parameter.name}` has no unit"
+
+
+def find_function_gaps(function: Any) -> Iterator[str]:
+    if function.docstring is None:
+        yield "no docstring"
+        return
+    yield from find_argument_gaps(function, function)
+    if not function.docstring.value.startswith("As `"):
+        if str(function.returns) != "None" and not read_section(function, "returns"):
+            yield "no Returns"
+        named = {str(entry.annotation) for entry in read_section(function, "raises")}
+        raised = set(re.findall(r"\braise ([A-Z]\w+)", function.source))
+        yield from (f"Raises lacks `{name}`" for name in sorted(raised - named))
+
+
+def find_class_gaps(path: str, shown: Any) -> Iterator[str]:
+    members = list(list_members(path))
+    for member in members:
+        if member.is_function:
+            yield from (f"{member.name}: {gap}" for gap in find_function_gaps(member))
+        elif "property" in member.labels and member.docstring is None:
+            yield f"{member.name}: no docstring"
+    if "__init__" in shown.members and shown.name not in WITHOUT_ARGS and "dataclass" not in shown.labels:
+        yield from find_argument_gaps(shown["__init__"], shown)
+    if "dataclass" in shown.labels or "msgspec.Struct" in map(str, shown.bases):
+        described = {entry.name for entry in read_section(shown, "attributes")}
+        fields = [member.name for member in members if member.is_attribute and member.docstring is None]
+        yield from (f"Attributes lacks `{name}`" for name in fields if name not in described)
+    if "TypedDict" not in map(str, shown.bases):
+        example = re.search(r"^Example:\n +```python\n(.*?) +```", shown.docstring.value, re.DOTALL | re.MULTILINE)
+        if example is None:
+            yield "no Example"
+        else:
+            ast.parse(textwrap.dedent(example[1]))
+
+
+@pytest.mark.parametrize("path", [path for path in ENTRIES if path != "sluicegate.schemas.errors"])
+def test_a_public_name_is_documented(path: str) -> None:
+    """Arguments with their units, the return value, the errors that it raises itself, and for a class an example."""
+    shown = load_package()[path.partition(".")[2]]
+    assert list(find_class_gaps(path, shown) if shown.is_class else find_function_gaps(shown)) == []
+
+
+def test_the_reference_has_everything_that_the_packages_export() -> None:
+    """A name that is added to an `__all__` is added to docs/api.md."""
+    exported = [getattr(package, name) for package in (sluicegate, adapters, testing) for name in package.__all__]
+    assert {f"{value.__module__}.{value.__name__}" for value in exported} - ENTRIES.keys() == set()
+
+
+def test_the_test_kit_names_each_setting_that_it_takes() -> None:
+    """`GateSettings` spells out the fields of `StepSettings`."""
+    assert GateSettings.__optional_keys__ == set(StepSettings.__struct_fields__)
+
+
+def test_each_document_is_in_one_of_the_four_parts_of_the_site() -> None:
+    """A new document is added to `nav` in mkdocs.yml."""
+    navigation = (ROOT / "mkdocs.yml").read_text().partition("\nnav:\n")[2].partition("\n\n")[0]
+    assert re.findall(r"^  - ([\w-]+):", navigation, re.MULTILINE)[1:] == [
+        "Tutorial",
+        "How-to",
+        "Reference",
+        "Explanation",
+    ]
+    documents = [path.relative_to(ROOT).as_posix() for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"))]
+    assert sorted(re.findall(r"\S+\.md", navigation)) == sorted(documents)
