@@ -1,6 +1,6 @@
 """Check payloads against the JSON Schema of their action: a part of draft 2020-12 with a bounded running time. Pure.
 
-References are not supported, so a schema is a tree and never recursive. The work is counted in steps and stops at a
+Local references are inlined, so a schema is a tree and never recursive. The work is counted in steps and stops at a
 limit, so every machine gives the same answer. The keywords work as in sections 6 and 10 of draft 2020-12; `format` is
 not checked.
 """
@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping
 from fractions import Fraction
 from typing import Any, Final
 
-from sluicegate.policies.rules.schema_words import PATTERN, is_number, regex
+from sluicegate.policies.rules.schema_words import PATTERN, inline_references, is_number, regex
 
 STEPS_MAX: Final = 1_000_000
 """How many steps one payload may take; a step takes about a microsecond."""
@@ -42,7 +42,7 @@ class PayloadSchema:
 
     def __init__(self, schema: Mapping[str, Any]) -> None:
         """``schema`` must be valid, see ``schema_problems``."""
-        self._node = _compiled(dict(schema))
+        self._node = _compiled(inline_references(dict(schema)))
 
     def fault(self, payload: Any) -> str | None:
         """The first place in the schema that the payload breaks, without content of the payload; None when it is valid.

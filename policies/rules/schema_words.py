@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
-from functools import lru_cache
+from collections.abc import Container, Iterator, Mapping
+from functools import lru_cache, partial
+from itertools import count
 from typing import Any, Final
 
 import re2
@@ -22,6 +23,8 @@ Problem = tuple[tuple[str | int, ...], str, str]
 """The path in the schema, the message and the fix."""
 
 _HUGE_REPEAT: Final = re.compile(r"\{[0-9]*,?[0-9]{5}")
+_PLAIN_NAME: Final = re.compile(r"[\w.-]+")
+"""A name that needs no escapes in a reference."""
 _TYPES: Final = ("array", "boolean", "integer", "null", "number", "object", "string")
 _SCHEMA: Final = frozenset(
     {"additionalProperties", "contains", "contentSchema", "else", "if", "items", "not", "propertyNames", "then"}
@@ -41,7 +44,11 @@ _LIST: Final = frozenset({"enum", "examples"})
 _ANYTHING: Final = frozenset({"const", "default"})
 _OTHER: Final = frozenset({"$schema", "dependentRequired", "multipleOf", "required", "type"})
 WORDS: Final = _SCHEMA | _SCHEMAS | _NAMED_SCHEMAS | _NUMBER | _COUNT | _FLAG | _TEXT | _LIST | _ANYTHING | _OTHER
-_WRITE_OUT: Final = "copy the schema to where it is needed"
+_WRITE_OUT: Final = "put the schema under `$defs` at the top, and write `$ref: '#/$defs/NAME'`"
+_NO_CHECK: Final = (_TEXT | _FLAG | {"$defs", "$schema", "default", "examples"}) - {PATTERN, "uniqueItems"}
+INLINED_PARTS_MAX: Final = 10_000
+INLINED_DEPTH_MAX: Final = 40
+"""How many schemas the references of one payload schema may stand for, and how deep these may lie."""
 _NO_NAMES: Final = "remove it; it has no effect"
 NOT_TAKEN: Final = {
     **dict.fromkeys(("$ref", "$dynamicRef", "$recursiveRef"), _WRITE_OUT),
@@ -59,10 +66,57 @@ NOT_TAKEN: Final = {
 
 def schema_problems(schema: Any) -> Iterator[Problem]:
     """All faults in a payload schema, each with its path."""
-    yield from _problems(schema, ())
+    problems = list(_problems(schema, (), _definitions(schema)))
+    yield from problems
+    if not problems:
+        try:
+            inline_references(schema)
+        except ValueError as error:
+            yield ("$defs",), str(error), "write a schema that is smaller, and that does not contain itself"
 
 
-def _problems(schema: Any, place: tuple[str | int, ...]) -> Iterator[Problem]:
+def _definitions(schema: Any) -> dict[str, Any]:
+    """The schemas under `$defs` at the top, by the reference that names each."""
+    named = schema.get("$defs") if isinstance(schema, dict) else None
+    if not isinstance(named, dict):
+        return {}
+    return {f"#/$defs/{name}": part for name, part in named.items() if _PLAIN_NAME.fullmatch(name)}
+
+
+def inline_references(schema: Any) -> Any:
+    """The same schema as a tree, with each `$ref` replaced by what it names. Its keywords must be valid.
+
+    Raises:
+        ValueError: A definition contains itself, or the tree would be too large.
+    """
+    definitions, parts = _definitions(schema), count(1)
+
+    def inline(part: Any, references: tuple[str, ...], depth: int) -> Any:
+        if references and (next(parts) > INLINED_PARTS_MAX or depth > INLINED_DEPTH_MAX):
+            limits = f"{INLINED_PARTS_MAX} schemas or {INLINED_DEPTH_MAX} levels"
+            raise ValueError(f"the references of this payload schema stand for more than {limits}")
+        if isinstance(part, bool):
+            return part
+        inner = partial(inline, references=references, depth=depth + 1)
+        tree = dict(part)
+        for word, value in part.items():
+            if word in _SCHEMA:
+                tree[word] = inner(value)
+            elif word in _SCHEMAS:
+                tree[word] = [inner(item) for item in value]
+            elif word in _NAMED_SCHEMAS and word != "$defs":
+                tree[word] = {name: inner(item) for name, item in value.items()}
+        if (reference := tree.pop("$ref", None)) is None:
+            return tree
+        if reference in references:
+            raise ValueError(f"`{_cut(reference)}` contains itself")
+        target = inline(definitions[reference], (*references, reference), depth + 1)
+        return target if tree.keys() <= _NO_CHECK else tree | {"allOf": [*tree.get("allOf", ()), target]}
+
+    return inline(schema, (), 0) if definitions else schema
+
+
+def _problems(schema: Any, place: tuple[str | int, ...], definitions: Container[str]) -> Iterator[Problem]:
     if isinstance(schema, bool):
         return
     if not isinstance(schema, dict):
@@ -70,7 +124,10 @@ def _problems(schema: Any, place: tuple[str | int, ...]) -> Iterator[Problem]:
         return
     for word, value in schema.items():
         here = (*place, word)
-        if word in NOT_TAKEN:
+        if word == "$ref" and isinstance(value, str) and value.startswith("#/$defs/"):
+            if value not in definitions:
+                yield here, f"{_shown(value)} names no definition", _WRITE_OUT
+        elif word in NOT_TAKEN:
             yield here, f"`{word}` is not supported in a payload schema", NOT_TAKEN[word]
         elif word not in WORDS:
             if not word.startswith("x-"):
@@ -83,25 +140,25 @@ def _problems(schema: Any, place: tuple[str | int, ...]) -> Iterator[Problem]:
                     f"remove it, or write `{DIALECT}` there",
                 )
         else:
-            yield from _problems_of(word, value, here)
+            yield from _problems_of(word, value, here, definitions)
 
 
-def _problems_of(word: str, value: Any, here: tuple[str | int, ...]) -> Iterator[Problem]:
+def _problems_of(word: str, value: Any, here: tuple[str | int, ...], definitions: Container[str]) -> Iterator[Problem]:
     """The faults in the value of a supported keyword."""
     if word in _SCHEMA:
-        yield from _problems(value, here)
+        yield from _problems(value, here, definitions)
     elif word in _SCHEMAS:
         if not isinstance(value, list) or not value:
             yield here, f"`{word}` must be a list of schemas", "write at least one schema, after `- `"
             return
         for index, each in enumerate(value):
-            yield from _problems(each, (*here, index))
+            yield from _problems(each, (*here, index), definitions)
     elif word in _NAMED_SCHEMAS:
         if not isinstance(value, dict):
             yield here, f"`{word}` must be a mapping of names to schemas", "write `name: schema` below it"
             return
         for name, each in value.items():
-            yield from _problems(each, (*here, name))
+            yield from _problems(each, (*here, name), definitions)
     elif word == "dependentRequired" and isinstance(value, dict):
         for name, each in value.items():
             yield from _unless(_is_names(each), (*here, name), each, "list each name once, as in `[a, b]`")
