@@ -20,20 +20,19 @@ import msgspec
 
 from sluicegate.infra.forks import Fork
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.contract.services import SERVICES
 from sluicegate.streams.process.idle import IdleTimeout
 from sluicegate.streams.process.loopback import LOOPBACK, local_url
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-PROCESSORS: Final = ("gate", "outputs", "desk", "workflows", "watch", "oversight", "keys", "projector")
+PROCESSORS: Final = tuple(service.name for service in SERVICES.values() if service.is_processor)
 """The processors of a tenant, in the order of the flow."""
 WEB: Final = "web"
 """The process of the reviewers' page."""
 NOTIFY: Final = "notify"
 """The process that sends notifications, if they are configured."""
-PORT_ORDER: Final = tuple("gate outputs desk workflows watch oversight keys projector web door notify".split())
-"""The first gets `metrics_port` + 1; the port itself is left to a worker. Add at the end only, so that none shifts."""
 PORTS_PER_INSTANCE: Final = 20
 READY_SEC_MAX: Final = 90.0
 """How long a start may make no progress. Longer than a process's own limits, so that it gets a second try."""
@@ -151,7 +150,7 @@ class Supervisor:
         self._ending = threading.Event()
         self._thread: threading.Thread | None = None
         self._children: dict[str, _Child] = {}
-        places = {name: place for place, name in enumerate(PORT_ORDER, 1)}
+        places = {service.name: service.port_offset for service in SERVICES.values()}
         for name in names:
             place = places.setdefault(name, len(places) + 1)
             for number in range((instances or {}).get(name, 1)):

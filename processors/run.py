@@ -11,10 +11,12 @@ import logging
 import os
 import signal
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from importlib import import_module
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -23,10 +25,12 @@ from sluicegate.processors.turn.control import Control, snapshot_terms
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, LoginRefused, NewerVersion, SluicegateError
 from sluicegate.schemas.events import Acknowledged
+from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.engine import EngineStatus, Out, Record
 from sluicegate.streams.contract.native_paths import make_plain
 from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.services import SERVICES, holders_of
 from sluicegate.streams.contract.topics import APPLICATIONS
 from sluicegate.streams.control.accepted import Listener, telling
 from sluicegate.streams.control.epochs import epoch_key
@@ -59,7 +63,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-STEPS: Final = ("gate", "outputs", "desk", "workflows")
 AGAIN: Final = 1
 UNUSABLE: Final = 2
 ANNOUNCE_SEC: Final = 0.1
@@ -84,9 +87,8 @@ class Announcer:
         self._thread.start()
 
     def _write(self, *, ready: bool) -> None:
-        draft = self._path.with_suffix(f".{os.getpid()}.tmp")
-        draft.write_text(json.dumps({"pid": os.getpid(), "health_port": self._port, "ready": ready}))
-        draft.replace(self._path)
+        report = {"pid": os.getpid(), "health_port": self._port, "ready": ready}
+        write_atomically(self._path, json.dumps(report).encode(), mode=None)
 
     def _run(self) -> None:
         known = False
@@ -103,62 +105,85 @@ class Announcer:
         self._path.unlink(missing_ok=True)
 
 
-def run_processor(name: str, settings: Settings, instance: str, ddl: Sequence[str] = ()) -> int:
-    """Run one processor until it is told to stop; the exit code. ``ddl`` makes the projector's tables."""
+def run_processor(name: str, settings: Settings, instance: str) -> int:
+    """Run one of `SERVICES` until it is told to stop; the exit code. Raises BadInput for an unknown name."""
+    if name not in SERVICES:
+        raise BadInput(f"unknown processor `{name}`; use one of {', '.join(SERVICES)}")
+    start = resolve_name(f"sluicegate.{SERVICES[name].start}")
 
     def work() -> None:
         with ExitStack() as stack:
-            _run(name, settings, instance, ddl, stack)
+            start(name, settings, instance, stack)
 
     return exit_code_of(name, settings, instance, work)
 
 
-def _run(name: str, settings: Settings, instance: str, ddl: Sequence[str], stack: ExitStack) -> None:
-    """Run one processor. ``stack`` then ends what it needed."""
+def _announce(stack: ExitStack, status: Callable[[], Any], has_kafka: Callable[[], bool] = lambda: True) -> None:
+    stack.callback(announced(_health_of(status, has_kafka)))
 
-    def announce(status: Callable[[], Any], has_kafka: Callable[[], bool] = lambda: True) -> None:
-        stack.callback(announced(_health_of(status, has_kafka)))
 
-    def announce_faust(running: Any) -> None:
-        kafka = stack.enter_context(closing(Probe(pinging(kafka_config(settings, name)))))  # Faust does not say
-        announce(running.status, lambda: kafka.answers)
+def _announce_faust(name: str, settings: Settings, stack: ExitStack, running: Any) -> None:
+    kafka = stack.enter_context(closing(Probe(pinging(kafka_config(settings, name)))))  # Faust does not say
+    _announce(stack, running.status, lambda: kafka.answers)
 
-    if name in STEPS:
-        _run_step(name, settings, _control(name, settings, instance, stack), instance, announce)
-    elif name == "watch":
-        from sluicegate.processors.timers import process as watch
 
-        watch.main(settings, instance, announce_faust)
-    elif name == "notify":
-        from sluicegate.processors.notify import process as notify
+def start_step(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+    """Run the gate, outputs, the desk or workflows."""
+    _run_step(name, settings, _control(name, settings, instance, stack), instance, partial(_announce, stack))
 
-        notify.main(settings, instance, announce_faust)
-    elif name == "projector":
-        from sluicegate.processors.clickhouse import service
-        from sluicegate.processors.telemetry.reader import telemetry
-        from sluicegate.streams.log.reading import check_log_format
 
-        check_log_format(settings, name)  # the steps learn it from their control state
-        stack.enter_context(telemetry(settings))
-        service.serve(settings, ddl, stopped_by_signals(), lambda projector: announce(projector.status))
-    elif name == "oversight":
-        from sluicegate.processors.oversight import process as oversight
+def start_timers(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+    """Run the timer service."""
+    from sluicegate.processors.timers import process as watch
 
-        stop, master, signer = stopped_by_signals(), load_audit_master(settings), oversight_signer(settings)
-        control = _control(name, settings, instance, stack)
+    watch.main(settings, instance, partial(_announce_faust, name, settings, stack))
 
-        def on_start(running: oversight.Oversight) -> None:
-            announce(lambda: {"ready": running.ready}, control.is_fresh)
 
-        oversight.serve(settings, control.codec, control, signer, master, stop, on_start)
-    elif name == "keys":
-        from sluicegate.processors.keys import process as key_process
+def start_notify(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+    """Send notifications."""
+    from sluicegate.processors.notify import process as notify
 
-        stop, control = stopped_by_signals(), _control(name, settings, instance, stack)
-        key_process.serve(settings, control.codec, control.key, stop, lambda status: announce(status, control.is_fresh))
-    else:
-        known = "gate, outputs, desk, workflows, watch, oversight, notify, keys, projector"
-        raise BadInput(f"unknown processor `{name}`; use one of {known}")
+    notify.main(settings, instance, partial(_announce_faust, name, settings, stack))
+
+
+def start_projector(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+    """Copy the log to ClickHouse, and serve it to auditors."""
+    from sluicegate.processors.clickhouse import service
+    from sluicegate.processors.clickhouse.ddl import ddl
+    from sluicegate.processors.telemetry.reader import telemetry
+    from sluicegate.streams.log.clickhouse import database_name
+    from sluicegate.streams.log.reading import check_log_format
+
+    tables = ddl(
+        database_name(settings.tenant),
+        replicated=bool(settings.clickhouse_cluster),
+        retention_days=settings.clickhouse_retention_days,
+    )
+    check_log_format(settings, name)  # the steps learn it from their control state
+    stack.enter_context(telemetry(settings))
+    service.serve(settings, tables, stopped_by_signals(), lambda projector: _announce(stack, projector.status))
+
+
+def start_oversight(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+    """Measure service levels, raise alarms, and begin the epochs of sampling."""
+    from sluicegate.processors.oversight import process as oversight
+
+    stop, master, signer = stopped_by_signals(), load_audit_master(settings), oversight_signer(settings)
+    control = _control(name, settings, instance, stack)
+
+    def on_start(running: oversight.Oversight) -> None:
+        _announce(stack, lambda: {"ready": running.ready}, control.is_fresh)
+
+    oversight.serve(settings, control.codec, control, signer, master, stop, on_start)
+
+
+def start_keys(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+    """Run the key service."""
+    from sluicegate.processors.keys import process as key_process
+
+    stop, control = stopped_by_signals(), _control(name, settings, instance, stack)
+    announce = partial(_announce, stack, has_kafka=control.is_fresh)
+    key_process.serve(settings, control.codec, control.key, stop, announce)
 
 
 def exit_code_of(name: str, settings: Settings, instance: str, work: Callable[[], None]) -> int:
@@ -206,13 +231,13 @@ def announced(health: Callable[[], Health]) -> Callable[[], None]:
     return lambda: _REPORTS.remove(health)
 
 
-SEALING: Final = ("gate", "outputs", "workflows")
+SEALING: Final = holders_of("payload_keys")
 """The steps that open and seal envelopes."""
-DRAWS: Final = ("gate", "desk")
+DRAWS: Final = holders_of("epoch_keys")
 """Who draws samples, and so needs the keys of the epochs."""
-KNOWS_AGENTS: Final = ("gate", "workflows", "keys")
+KNOWS_AGENTS: Final = holders_of("agent_master")
 """Who checks what agents sign, and so derives their keys from the master secret."""
-SIGNERS: Final = ("gate", "desk")
+SIGNERS: Final = holders_of("signing_key")
 """What lets a job run is signed by its writer."""
 SUBMITS: Final = "workflows"
 """Who submits jobs of its own, and so begins units of keys."""

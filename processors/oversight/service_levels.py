@@ -6,6 +6,7 @@ Everything has a limit, so memory does not grow with the history. Times are thos
 from __future__ import annotations
 
 import math
+import statistics
 from collections import OrderedDict, deque
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
@@ -59,7 +60,7 @@ def spread_of(waits: Iterable[int]) -> Spread | None:
     if not ranked:
         return None
     count = len(ranked)
-    return Spread(count, ranked[math.ceil(count * 0.5) - 1], ranked[math.ceil(count * 0.95) - 1])
+    return Spread(count, statistics.median_low(ranked), ranked[math.ceil(count * 0.95) - 1])
 
 
 class Waits:

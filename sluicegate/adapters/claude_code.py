@@ -5,9 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import shutil
 import sys
-import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -15,6 +13,7 @@ from typing import Any, Final
 from sluicegate.adapters.client import WAIT_SEC, Door
 from sluicegate.adapters.drafting import READS_WEB, RUNS_COMMAND, Effect, Guess
 from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.schemas.files.names import tool_topic
 
 SERVER: Final = "claude"
@@ -80,11 +79,8 @@ def write_hooks(file: Path, ours: dict[str, dict[str, Any]]) -> None:
     file = file.resolve()  # a link stays a link
     file.parent.mkdir(parents=True, exist_ok=True)
     # In one step, because a running Claude Code reads the file when it changes.
-    with tempfile.NamedTemporaryFile("w", encoding="utf-8", dir=file.parent, delete=False) as new:
-        new.write(json.dumps(settings, indent=2, ensure_ascii=False) + "\n")
-    if file.exists():
-        shutil.copymode(file, new.name)
-    Path(new.name).replace(file)
+    content = json.dumps(settings, indent=2, ensure_ascii=False) + "\n"
+    write_atomically(file, content.encode(), mode=file.stat().st_mode & 0o777 if file.exists() else 0o600)
 
 
 def _install(given: argparse.Namespace) -> str:

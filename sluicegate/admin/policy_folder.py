@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from sluicegate.admin.folder_record import FolderRecord
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.files.atomic import write_atomically
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -95,9 +96,7 @@ def write_texts(folder: Path, texts: Mapping[str, str]) -> None:
         for name, text in texts.items():
             path = folder / name
             path.parent.mkdir(parents=True, exist_ok=True)
-            unfinished = path.with_name(f".{path.name}.{os.getpid()}")
-            unfinished.write_text(text, encoding="utf-8")
-            unfinished.replace(path)
+            write_atomically(path, text.encode(), mode=None)
     except OSError as problem:
         reason = (problem.strerror or str(problem)).lower()
         raise BadInput(f"cannot write to `{folder}`: {reason}; name another folder") from None

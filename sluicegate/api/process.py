@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from sluicegate.admin.tokens import door_socket
 from sluicegate.api.app import make_app
 from sluicegate.api.jobs.backend import Backend
-from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, announced, exit_code_of, stopped_by_signals
+from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, announced, stopped_by_signals
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.payload import NONE
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 
-def run_door(settings: Settings, instance: str) -> int:
-    """Serve the door until told to stop; the exit code."""
-    return exit_code_of(DOOR, settings, instance, lambda: _run(settings, instance))
+def start_api(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+    """Serve the agent API until told to stop."""
+    _run(settings, instance)
 
 
 def _allow_more_files() -> None:

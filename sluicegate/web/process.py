@@ -16,7 +16,7 @@ from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.operator import Operator, acknowledgements
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.policies.documents.login import PageEntry
-from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, announced, exit_code_of, stopped_by_signals
+from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, announced, stopped_by_signals
 from sluicegate.processors.turn.control import Control
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, StaleControl, Unavailable
@@ -54,9 +54,9 @@ OBEYED_SEC_MAX: Final = 10.0
 """How long a page waits for the gates to confirm a command."""
 
 
-def run_web(settings: Settings, instance: str) -> int:
-    """Serve the page until told to stop; the exit code."""
-    return exit_code_of(NAME, settings, instance, lambda: _run(settings, instance))
+def start_web(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+    """Serve the web UI until told to stop."""
+    _run(settings, instance)
 
 
 def _run(settings: Settings, instance: str) -> None:

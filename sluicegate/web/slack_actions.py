@@ -13,12 +13,12 @@ import logging
 import threading
 import time
 import urllib.parse
-import urllib.request
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+import httpx2
 import msgspec
 
 from sluicegate.schemas.errors import SluicegateError
@@ -156,13 +156,9 @@ class SlackActions:
             log.warning("did not answer a click: the address does not start with `%s`", self._answers_url)
             return
         said = {"response_type": "ephemeral", "replace_original": False, "text": escaped(text)}
-        request = urllib.request.Request(  # noqa: S310  # starts with the configured address
-            url, json.dumps(said).encode(), {"Content-Type": "application/json; charset=utf-8"}
-        )
         try:
-            with urllib.request.urlopen(request, timeout=TELL_SEC_MAX):  # noqa: S310  # as above
-                pass
-        except OSError as error:
+            httpx2.post(url, json=said, timeout=TELL_SEC_MAX).raise_for_status()
+        except (httpx2.HTTPError, httpx2.InvalidURL, OSError) as error:
             log.warning("could not answer a click (%s)", type(error).__name__)
 
 

@@ -13,13 +13,13 @@ from __future__ import annotations
 
 import base64
 import json
-import os
 import secrets
 import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.streams.keys.enrolment import OWN_KEY, SALTS, is_private
 from sluicegate.streams.keys.identity import (
     MEMBER_MARK,
@@ -77,23 +77,7 @@ def write_private(path: Path, content: bytes, *, replace: bool = True) -> bool:
     """
     for folder in (path.parent.parent, path.parent):
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    draft = path.with_name(f".{path.name}.{os.getpid()}.{secrets.token_hex(4)}")
-    handle = os.open(draft, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600)
-    try:
-        with os.fdopen(handle, "wb") as file:
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        if replace:
-            draft.replace(path)
-            return True
-        try:
-            os.link(draft, path)  # fails if the file exists, so two processes cannot both make a key
-        except FileExistsError:
-            return False
-        return True
-    finally:
-        draft.unlink(missing_ok=True)
+    return write_atomically(path, content, replace=replace)
 
 
 def read_private(path: Path, remedy: str) -> bytes:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import signal
 import time
 from collections.abc import Iterator
@@ -204,17 +203,16 @@ def _table(states: list[ProcessState], host: str) -> Table:
 
 def _lag(state: ProcessState, host: str) -> int | None:
     """Records that a process has still to read, as it reports; None when it reports nothing."""
-    import urllib.request
+    import httpx2
 
     from sluicegate.infra.supervisor import health_url
 
     if state.health_port is None:
         return None
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))  # loopback never goes through a proxy
-    try:
-        with opener.open(health_url(state.health_port, host), timeout=HEALTH_SEC_MAX) as answer:
-            found = json.loads(answer.read())
-    except (OSError, ValueError):
+    try:  # loopback never goes through a proxy
+        answer = httpx2.get(health_url(state.health_port, host), timeout=HEALTH_SEC_MAX, trust_env=False)
+        found = answer.raise_for_status().json()
+    except (httpx2.HTTPError, ValueError):
         return None
     lag = next((found[name] for name in LAG_NAMES if name in found), None)
     if isinstance(lag, dict):

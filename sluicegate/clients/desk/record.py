@@ -126,7 +126,7 @@ class People:
             longest_run=found.longest_run,
             timed=len(found.times),
             hurried=sum(taken_ms < READING_FLOOR_MS for taken_ms in found.times),
-            median_ms=round(statistics.median(found.times)) if found.times else None,
+            median_ms=round(statistics.median_low(found.times)) if found.times else None,
             second_reviews=found.second_reviews,
             disagreements=found.disagreements,
         )

@@ -6,7 +6,6 @@ Logins with OpenID Connect are in `accounts.py`.
 from __future__ import annotations
 
 import hmac
-import os
 import secrets
 import threading
 from collections import deque
@@ -17,6 +16,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.codec import from_json
+from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.schemas.ids import token_sha256
 
 LINK_SEC_MAX: Final = 15 * 60
@@ -49,12 +49,7 @@ def new_link(run_dir: Path, person: str, now_ms: int) -> str:
     code = secrets.token_urlsafe(CODE_BYTES)
     folder = links_dir(run_dir)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    path = _path(folder, code)
-    draft = path.with_suffix(".new")
-    handle = os.open(draft, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600)
-    with os.fdopen(handle, "wb") as file:
-        file.write(msgspec.json.encode(_Link(person, now_ms + LINK_SEC_MAX * 1000)))
-    draft.replace(path)
+    write_atomically(_path(folder, code), msgspec.json.encode(_Link(person, now_ms + LINK_SEC_MAX * 1000)))
     return code
 
 

@@ -72,7 +72,7 @@ def waits(closed: Sequence[Request], policy: ActivePolicy, now_ms: int) -> list[
 def median_and_p95(values: Iterable[float]) -> tuple[float | None, float | None]:
     """The median, and the value that 95 % do not exceed; None without values."""
     ordered = sorted(values)
-    return (statistics.median(ordered), ordered[-(-len(ordered) * 95 // 100) - 1]) if ordered else (None, None)
+    return (statistics.median_low(ordered), ordered[-(-len(ordered) * 95 // 100) - 1]) if ordered else (None, None)
 
 
 def _sec(ms: int | None) -> float | None:

@@ -1,0 +1,51 @@
+"""The table of services: what `sluicegate run NAME` starts, which secrets it holds, and its port."""
+
+from __future__ import annotations
+
+from typing import Final, Literal, NamedTuple
+
+Secret = Literal["agent_master", "epoch_keys", "payload_keys", "signing_key"]
+"""In this order: to check what agents sign, to draw samples, to open and seal payloads, to sign what lets a job run."""
+
+
+class Service(NamedTuple):
+    """One kind of process.
+
+    Attributes:
+        name: Its name on the command line, and its Kafka login.
+        start: `module:function` below `sluicegate`. The function takes the name, the settings, the instance and an
+            `ExitStack`, and returns when the service stops. It is text, so that a process imports only its own code.
+        port_offset: Under `sluicegate up`, its health port is `metrics_port` plus this. Never change one.
+        secrets: What it needs to follow the policy, besides its login.
+        is_processor: Whether every tenant needs it.
+    """
+
+    name: str
+    start: str
+    port_offset: int
+    secrets: tuple[Secret, ...] = ()
+    is_processor: bool = True
+
+
+_STEP: Final = "processors.run:start_step"
+SERVICES: Final = {
+    service.name: service
+    for service in (
+        Service("gate", _STEP, 1, ("agent_master", "epoch_keys", "payload_keys", "signing_key")),
+        Service("outputs", _STEP, 2, ("payload_keys",)),
+        Service("desk", _STEP, 3, ("epoch_keys", "signing_key")),
+        Service("workflows", _STEP, 4, ("agent_master", "payload_keys")),
+        Service("watch", "processors.run:start_timers", 5),
+        Service("oversight", "processors.run:start_oversight", 6),
+        Service("keys", "processors.run:start_keys", 7, ("agent_master",)),
+        Service("projector", "processors.run:start_projector", 8),
+        Service("web", "web.process:start_web", 9, is_processor=False),
+        Service("door", "api.process:start_api", 10, is_processor=False),
+        Service("notify", "processors.run:start_notify", 11, is_processor=False),
+    )
+}
+
+
+def holders_of(secret: Secret) -> tuple[str, ...]:
+    """The names of the services that hold a secret."""
+    return tuple(service.name for service in SERVICES.values() if secret in service.secrets)
