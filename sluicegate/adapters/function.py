@@ -98,7 +98,12 @@ def gated(
     """
     if callable(topic):
         raise BadInput('`@gated` needs a topic; write `@gated("job.refund.pay")`')
+    return _make_decorator(topic, door, enforces, {"wait_sec": wait_sec, "work_sec": work_sec, **options})
 
+
+def _make_decorator(
+    topic: str, door: Door | AsyncDoor | None, enforces: Collection[str], options: dict[str, Any]
+) -> _Decorator:
     def decorate(function: Callable[..., Any]) -> Any:
         signature, kind = inspect.signature(function), AsyncDoor if inspect.iscoroutinefunction(function) else Door
         _check(function, signature)
@@ -114,8 +119,7 @@ def gated(
             def call(*args: Any, **kwargs: Any) -> Any:
                 bound, job_id = signature.bind(*args, **kwargs), f"{topic}:{new_id() if key is None else key}"
                 bound.apply_defaults()  # rules and reviewers see all that the function gets
-                keywords = {"job_id": job_id, "wait_sec": wait_sec, "work_sec": work_sec, "enforces": enforces}
-                return client().call(topic, dict(bound.arguments), run, **keywords | dict(options))
+                return client().call(topic, dict(bound.arguments), run, job_id=job_id, enforces=enforces, **options)
 
             async def call_async(*args: Any, **kwargs: Any) -> Any:
                 return await call(*args, **kwargs)

@@ -26,7 +26,7 @@ from sluicegate.streams.keys.logins import OPERATOR
 
 if TYPE_CHECKING:
     from sluicegate.admin.folder_sync import Edit, FolderSync
-    from sluicegate.clients.operator import Obeyed, Operator
+    from sluicegate.clients.operator import CommandFields, Obeyed, Operator
     from sluicegate.policies.snapshot.load import Bundle
     from sluicegate.streams.contract.step_settings import StepSettings
     from sluicegate.streams.control.state import ControlState, Snapshot
@@ -215,10 +215,11 @@ def sign_off(
     say_proposal(out, state, proposed, told["difference"])
     if not yes:
         _ask(out, proposed.snapshot)
-    target = {"policy_snapshot": proposed.snapshot.name, "policy_digest": proposed.snapshot.digest}
+    target: CommandFields = {"policy_snapshot": proposed.snapshot.name, "policy_digest": proposed.snapshot.digest}
+    target["ref"] = proposed.command_id
 
     def write(speaking: Operator) -> str:
-        return speaking.command("sign_off", "everything", reason or None, **target, ref=proposed.command_id)
+        return speaking.command("sign_off", "everything", reason or None, **target)
 
     obeyed = send(out, found, write, person=name)
     active = bool(obeyed.acknowledged) and not obeyed.awaiting and not obeyed.refused

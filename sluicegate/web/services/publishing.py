@@ -19,7 +19,7 @@ from sluicegate.admin.policy_folder import policies_folder
 from sluicegate.admin.prepare import topicless_pools, warn_of_new_gaps, with_public_keys
 from sluicegate.admin.reporter import LOG_REPORTER
 from sluicegate.admin.sign_off import check_signers
-from sluicegate.clients.operator import Obeyed, Operator, acknowledgements
+from sluicegate.clients.operator import CommandFields, Obeyed, Operator, acknowledgements
 from sluicegate.infra.plan.check import administered
 from sluicegate.policies.snapshot.load import Bundle, read_folder
 from sluicegate.processors.turn.control import snapshot_terms
@@ -102,8 +102,8 @@ class LogPublishing:
                 if state.snapshot(new.digest, new.name) is None:
                     speaking.publish_snapshot(new, None, False)
                 # The active settings stay: those of the page's process are nothing that anybody chose for the gates.
-                told = {"previous": _active(state).name, "difference": change.difference}
-                return speaking.activate(new, reason, state.settings, **told)
+                previous = _active(state).name
+                return speaking.activate(new, reason, state.settings, previous=previous, difference=change.difference)
 
             obeyed = self._send(write, operator=person)
             return self._outcome(obeyed, new, lambda waiting: waiting.command_id == obeyed.command_id, warnings)
@@ -157,7 +157,7 @@ class LogPublishing:
             raise BadInput(_("nothing was signed: the proposal no longer waits"))
         _require(self._proposal(state, waiting, person)[1], shown, self.keyless("person", person))
         new = waiting.snapshot
-        target = {"policy_snapshot": new.name, "policy_digest": new.digest, "ref": waiting.command_id}
+        target: CommandFields = {"policy_snapshot": new.name, "policy_digest": new.digest, "ref": waiting.command_id}
         obeyed = self._send(lambda own: own.command("sign_off", "everything", reason or None, **target), person=person)
         return self._outcome(obeyed, new, lambda still: f"person/{person}" in still.signed, [])
 
