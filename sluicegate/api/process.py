@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from sluicegate.admin.tokens import door_socket
 from sluicegate.api.app import make_app
 from sluicegate.api.jobs.backend import Backend
-from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, announced, exit_code_of, stopped_by_signals
+from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, announced, stopped_by_signals
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.payload import NONE
@@ -26,15 +26,22 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 
-def run_door(settings: Settings, instance: str) -> int:
-    """Serve the door until told to stop; the exit code."""
-    return exit_code_of(DOOR, settings, instance, lambda: _run(settings, instance))
+def start_api(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+    """Serve the agent API until told to stop."""
+    _run(settings, instance)
+
+
+def _allow_more_files() -> None:
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    try:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    except (ValueError, OSError):  # macOS reports no limit, but may refuse more than its OPEN_MAX
+        resource.setrlimit(resource.RLIMIT_NOFILE, (10_240, files_max))
 
 
 def _run(settings: Settings, instance: str) -> None:
     stop = stopped_by_signals()
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # each call that waits is an open connection
+    _allow_more_files()  # each call that waits is an open connection
     codec = Codec(registry_for(settings.registry_url))
     with ExitStack() as stack:
         listening = stack.enter_context(door_socket(settings, instance))

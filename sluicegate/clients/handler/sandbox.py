@@ -22,12 +22,18 @@ import resource
 import socket
 import stat
 import struct
+import threading
+import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+
+ON_LINUX: Final = platform.system() == "Linux"
+"""Elsewhere there are no namespaces, and only `die_with_parent`, `go_first`, `let_be_inspected` and `limit` work."""
+PARENT_CHECK_SEC: Final = 0.1
 
 NEW_MOUNTS: Final = 0x0002_0000
 NEW_IPC: Final = 0x0800_0000
@@ -62,7 +68,18 @@ _PROC_READ_ONLY: Final = ("/proc/sys", "/proc/sysrq-trigger", "/proc/irq", "/pro
 
 
 class Isolation(msgspec.Struct, frozen=True):
-    """Whether this machine can isolate handlers with Linux namespaces, and if not, why."""
+    """Whether this machine can isolate handlers with Linux namespaces, and if not, why.
+
+    Attributes:
+        namespaces: Whether handlers are isolated. Never on macOS.
+        why: Why they are not.
+
+    Example:
+        ```python
+        if not worker.isolation.namespaces:
+            raise SystemExit(f"handlers are not isolated: {worker.isolation.why}")
+        ```
+    """
 
     namespaces: bool
     why: str | None = None
@@ -89,7 +106,18 @@ def _prctl(option: int, *values: Any) -> None:
 
 def die_with_parent() -> None:
     """Be killed when the parent (the thread that forked this process) ends."""
-    _prctl(_PDEATHSIG, _KILL)
+    if ON_LINUX:
+        _prctl(_PDEATHSIG, _KILL)
+    else:
+        threading.Thread(target=_kill_group_after, args=(os.getppid(),), name="die-with-parent", daemon=True).start()
+
+
+def _kill_group_after(parent: int) -> None:
+    while os.getppid() == parent != 1:
+        time.sleep(PARENT_CHECK_SEC)
+    with suppress(OSError):  # it has no group of its own yet
+        os.killpg(os.getpid(), _KILL)
+    os._exit(1)
 
 
 def adopt_orphans() -> None:
@@ -107,7 +135,8 @@ def go_first() -> None:
 
 def let_be_inspected(allowed: bool) -> None:
     """Whether processes of the same user may trace this one or read its memory; inherited by fork."""
-    _prctl(_SET_DUMPABLE, int(allowed))
+    if ON_LINUX:  # macOS asks for a debugger's rights anyway
+        _prctl(_SET_DUMPABLE, int(allowed))
 
 
 def enter(*, network: bool) -> None:
