@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
 from typing import Any, Final
 
 import msgspec
@@ -75,23 +74,19 @@ def _event_row(record: Record, kind: str, body: dict[str, Any]) -> tuple[Any, ..
 class Batch:
     """Rows waiting to be written together: the typed ones by table, and those of `events`, which go last."""
 
-    def __init__(self, ahead: Mapping[str, set[tuple[str, int, int]]]) -> None:
-        """``ahead`` holds, by table, the places whose typed rows a crash has left written."""
-        self._ahead = ahead
+    def __init__(self) -> None:
         self.events: list[tuple[Any, ...]] = []
         self.typed: dict[str, tuple[Table, list[tuple[Any, ...]]]] = {}
         self.size_bytes = 0
         self.undecodable = 0
 
     def add(self, record: Record, codec: Codec) -> None:
-        """Add one record, once: a typed row that is already in its table is left out."""
+        """Add one record."""
         rows = rows_of(record, codec)
         self.events.append(rows.event)
         self.size_bytes += len(record.value) + ROW_BYTES_OVERHEAD
         if rows.table is None:
             self.undecodable += record.topic not in COPIES
-            return
-        if (record.topic, record.partition, record.offset) in self._ahead.get(rows.table.name, ()):
             return
         self.typed.setdefault(rows.table.name, (rows.table, []))[1].append(rows.typed)
 

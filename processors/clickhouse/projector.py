@@ -1,11 +1,10 @@
 """Copies every record of the log into ClickHouse exactly once, even after a crash.
 
 A consumer reads all partitions of the tenant's topics, committed records only. It stores no offsets in Kafka: the table
-`events` says where to continue. Each batch writes the typed tables first and `events` last. After a crash in between,
-typed rows without an event are recognised and not written again.
+`events` says where to continue. Each batch writes the typed tables first and `events` last. Rows that a table already
+has are left out, so a batch that is repeated, in whole or in part, changes nothing.
 
-Run one projector per database, because two would write everything twice. The embedded store allows only one process; a
-ClickHouse server does not check.
+One projector writes at a time. The embedded store allows only one process; on a server they take turns by a `Lease`.
 """
 
 from __future__ import annotations
@@ -20,6 +19,7 @@ import msgspec
 from confluent_kafka import Consumer, IsolationLevel, KafkaError, KafkaException, Message, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
 
+from sluicegate.processors.clickhouse.lease import Lease
 from sluicegate.processors.clickhouse.projection import Batch
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
@@ -66,14 +66,17 @@ class Status(msgspec.Struct, frozen=True):
 class Projector:
     """Projects one tenant's log. `run` belongs to one thread; `status` and `drain` may be called from any."""
 
-    def __init__(self, connection: Mapping[str, str], tenant: str, room: ReadingRoom, codec: Codec) -> None:
+    def __init__(
+        self, connection: Mapping[str, str], tenant: str, room: ReadingRoom, codec: Codec, lease: Lease | None = None
+    ) -> None:
         """``connection`` is the librdkafka configuration of the login `projector`; ``room`` must be prepared.
 
-        Raises LoginRefused or Unavailable when the broker does not let it in.
+        A ``lease`` must have been acquired. Raises LoginRefused or Unavailable when the broker does not let it in.
         """
         await_broker(connection)
         self._tenant = tenant
         self._room = room
+        self._lease = lease
         self._codec = codec
         self._connection = dict(connection)
         self._admin = AdminClient(self._connection, logger=LOGGER)
@@ -91,10 +94,8 @@ class Projector:
                 "fetch.min.bytes": 65_536,  # it writes once a second, so the broker may gather what comes
             }
         )
-        resume = room.resume()
-        self._next = resume.next_offsets
-        self._ahead = resume.ahead
-        self._batch = Batch(self._ahead)
+        self._next = room.resume()
+        self._batch = Batch()
         self._read: dict[Place, int] = {}
         self._written: dict[Place, int] = {}
         self._recorded: dict[Place, tuple[int, int]] = {}
@@ -113,7 +114,7 @@ class Projector:
         """Project until ``stop`` is set; what was read by then is written.
 
         Raises InvariantBroken when the store holds another log, and whatever ClickHouse raises: the outcome of that
-        write is then unknown, and a new projector must resume.
+        write is then unknown, and a new projector must resume. Raises Unavailable when the lease is lost.
         """
         try:
             self._check_identity()
@@ -177,6 +178,8 @@ class Projector:
 
     def _turn(self) -> None:
         """One round: look for partitions, read, write what is due."""
+        if self._lease is not None:
+            self._lease.poll()
         now = time.monotonic()
         if now >= self._due["discover"]:
             self._due["discover"] = now + DISCOVER_EVERY_SEC
@@ -227,8 +230,10 @@ class Projector:
         """Write the batch: typed tables, then `events`."""
         batch = self._batch
         for table, names, columns in batch.writes():
-            self._room.insert(table, names, columns)
-        self._batch = Batch(self._ahead)
+            if self._lease is not None:
+                self._lease.renew()
+            self._room.insert_missing(table, names, columns)
+        self._batch = Batch()
         self._due["write"], self._due["latest"] = time.monotonic() + WRITE_EVERY_SEC, 0.0
         with self._changed:
             self._written_at_ms = int(time.time() * 1000)

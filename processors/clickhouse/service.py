@@ -24,6 +24,7 @@ from urllib.parse import parse_qs
 import msgspec
 
 from sluicegate.processors.clickhouse.http import AUTHENTICATION_FAILED, PATHS, Reply, Request, refusal, respond
+from sluicegate.processors.clickhouse.lease import Lease
 from sluicegate.processors.clickhouse.projector import Projector
 from sluicegate.processors.clickhouse.query import (
     COMBINATORS_SQL,
@@ -41,7 +42,15 @@ from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.logins import kafka_config
 from sluicegate.streams.keys.tls import audit_token, server_context
-from sluicegate.streams.log.clickhouse import QUERY_ROWS_MAX, Answer, QueryFailed, ReadingRoom, database_name, store_dsn
+from sluicegate.streams.log.clickhouse import (
+    EMBEDDED,
+    QUERY_ROWS_MAX,
+    Answer,
+    QueryFailed,
+    ReadingRoom,
+    database_name,
+    store_dsn,
+)
 from sluicegate.streams.process.network import Network, Service, ServiceHandler
 
 if TYPE_CHECKING:
@@ -184,14 +193,21 @@ def serve(
 ) -> None:
     """Project and answer until ``stop`` is set; what `sluicegate run projector` does.
 
-    ``ddl`` makes the tables; ``on_start`` is called once with the projector, before it reads. Raises what opening the
-    store, the broker or the projection raises; starting again is always safe.
+    ``ddl`` makes the tables; ``on_start`` is called once with the projector, before it reads. On a server that is
+    only once it has the lease. Raises what opening the store, the broker or the projection raises; starting again is
+    always safe.
     """
-    with contextlib.closing(ReadingRoom(store_dsn(settings), database_name(settings.tenant))) as room:
+    with contextlib.ExitStack() as stack:
+        room = stack.enter_context(contextlib.closing(ReadingRoom(store_dsn(settings), database_name(settings.tenant))))
         room.prepare(ddl)
+        connection, lease = kafka_config(settings, "projector"), None
+        if not room.dsn.startswith(EMBEDDED):
+            lease = stack.enter_context(contextlib.closing(Lease(connection, settings.tenant, room.store_id())))
+            if not lease.acquire(stop):
+                return
         room.retain(settings.clickhouse_retention_days)
         codec = Codec(registry_for(settings.registry_url))
-        projector = Projector(kafka_config(settings, "projector"), settings.tenant, room, codec)
+        projector = Projector(connection, settings.tenant, room, codec, lease)
         with AuditService(Audit(room, projector), settings) as service:
             service.start()
             on_start(projector)

@@ -11,6 +11,7 @@ import json
 import queue
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import compress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -24,7 +25,7 @@ from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.urls import mask_passwords, mask_url
 from sluicegate.streams.contract.native_paths import is_plain, make_plain
 from sluicegate.streams.contract.topics import DEFAULT_TENANT
-from sluicegate.streams.log.tables import EVENTS, KEPT_TOPICS, LOG_ENDS, column_sql, tables
+from sluicegate.streams.log.tables import EVENTS, KEPT_TOPICS, LOG_ENDS, column_sql, quoted, tables
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -95,13 +96,6 @@ class Answer(msgspec.Struct, frozen=True):
     behind: int | None = None
 
 
-class Resume(msgspec.Struct, frozen=True):
-    """Where to continue: the next offset of each partition, and later rows that a crash left in typed tables."""
-
-    next_offsets: dict[Place, int]
-    ahead: dict[str, set[tuple[str, int, int]]]
-
-
 def database_name(tenant: str) -> str:
     """The name of the database of a tenant. Raises BadInput for a tenant that cannot be in a name."""
     if not tenant.replace("-", "").replace("_", "").isalnum() or not tenant.isascii():
@@ -128,9 +122,7 @@ def _engine_text(error: Exception) -> str:
 _FILLED: Final = "SELECT name FROM system.tables WHERE database = {database:String} AND total_rows > 0"
 _COLUMNS: Final = "SELECT table, groupArray(name) FROM system.columns WHERE database = {database:String} GROUP BY table"
 _ENGINES: Final = "SELECT name, engine_full FROM system.tables WHERE database = {database:String}"
-_PLACE: Final = "concat(log_topic, '/', toString(log_partition))"
-_NOT_IN_EVENTS: Final = f"log_offset >= {{ends:Array(UInt64)}}[indexOf({{places:Array(String)}}, {_PLACE})]"
-"""Rows of a typed table after the end of `events`; a partition that `events` does not have ends at 0."""
+_STORE_ID: Final = f"SELECT uuid FROM system.tables WHERE database = {{database:String}} AND name = '{EVENTS}'"
 
 
 class ReadingRoom:
@@ -239,13 +231,32 @@ class ReadingRoom:
         self._writer.insert(data=data, context=context)
         data.clear()  # the context refers to itself, so it would keep the rows until a full garbage collection
 
+    def insert_missing(self, table: str, names: Sequence[str], columns: Sequence[Sequence[Any]]) -> None:
+        """As `insert`, without the rows that the table has. The first columns are topic, partition and offset."""
+        offsets: dict[Place, list[int]] = {}
+        positions = list(zip(*columns[:3], strict=True))
+        for topic, partition, offset in positions:
+            offsets.setdefault((topic, partition), []).append(offset)
+        ranges = " OR ".join(
+            f"({names[0]} = {quoted(topic)} AND {names[1]} = {partition} "
+            f"AND {names[2]} BETWEEN {min(at)} AND {max(at)})"
+            for (topic, partition), at in offsets.items()
+        )
+        answer = self._writer.query(f"SELECT {', '.join(names[:3])} FROM `{self.database}`.`{table}` WHERE {ranges}")
+        stored = {tuple(row) for row in answer.result_rows}
+        if stored:
+            missing = [position not in stored for position in positions]
+            columns = [list(compress(column, missing)) for column in columns]
+        if columns[0]:
+            self.insert(table, names, columns)
+
     def filled(self) -> set[str]:
         """The names of the tables that have rows."""
         found = self._writer.query(_FILLED, parameters={"database": self.database})
         return {str(name) for (name,) in found.result_rows}
 
-    def resume(self) -> Resume:
-        """Find what is written. Typed tables are written before `events`, so a crash can leave extra rows there.
+    def resume(self) -> dict[Place, int]:
+        """The next offset of each partition, by `events`. A crash can leave later rows in the typed tables.
 
         Raises Unavailable on a replica that cannot catch up with the others.
         """
@@ -253,22 +264,11 @@ class ReadingRoom:
         next_offsets = self._ends(EVENTS, "offset + 1")
         if self._retention_days:  # a quiet partition may have no row left
             next_offsets = self._ends(LOG_ENDS, "projected_to") | next_offsets
-        filled = self.filled()
-        selects = [
-            f"SELECT '{table.name}', log_topic, log_partition, log_offset FROM `{self.database}`.`{table.name}` "
-            f"WHERE {_NOT_IN_EVENTS}"
-            for table in tables().values()
-            if table.name in filled
-        ]
-        ahead: dict[str, set[tuple[str, int, int]]] = {}
-        if selects:
-            known = {
-                "places": [f"{topic}/{partition}" for topic, partition in next_offsets],
-                "ends": list(next_offsets.values()),
-            }
-            for name, topic, partition, offset in self._writer.query(" UNION ALL ".join(selects), known).result_rows:
-                ahead.setdefault(name, set()).add((str(topic), int(partition), int(offset)))
-        return Resume(next_offsets, ahead)
+        return next_offsets
+
+    def store_id(self) -> str:
+        """Tells this database from those of other servers; it is the same on all its replicas."""
+        return str(self._writer.query(_STORE_ID, parameters={"database": self.database}).result_rows[0][0])
 
     def identity(self) -> list[tuple[str, str]]:
         """The (cluster id, tenant) pairs of the log in this database; one, or none yet."""

@@ -139,13 +139,13 @@ def record(topic: str, offset: int, event: Event | bytes, *, key: str = "agent-1
 
 def project(room: ReadingRoom, records: Iterable[Record], *, until: int | None = None) -> None:
     """Do with records what the projector does, from resuming to writing; ``until`` breaks off after so many writes."""
-    resume = room.resume()
-    batch = Batch(resume.ahead)
+    next_offsets = room.resume()
+    batch = Batch()
     for one in records:
-        if one.offset >= resume.next_offsets.get((one.topic, one.partition), 0):
+        if one.offset >= next_offsets.get((one.topic, one.partition), 0):
             batch.add(one, CODEC)
     for table, names, columns in batch.writes()[:until]:
-        room.insert(table, names, columns)
+        room.insert_missing(table, names, columns)
 
 
 def rows(room: ReadingRoom, sql: str) -> list[list[Any]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import select
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -13,13 +14,17 @@ import clickhouse_connect
 import pytest
 from auditors_page import PAGE, QUESTION
 from clickhouse_connect.driver.exceptions import DatabaseError
-from fixtures_clickhouse import project, record, sample
+from fixtures_clickhouse import CODEC, project, record, rows, sample
+from fixtures_kafka import TenantFactory
 from house import ROOT
+from test_projector_kafka import DRAIN_SEC, Writer
+from waiting import until
 
 from sluicegate.processors.clickhouse.ddl import ddl
-from sluicegate.processors.clickhouse.service import Audit
+from sluicegate.processors.clickhouse.projector import Projector
+from sluicegate.processors.clickhouse.service import Audit, serve
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.clickhouse import ReadingRoom, database_name
 from sluicegate.streams.log.clickhouse_plan import server_plan
 from sluicegate.streams.settings import Settings
 
@@ -67,7 +72,7 @@ def test_the_projector_can_start_again_and_cannot_change_a_row(folder: Path) -> 
     with server(folder, "sluicegate_projectors") as dsn, closing(ReadingRoom(dsn, "sluicegate")) as room:
         room.prepare(ddl(room.database))
         room.retain(0)
-        assert room.resume().next_offsets == {("job.decisions", 0): 1}
+        assert room.resume() == {("job.decisions", 0): 1}
         assert Audit(room).query("SELECT count() FROM job_timeline").rows == [[1]]
         for sql in NEVER:
             with pytest.raises(DatabaseError, match="ACCESS_DENIED"):
@@ -97,3 +102,34 @@ def test_the_projector_does_not_go_on_from_a_replica_that_is_cut_off(tmp_path: P
         assert kinds == {"ReplicatedMergeTree", "ReplicatedReplacingMergeTree"}
         with pytest.raises(Unavailable, match="cannot tell that it has all rows"):
             room.resume()
+
+
+@pytest.mark.kafka
+def test_a_second_projector_waits_and_takes_over(
+    tenant: TenantFactory, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """It starts only when the first has ended, and each record is in the server once."""
+    caplog.set_level("INFO", "sluicegate.processors.clickhouse.lease")
+    with server(tmp_path) as dsn:
+        settings = tenant(services=("projector",), clickhouse_dsn=dsn)
+        writer, database = Writer(settings), database_name(settings.tenant)
+        stops, started = [threading.Event(), threading.Event()], list[Projector]()
+        first, second = (
+            threading.Thread(target=serve, args=(settings, tables, stop, started.append), daemon=True)
+            for tables, stop in zip((ddl(database), ()), stops, strict=True)
+        )
+        first.start()
+        until(lambda: started, wait_sec=DRAIN_SEC)
+        second.start()
+        until(lambda: caplog.text.count("waiting for the lease") == 2)
+        for count, thread in enumerate((first, second), 1):
+            writer.write("job.intents", CODEC.encode(sample("Intent")))
+            writer.flush()
+            assert started[-1].drain(DRAIN_SEC)
+            assert len(started) == count
+            stops[count - 1].set()
+            thread.join(DRAIN_SEC)
+            until(lambda: len(started) == 2, wait_sec=DRAIN_SEC)
+        with closing(ReadingRoom(dsn, database)) as room:
+            room.prepare([])
+            assert rows(room, "SELECT count() FROM intents") == rows(room, "SELECT count() FROM events") == [[2]]

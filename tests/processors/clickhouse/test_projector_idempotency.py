@@ -1,8 +1,9 @@
 from __future__ import annotations
 
 import pytest
-from fixtures_clickhouse import project, record, rows, sample
+from fixtures_clickhouse import CODEC, project, record, rows, sample
 
+from sluicegate.processors.clickhouse.projection import Batch
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.log.clickhouse import ReadingRoom
 
@@ -41,7 +42,7 @@ def test_a_crash_in_a_later_batch_spares_the_earlier(room: ReadingRoom) -> None:
     half = [one for one in LOG if one.offset < 2]
     project(room, half)
     project(room, LOG, until=2)
-    assert {table: len(places) for table, places in room.resume().ahead.items()} == {"decisions": 2, "granted": 1}
+    assert counts(room) == [len(half), 4, 3, 2]
     project(room, LOG)
     assert counts(room) == [len(LOG), 8, 3, 2]
 
@@ -51,7 +52,18 @@ def test_the_whole_log_again_changes_nothing(room: ReadingRoom) -> None:
     project(room, LOG)
     project(room, LOG)
     assert counts(room) == [len(LOG), 8, 3, 2]
-    assert room.resume().next_offsets == {("job.intents", 0): 6, ("job.intents", 1): 3, ("job.decisions", 0): 5}
+    assert room.resume() == {("job.intents", 0): 6, ("job.intents", 1): 3, ("job.decisions", 0): 5}
+
+
+def test_a_repeated_batch_changes_nothing(room: ReadingRoom) -> None:
+    """Also if its writer has not asked where to resume, and if it overlaps another batch only in part."""
+    for records in (LOG[2:7], LOG, LOG):
+        batch = Batch()
+        for one in records:
+            batch.add(one, CODEC)
+        for write in batch.writes():
+            room.insert_missing(*write)
+    assert counts(room) == [len(LOG), 8, 3, 2]
 
 
 def test_places_are_told_apart_by_topic_partition_and_offset(room: ReadingRoom) -> None:

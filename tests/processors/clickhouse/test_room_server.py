@@ -40,7 +40,7 @@ def test_a_server_is_written_and_read_like_the_embedded_store(room: ReadingRoom)
     for sql in ("SELECT * FROM system.tables", "SELECT * FROM file('/etc/passwd')", "SELECT hostName()"):
         with pytest.raises(BadInput):
             audit.query(sql)
-    assert room.resume().next_offsets == {("job.decisions", 0): 3}
+    assert room.resume() == {("job.decisions", 0): 3}
 
 
 @pytest.mark.parametrize("cluster", ["", "eu-1"])
@@ -111,7 +111,7 @@ def test_old_rows_go_but_for_commands_and_are_not_copied_again(month: ReadingRoo
     left = rows(month, "SELECT type, count() FROM events GROUP BY type ORDER BY type")
     assert left == [["Command", 1], ["Granted", 1], ["Started", 3]]
     assert rows(month, "SELECT (SELECT count() FROM commands), (SELECT count() FROM intents)") == [[1, 0]]
-    assert month.resume().next_offsets == ENDS
+    assert month.resume() == ENDS
 
 
 def test_a_deleted_grant_accuses_nobody(month: ReadingRoom) -> None:

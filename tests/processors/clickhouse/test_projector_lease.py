@@ -1,0 +1,42 @@
+"""Only the projector that has the lease of a database writes to it."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import closing
+
+import pytest
+from fixtures_clickhouse import CODEC, rows, sample
+from fixtures_kafka import TenantFactory
+from test_projector_kafka import Writer
+from waiting import until
+
+from sluicegate.processors.clickhouse.lease import Lease
+from sluicegate.processors.clickhouse.projector import Projector
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.keys.logins import kafka_config
+from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.settings import Settings
+
+pytestmark = pytest.mark.kafka
+
+
+def lease_of(settings: Settings, store_id: str = "one") -> closing[Lease]:
+    return closing(Lease(kafka_config(settings, "projector"), settings.tenant, store_id))
+
+
+def test_a_projector_without_the_lease_writes_nothing(tenant: TenantFactory, room: ReadingRoom) -> None:
+    """Such as one that was frozen for long. A newcomer takes nothing from the holder, nor does another database."""
+    settings, stop = tenant(services=("projector",)), threading.Event()
+    writer = Writer(settings)
+    writer.write("job.intents", CODEC.encode(sample("Intent")))
+    writer.flush()
+    with lease_of(settings) as first, lease_of(settings, "two") as elsewhere:
+        assert (first.acquire(stop), elsewhere.acquire(stop)) == (True, True)
+        with lease_of(settings) as second:
+            until(lambda: (first.poll(), second.poll(), second._consumer.memberid())[2])
+            first.renew()
+            second._renew_sec_max = 0.5
+            with pytest.raises(Unavailable, match="another projector has the lease"):
+                Projector(kafka_config(settings, "projector"), settings.tenant, room, CODEC, second).run(stop)
+    assert rows(room, "SELECT count() FROM intents") == rows(room, "SELECT count() FROM events") == [[0]]
