@@ -28,9 +28,9 @@ from sluicegate.streams.contract.engine import EngineStatus, Out, Record
 from sluicegate.streams.contract.native_paths import make_plain
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.topics import APPLICATIONS
-from sluicegate.streams.control.accepted import Listener, telling
+from sluicegate.streams.control.accepted import CommandHistory
+from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.control.epochs import epoch_key
-from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.members import until_revoked
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.control.state import COMMANDS, ControlState
@@ -40,6 +40,7 @@ from sluicegate.streams.keys.folder import (
     check_trust,
     load_audit_master,
     load_master,
+    load_names_key,
     oversight_signer,
     service_signer,
     trusted_monitors,
@@ -212,6 +213,10 @@ DRAWS: Final = ("gate", "desk")
 """Who draws samples, and so needs the keys of the epochs."""
 KNOWS_AGENTS: Final = ("gate", "workflows", "keys")
 """Who checks what agents sign, and so derives their keys from the master secret."""
+KNOWS_LOGINS: Final = ("web", "keys", "oversight")
+"""Who learns from the desk which people have logged in."""
+KNOWS_NAMES: Final = ("desk", "web", "oversight")
+"""Who decrypts the names and addresses of those people."""
 SIGNERS: Final = ("gate", "desk")
 """What lets a job run is signed by its writer."""
 SUBMITS: Final = "workflows"
@@ -228,7 +233,7 @@ class StepControl:
     """The `ControlSource` of a step: compiles once per folded state, waits until a policy is active."""
 
     def __init__(
-        self, settings: Settings, name: str, instance: str, codec: Codec, listener: Listener | None = None
+        self, settings: Settings, name: str, instance: str, codec: Codec, history: CommandHistory | None = None
     ) -> None:
         self.codec, self._instance, self._tenant = codec, instance, settings.tenant
         check_trust(settings)
@@ -241,22 +246,25 @@ class StepControl:
             self._keys = SeedKeyring(seeds_from(client), settings.tenant, creates=name == SUBMITS)
             self.key_probe = Probe(client.status)
         self._epoch_keys = _epoch_keys(settings) if name in DRAWS else None
+        self._names_key = load_names_key(settings) if name in KNOWS_NAMES else None
         self._operators = trusted_operators(settings)
         self._others = {**trusted_monitors(settings), **trusted_services(settings)}
+        folding = CheckpointedFold(settings, name, codec, snapshot_terms, logins=name in KNOWS_LOGINS, history=history)
         config = ControlConfig(
             connection=kafka_config(settings, name),
             user=name,
             instance=instance,
             tenant=settings.tenant,
             age_ms_max=settings.control_age_ms_max,
+            topics=folding.topics,
         )
-        fold = ControlFold(codec, settings.tenant, self._operators, snapshot_terms)
         self.reader: ControlReader[ControlState] = ControlReader(
             config,
-            until_revoked(fold if listener is None else telling(fold, codec, listener), settings.enrolment),
+            until_revoked(folding.fold, settings.enrolment),
             ControlState(),
             complete=lambda state: state.understood() and state.active is not None,
             acknowledge=self._acknowledge if name == "gate" else None,
+            checkpoints=folding,
         )
         self._known: tuple[ControlState, Control] | None = None
 
@@ -283,10 +291,17 @@ class StepControl:
             if self._keys is not None:
                 self._keys.forget()  # the command may be an erasure
             keys = {**self._operators, **self._others}
-            self._known = (
+            control = Control(
                 state,
-                Control(state, self._tenant, self._master, keys, self._signer, self._keys, self._epoch_keys),
+                self._tenant,
+                self._master,
+                keys,
+                self._signer,
+                self._keys,
+                self._epoch_keys,
+                names_key=self._names_key,
             )
+            self._known = state, control
         return self._known[1]
 
     def _acknowledge(self, state: ControlState, record: Record) -> Out | None:

@@ -94,18 +94,6 @@ class MemberRevoked(Event, kw_only=True):
     by: Annotated[str, "who revoked it; must be the signer"]
 
 
-class LoginChecked(Event, kw_only=True):
-    """An enrolled page says what the OIDC provider has told it about a person. It replaces what was said before."""
-
-    command_id: CommandId
-    issuer: Annotated[str, "the provider"]
-    subject: Annotated[str, "the person's id at the provider, which they cannot change"]
-    name: Annotated[str, "their name, only for display"] = ""
-    aliases: Annotated[list[str], "their user name and e-mail address; they cannot approve jobs done for these"] = []
-    groups: Annotated[list[str], "those of their groups that `reviewers.yaml` maps, sorted"] = []
-    checked_at_ms: Annotated[int, "when the page asked the provider, ms since the epoch"]
-
-
 class KeysMade(Event, kw_only=True):
     """The key service made the keys of an agent for a month. It gives out none of them before this is in the log."""
 

@@ -98,6 +98,40 @@ class DutyChanged(Journal, kw_only=True):
     reason: Reason | None = None
 
 
+LoginId = Annotated[str, "id of this report of a login"]
+Issuer = Annotated[str, "the OIDC provider"]
+LoginSubject = Annotated[str, "the person's id at the provider, which they cannot change"]
+LoginNames = Annotated[
+    Sealed, "their name, user name and e-mail address, encrypted; they cannot approve jobs for these"
+]
+LoginGroups = Annotated[list[str], "those of their groups that `reviewers.yaml` maps, sorted"]
+CheckedAt = Annotated[int, "when the page asked the provider, ms since the epoch"]
+
+
+class LoginChecked(Event, kw_only=True):
+    """An enrolled page says what the OIDC provider has told it about a person; signed by the page."""
+
+    login_id: LoginId
+    issuer: Issuer
+    subject: LoginSubject
+    names: LoginNames
+    groups: LoginGroups = []
+    checked_at_ms: CheckedAt
+
+
+class LoginAccepted(Journal, kw_only=True):
+    """The desk accepted a login. It replaces the earlier one of this person."""
+
+    login_id: LoginId
+    issuer: Issuer
+    subject: LoginSubject
+    names: LoginNames
+    groups: LoginGroups = []
+    checked_at_ms: CheckedAt
+    member_id: Annotated[str, "the enrolled page that reported it"]
+    valid_from_ms: Annotated[int, "when it was checked, at latest when it was appended, ms since the epoch"]
+
+
 class Alarm(Event, kw_only=True):
     """Oversight measured something that people should know; signed by oversight."""
 

@@ -109,6 +109,8 @@ class DeskCard(Card, kw_only=True):
     """One per desk, of bounded size."""
 
     open: int = 0
+    logins_digest: bytes = b""
+    """A hash over all accepted logins, so that they need not be read in each turn; empty before the first."""
 
 
 def entry_name(request_id: str) -> str:

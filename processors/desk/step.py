@@ -6,7 +6,7 @@ two people decide at once, the second is told who was first.
 A verdict counts if an enrolled person signed it (`resolve`), its evidence is complete and matches the request
 (`faults`), the person may decide (`rights`), and it came before the deadline. Everything else that people do with
 requests is in `handling`, rests and delegations in `duty`, second reviews in `second`. What the gate asks about the
-jobs of all agents is in `others`.
+jobs of all agents is in `others`, and who has logged in is in `logins`.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from sluicegate.processors.desk import duty as desk_duty
 from sluicegate.processors.desk import handling as desk_handling
 from sluicegate.processors.desk import others
 from sluicegate.processors.desk.faults import above, silence_approves
+from sluicegate.processors.desk.logins import apply_logins, on_login
 from sluicegate.processors.desk.resolve import (
     alarm,
     escalate,
@@ -51,6 +52,7 @@ from sluicegate.schemas.events import (
     Comparison,
     Duty,
     Handling,
+    LoginChecked,
     RequestAnswered,
     RequestTitle,
     RequestTitled,
@@ -256,6 +258,7 @@ HANDLERS: Final[Handlers] = {
     ("approval.verdicts", Handling): desk_handling.on_handling,
     ("approval.verdicts", Duty): desk_duty.on_duty,
     ("approval.verdicts", Alarm): on_alarm,
+    ("approval.verdicts", LoginChecked): on_login,
     ("timer.fired.desk", TimerFired): on_timer,
 }
-PROCESSOR: Final = Processor("desk", "approval.events", DeskCard, HANDLERS)
+PROCESSOR: Final = Processor("desk", "approval.events", DeskCard, HANDLERS, begin=apply_logins)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import copy
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from decimal import Decimal
 from functools import cached_property, lru_cache
 from typing import TypeVar, TypeVarTuple
@@ -14,11 +15,13 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_documents
 from sluicegate.policies.trust.sampling import drawn
 from sluicegate.schemas.errors import InvariantBroken
+from sluicegate.schemas.events import LoginAccepted
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.control.epochs import Epoch, commitment_of
-from sluicegate.streams.control.state import ControlState, Snapshot
+from sluicegate.streams.control.logins import Names, open_names
+from sluicegate.streams.control.state import LOGINS, ControlState, Snapshot
 from sluicegate.streams.control.terms import Person, SnapshotTerms
 from sluicegate.streams.keys.identity import (
     MEMBER_MARK,
@@ -77,7 +80,6 @@ def _terms(digest: str, documents: str) -> SnapshotTerms | None:
             break_glass_role=None if glass is None else glass.role,
             break_glass_sec_max=0 if glass is None else int(glass.max_sec),
             persons=persons,
-            reports_logins=policy.reports_logins,
         )
     except Exception:  # noqa: BLE001  # whatever is wrong, the snapshot cannot be used
         return None
@@ -98,13 +100,18 @@ class Control:
         signer: Signer | None = None,
         keys: Keyring | None = None,
         epoch_keys: Callable[[int], bytes | None] | None = None,
+        *,
+        names_key: bytes | None = None,
     ) -> None:
         self.state = state
         self.tenant = tenant
         self.signer = signer
-        """Signs grants or resolutions; only gate and desk have one."""
+        """Signs grants, resolutions or logins; only gate and desk have one."""
         self.keys: Keyring = NoKeyring() if keys is None else keys
         """Opens and seals envelopes. Raises KeyErased for an erased key."""
+        self.names_key = names_key
+        """Opens the names in logins. Without it, people are known by their ids only."""
+        self._desk_by_logins: dict[bytes, DeskTerms] = {}
         self._epoch_keys = epoch_keys
         self._epochs: dict[int, bytes | None] = {}
         self._master = master
@@ -135,16 +142,34 @@ class Control:
 
     @cached_property
     def desk(self) -> DeskTerms:
-        """Who may decide: the people of the policy, and those who have logged in at its provider.
+        """Who may decide: the people of the policy, and those who have logged in at its provider."""
+        return self._desk_terms(self.state.logins.values())
 
-        What a page has said stops counting when it is revoked, or taken out of the policy.
-        """
+    def with_logins(self, digest: bytes, read_logins: Callable[[], Iterable[LoginAccepted]]) -> Control:
+        """This control with the logins of the desk's own state. They are read only if their ``digest`` is new."""
+        if digest not in self._desk_by_logins:
+            self._desk_by_logins.clear()
+            self._desk_by_logins[digest] = self._desk_terms(read_logins())
+        control = copy.copy(self)
+        control.desk = self._desk_by_logins[digest]
+        return control
+
+    def _desk_terms(self, logins: Iterable[LoginAccepted]) -> DeskTerms:
+        """What a page has reported stops counting when it is revoked, or taken out of the policy."""
         accounts = []
-        for login in self.state.logins.values():
-            said, page = login.said, self.state.members[login.member_id]
-            if page.counts(None) and self.policy.reports_logins(login.member_id, page.name, said.issuer):
-                told = {name: getattr(said, name) for name in ("subject", "groups", "name", "aliases")}
-                accounts.append(Account(**told, page_key=page.public_key, at_ms=login.at_ms))
+        for login in sorted(logins, key=lambda login: login.subject):
+            page = self.state.members.get(login.member_id)
+            if page and page.counts(None) and self.policy.reports_logins(login.member_id, page.name, login.issuer):
+                names = open_names(self.names_key, login.names) or Names()
+                account = Account(
+                    subject=login.subject,
+                    groups=login.groups,
+                    page_key=page.public_key,
+                    name=names.name,
+                    aliases=names.aliases,
+                    at_ms=login.valid_from_ms,
+                )
+                accounts.append(account)
         return self.policy.desk.after(accounts) if accounts else self.policy.desk
 
     def owner(self, agent_id: str) -> str | None:
@@ -195,10 +220,10 @@ class Control:
         return keyed_hash(self._master, text)
 
     def signer_of(self, topic: str, key: str) -> Signer | None:
-        """The signer of a record that a step writes: of a grant, a resolution or a workflow's intent. Else None."""
+        """The signer of a record that a step writes: of a grant, resolution, login or workflow's intent."""
         if topic == INTENTS:
             return self.agent_key(key)
-        return self.signer if topic == RESOLUTIONS or topic.startswith(GRANTS) else None
+        return self.signer if topic in (RESOLUTIONS, LOGINS) or topic.startswith(GRANTS) else None
 
     def key(self, key_id: str, at_ms: int | None = None) -> Verifier | None:
         """The verifier of a key id, or None if nobody may sign under it.

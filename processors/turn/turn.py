@@ -268,7 +268,7 @@ def _all(topic: str, event: Event) -> bool:
 
 
 def _no_more(turn: Turn) -> None:
-    """The default ``finish``: nothing."""
+    """The default ``begin`` and ``finish``: nothing."""
 
 
 def _unprocessable(turn: Turn, event: Event | None, code: str, message: str) -> None:
@@ -286,9 +286,12 @@ class Processor(msgspec.Struct, frozen=True):
     finish: Callable[[Turn], None] = _no_more
     """Called at the end of every turn."""
     unprocessable: Callable[[Turn, Event | None, str, str], None] = _unprocessable
+    begin: Callable[[Turn], None] = _no_more
+    """Called before the handler of an event."""
 
     def handle(self, turn: Turn, event: Event) -> None:
         """Call the handler of an event; refuse an event that does not belong on its topic."""
+        self.begin(turn)
         handler = self.handlers.get((turn.record.topic, type(event)))
         if handler is None:
             message = f"`{type(event).__name__}` does not belong on `{turn.record.topic}`"

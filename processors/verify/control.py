@@ -16,7 +16,7 @@ from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState, Folded
-from sluicegate.streams.keys.identity import Ed25519Verifier
+from sluicegate.streams.keys.identity import Ed25519Verifier, names_key_of
 from sluicegate.streams.keys.members import Member
 
 CONTROL_AGE_MS_MAX: Final = 20_000
@@ -89,6 +89,7 @@ class ControlHistory:
                 self._reporters,
                 keys=self._keys,
                 epoch_keys=self._draws.key,
+                names_key=None if self._master is None else names_key_of(self._master),
             )
         return self._controls[processor, offset]
 

@@ -17,7 +17,7 @@ from sluicegate.schemas.events import (
     Command,
     Decision,
     Event,
-    LoginChecked,
+    LoginAccepted,
     MemberEnrolled,
     SnapshotPublished,
     TimerRequest,
@@ -29,7 +29,7 @@ from sluicegate.streams.contract.engine import Position, Record, position_of
 from sluicegate.streams.contract.topics import COPIES, physical
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.scopes import job_scope
-from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState
+from sluicegate.streams.control.state import COMMANDS, LOGINS, SNAPSHOTS, ControlState
 from sluicegate.streams.keys.identity import (
     ISSUED_AT,
     KEY_ID,
@@ -180,19 +180,27 @@ def _operators(trusted: Keys) -> dict[str, Ed25519Verifier]:
 def _logins(
     records: list[Record], codec: Codec, tenant: str, trusted: Keys, found: Iterable[tuple[Record, Event]]
 ) -> Found:
-    """The logins at the OIDC provider by which the desk counted these verdicts."""
+    """The logins at the OIDC provider by which the desk counted these verdicts: as reported, and as accepted."""
     verdicts = [event for _, event in found if isinstance(event, VerdictAccepted)]
+    if not verdicts or not any(record.topic == LOGINS for record in records):
+        return
+    accepted = {
+        event.seq: (record, event)
+        for record in records
+        if record.topic == "approval.events" and isinstance(event := codec.decode_or_none(record.value), LoginAccepted)
+    }
+    inputs = {position_of(record): record for record in records if record.topic == "approval.verdicts"}
     fold, state = ControlFold(codec, tenant, _operators(trusted), snapshot_terms), ControlState()
-    last: dict[str, tuple[Record, Event]] = {}
-    for record in [each for topic in (SNAPSHOTS, COMMANDS) for each in records if verdicts and each.topic == topic]:
-        before, state = state, fold(state, record)
-        if state.logins is not before.logins and isinstance(event := codec.decode(record.value), LoginChecked):
-            last[event.subject] = record, event
-        now = [each for each in verdicts if each.control_offset == state.offset]
-        accounts = Control(state, tenant, None, {}).desk.accounts if now and last else {}
-        for person in accounts.keys() & {name or "" for each in now for name in (each.approver_id, each.acting_for)}:
-            login = last[accounts[person].subject]
-            yield position_of(login[0]), login
+    for record in [each for topic in (SNAPSHOTS, COMMANDS) for each in records if each.topic == topic]:
+        state = fold(state, record)
+        for verdict in [verdict for verdict in verdicts if verdict.control_offset == state.offset]:
+            logins = {accepted[seq][1].subject: accepted[seq][1] for seq in sorted(accepted) if seq < verdict.seq}
+            accounts = Control(msgspec.structs.replace(state, logins=logins), tenant, None, {}).desk.accounts
+            for person in accounts.keys() & {verdict.approver_id, verdict.acting_for or ""}:
+                answer, login = accepted[logins[accounts[person].subject].seq]
+                yield position_of(answer), (answer, login)
+                if report := inputs.get((login.cause.topic, login.cause.partition, login.cause.offset)):
+                    yield position_of(report), (report, codec.decode(report.value))
 
 
 def _members(

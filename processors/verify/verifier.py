@@ -257,7 +257,7 @@ class Verifier:
         shared = not topic.startswith(WRITTEN_BY_STEPS)
         for record in self._records.of(topic):
             if not shared:
-                check_partition(record, self._partitions, report)
+                check_partition(record, 1 if spec_of(topic).single else self._partitions, report)
             digest = _digest(record.key, record.value)
             expected = table.get(digest) or Expected()
             if expected.found < expected.count:

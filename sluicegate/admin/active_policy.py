@@ -6,8 +6,11 @@ import json
 from typing import TYPE_CHECKING, Any
 
 from sluicegate.clients.operator import folded_control
+from sluicegate.schemas.codec import Codec
+from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.step_settings import StepSettings
-from sluicegate.streams.control.state import ControlState, Snapshot
+from sluicegate.streams.control.checkpoint import CheckpointedFold
+from sluicegate.streams.control.state import ControlState, Snapshot, SnapshotEntry
 from sluicegate.streams.keys.logins import READER
 
 if TYPE_CHECKING:
@@ -16,11 +19,16 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 
-def control_state(settings: Settings, user: str = READER) -> ControlState:
+def control_state(settings: Settings, user: str = READER, *, logins: bool = False) -> ControlState:
     """What is active and paused now, from the log. Raises Unavailable when it cannot be read to its end."""
     from sluicegate.processors.turn.control import snapshot_terms
 
-    return folded_control(settings, user, snapshot_terms)
+    return folded_control(settings, user, snapshot_terms, logins=logins)
+
+
+def load_snapshot(settings: Settings, entry: SnapshotEntry) -> Snapshot:
+    """A published snapshot with its documents. Raises Unavailable, or InvariantBroken if the log has lost it."""
+    return CheckpointedFold(settings, READER, Codec(registry_for(settings.registry_url))).load_snapshot(entry)
 
 
 def snapshot_of(bundle: Bundle) -> Snapshot:

@@ -15,7 +15,7 @@ from sluicegate.infra import admin
 from sluicegate.infra.plan.check import administered
 from sluicegate.infra.plan.render import as_removal
 from sluicegate.infra.plan.wanted import members_plan
-from sluicegate.processors.run import DRAWS, KNOWS_AGENTS
+from sluicegate.processors.run import DRAWS, KNOWS_AGENTS, KNOWS_NAMES
 from sluicegate.processors.turn.control import GRANTS, Control
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.files.names import NAME, PERSON
@@ -146,6 +146,8 @@ def _files(settings: Settings, role: str, subject: str) -> dict[str, bytes]:
         # A job that is sent again through another host must get the same hash. No agent's id has a blank.
         salts = agent_secret(keys.load_master(settings), "salts of members")
         found[SALTS] = salts if role == "door" else agent_secret(salts, subject)
+    if role in KNOWS_NAMES:
+        found[keys.NAMES_KEY] = keys.load_names_key(settings)
     for file in (keys.OIDC_SECRET, keys.OIDC_CA) if role == "web" else ():
         if keys.has_secret(settings, file):
             found[file] = keys.secret(settings, file, "see docs/login.md")

@@ -12,7 +12,7 @@ import msgspec
 
 from sluicegate.clients.signing import SigningClient
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import Unavailable, Undecodable
+from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import (
     Acknowledged,
     Command,
@@ -25,12 +25,13 @@ from sluicegate.schemas.events import (
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.control.fold import AWAITING, ControlFold
+from sluicegate.streams.control.checkpoint import CheckpointedFold
+from sluicegate.streams.control.fold import AWAITING
 from sluicegate.streams.control.scopes import EVERYTHING
 from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState, Snapshot
 from sluicegate.streams.control.terms import SnapshotTerms
 from sluicegate.streams.kafka.client import Published, Tail
-from sluicegate.streams.keys.folder import operator_signer, person_signer, trusted_operators
+from sluicegate.streams.keys.folder import operator_signer, person_signer
 from sluicegate.streams.keys.identity import without_member
 from sluicegate.streams.keys.logins import OPERATOR, READER
 
@@ -41,7 +42,6 @@ ACKNOWLEDGED_SEC_MAX: Final = 20.0
 MEMBERS_EVERY_SEC: Final = 1.0
 MEMBERS_SEC_MAX: Final = 10.0
 POLL_SEC: Final = 0.1
-READ_SEC_MAX: Final = 30.0
 DECISIONS: Final = "job.decisions"
 
 
@@ -66,29 +66,18 @@ class Obeyed(msgspec.Struct, frozen=True):
 
 
 def folded_control(
-    settings: Settings, user: str = READER, terms_of: Callable[[Snapshot], SnapshotTerms | None] | None = None
+    settings: Settings,
+    user: str = READER,
+    terms_of: Callable[[Snapshot], SnapshotTerms | None] | None = None,
+    *,
+    logins: bool = False,
 ) -> ControlState:
-    """The control state now, read from the log; with ``terms_of`` it includes the active snapshot.
+    """The control state now; with ``terms_of`` it includes the active snapshot, with ``logins`` who has logged in.
 
     Raises Unavailable if the log cannot be read to its end.
     """
     codec = Codec(registry_for(settings.registry_url))
-    fold = ControlFold(codec, settings.tenant, trusted_operators(settings), terms_of)
-    tail = Tail(settings, user, (SNAPSHOTS, COMMANDS), start="beginning", once=True)
-    records = []
-    try:
-        deadline = time.monotonic() + READ_SEC_MAX
-        while not tail.at_end():
-            records += tail.poll(POLL_SEC)
-            if time.monotonic() > deadline:
-                raise Unavailable(f"could not read all of `{COMMANDS}` within {READ_SEC_MAX:g} s; try again")
-    finally:
-        tail.close()
-    state = ControlState()
-    for topic in (SNAPSHOTS, COMMANDS):
-        for record in sorted((each for each in records if each.topic == topic), key=lambda each: each.offset):
-            state = fold(state, record)
-    return state
+    return CheckpointedFold(settings, user, codec, terms_of, logins=logins).read_current()
 
 
 class Operator(SigningClient):

@@ -29,7 +29,15 @@ from sluicegate.streams.control.epochs import epoch_key
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState
 from sluicegate.streams.engines.memory import EPOCH_MS, MemoryEngine, MemoryLog, run_until_idle
-from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, HmacKey, Signer, agent_secret, sign
+from sluicegate.streams.keys.identity import (
+    Ed25519Signer,
+    Ed25519Verifier,
+    HmacKey,
+    Signer,
+    agent_secret,
+    names_key_of,
+    sign,
+)
 
 CODEC: Final = Codec(registry_for(""))
 TENANT: Final = "default"
@@ -101,7 +109,10 @@ class Source:
         state, tenant = self._tenant.state(), self._tenant
         if self._known is None or self._known.state is not state:
             trusted = {**tenant.trusted, **SERVICES}
-            self._known = Control(state, TENANT, self._master, trusted, self._signer, tenant.keys, tenant.epoch_key)
+            names_key = names_key_of(tenant.master)
+            self._known = Control(
+                state, TENANT, self._master, trusted, self._signer, tenant.keys, tenant.epoch_key, names_key=names_key
+            )
         return self._known
 
 

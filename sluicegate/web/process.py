@@ -25,7 +25,7 @@ from sluicegate.streams.control.pages import pausing_members
 from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.control.scopes import covers, scope_fault
 from sluicegate.streams.control.state import ControlState
-from sluicegate.streams.keys.folder import KEY_BYTES, read_private, service_signer, write_private
+from sluicegate.streams.keys.folder import KEY_BYTES, load_names_key, read_private, service_signer, write_private
 from sluicegate.streams.keys.logins import WEB
 from sluicegate.streams.keys.titles import title_reader
 from sluicegate.streams.process.health import Health
@@ -63,7 +63,7 @@ def _run(settings: Settings, instance: str) -> None:
     stop = stopped_by_signals()
     codec = Codec(registry_for(settings.registry_url))
     commands = Commands()
-    control = StepControl(settings, WEB, f"{NAME}-{instance}", codec, commands.accept).reader
+    control = StepControl(settings, WEB, f"{NAME}-{instance}", codec, commands).reader
     control.start()
     try:
         control.current()  # nobody can log in before the policy is known
@@ -156,6 +156,7 @@ class _Policy:
 
     def __init__(self, settings: Settings, control: ControlReader[ControlState]) -> None:
         self._settings, self._control = settings, control
+        self._names_key = load_names_key(settings)
         self._known: tuple[ControlState, ActivePolicy] | None = None
 
     def __call__(self) -> ActivePolicy:
@@ -164,7 +165,7 @@ class _Policy:
             return known[1]
         if state.active is None:
             raise Unavailable("no policy is active yet; run `sluicegate up` or `sluicegate policy publish`")
-        control, page = Control(state, self._settings.tenant, None, {}), None
+        control, page = Control(state, self._settings.tenant, None, {}, names_key=self._names_key), None
         if own is not None:
             valid = state.member_id(own.role, own.name) == own.member_id
             page = control.policy.page(own.member_id, own.name) if valid else PageEntry()

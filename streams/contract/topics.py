@@ -135,18 +135,21 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "desk reviewer web keys",
         "ApprovalRequest RequestWithdrawn RequestAnswered RequestTitle Comparison ActionEnded",
     ),
-    _spec("approval.verdicts", "desk", "reviewer web oversight", "desk", "Verdict Viewed Handling Duty Alarm"),
+    _spec(
+        "approval.verdicts", "desk", "reviewer web oversight", "desk", "Verdict Viewed Handling Duty Alarm LoginChecked"
+    ),
     _spec(
         "approval.events",
         "desk",
         "desk",
         "reviewer web notify oversight keys",
         "RequestOpened RequestEscalated VerdictAccepted ViewAccepted Resolved Handled DutyChanged SecondReviewDrawn "
-        "RequestTitled Alarmed Refused Noted",
+        "RequestTitled Alarmed LoginAccepted Refused Noted",
     ),
     _spec(
         "approval.resolutions", "reply_key", "desk", "gate outputs workflows", "Resolution Question ComparisonAnswered"
     ),
+    _spec("approval.logins", "desk", "desk", "reviewer web oversight keys", "LoginAccepted", single=True),
     _spec("approval.notices", "channel", "notify", "notify reviewer web operator", "Notice"),
     _spec(
         "timer.requests",
@@ -171,7 +174,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "scope",
         "operator oversight web",
         "gate outputs desk workflows worker watch keys oversight reviewer web agent door",
-        "Command TokenChanged LoginChecked MemberEnrolled MemberRevoked",
+        "Command TokenChanged MemberEnrolled MemberRevoked",
         single=True,
     ),
     _spec(
@@ -188,7 +191,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     ),
 )
 
-COPIES: Final = frozenset({"workflow.replies"})
+COPIES: Final = frozenset({"workflow.replies", "approval.logins"})
 """Topics that repeat events of other journals; in ClickHouse they are only in the table `events`."""
 BY_NAME: Final[dict[str, TopicSpec]] = {spec.name: spec for spec in TOPICS}
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Protocol
 
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command
@@ -12,6 +13,19 @@ from sluicegate.streams.control.state import COMMANDS, ControlState
 
 Listener = Callable[[Command, int, int], None]
 """Gets a command, its offset, and its append time in ms since the epoch."""
+
+
+class CommandHistory(Protocol):
+    """Keeps accepted commands. A checkpoint includes it, because the commands before that are not read again."""
+
+    def accept(self, command: Command, offset: int, at_ms: int) -> None:
+        """A `Listener`."""
+
+    def dump(self) -> bytes:
+        """All that it keeps."""
+
+    def restore(self, content: bytes) -> None:
+        """Go on from a `dump`. Raises msgspec.DecodeError, and changes nothing, if it cannot be read."""
 
 
 def telling(fold: Fold, codec: Codec, listener: Listener) -> Fold:

@@ -15,11 +15,17 @@ import msgspec
 
 from sluicegate.schemas.events import Command
 from sluicegate.schemas.payload import framed
+from sluicegate.streams.contract.topics import DAY_MS
 
 KINDS: Final = ("epoch", "reveal")
 """The commands that start an epoch and publish its key; oversight may give them, too."""
 UNREVEALED_MAX: Final = 100
-"""Maximum number of epochs whose keys are still secret."""
+"""Maximum number of epochs with secret keys that one signer has begun; its next one is refused.
+
+It counts for each signer, or a stolen key could keep its last epoch in force after its revocation.
+"""
+ABANDONED_AFTER_MS: Final = 30 * DAY_MS
+"""At that limit, an epoch that ended this long ago makes room: nobody has its key any more."""
 REVEAL_AFTER_MS: Final = 30_000
 """How long after its end the key of an epoch stays secret, because a slow gate may still use it."""
 _COMMITMENT: Final = r"[0-9a-f]{64}"
@@ -34,6 +40,7 @@ class Epoch(msgspec.Struct, frozen=True):
     scale: str
     began_at_ms: int
     ended_at_ms: int = 0
+    signer: str = ""
 
 
 def epoch_key(master: bytes, number: int) -> bytes:
@@ -51,19 +58,24 @@ def told_key(event: Command) -> bytes | None:
     return bytes.fromhex(event.revealed) if re.fullmatch(_COMMITMENT, event.revealed or "") and event.revealed else None
 
 
-def after(epochs: tuple[Epoch, ...], event: Command, at_ms: int) -> tuple[Epoch, ...] | str:
-    """The epochs with secret keys after a command, or the code why the command is refused."""
-    return _begun(epochs, event, at_ms) if event.kind == "epoch" else _told(epochs, event, at_ms)
+def after(epochs: tuple[Epoch, ...], event: Command, signer: str, at_ms: int) -> tuple[Epoch, ...] | str:
+    """The epochs with secret keys after a command under this key id, or the code why the command is refused."""
+    return _begun(epochs, event, signer, at_ms) if event.kind == "epoch" else _told(epochs, event, at_ms)
 
 
-def _begun(epochs: tuple[Epoch, ...], event: Command, at_ms: int) -> tuple[Epoch, ...] | str:
+def _begun(epochs: tuple[Epoch, ...], event: Command, signer: str, at_ms: int) -> tuple[Epoch, ...] | str:
     if event.epoch != (epochs[-1].number + 1 if epochs else 1):
         return "bad_epoch"
     commitment, scale = event.commitment or "", event.scale or ""
     if not re.fullmatch(_COMMITMENT, commitment) or not re.fullmatch(_SCALE, scale):
         return "bad_terms"
+    own = [epoch for epoch in epochs if epoch.signer == signer]
+    if len(own) >= UNREVEALED_MAX:
+        if at_ms < own[0].ended_at_ms + ABANDONED_AFTER_MS:
+            return "too_many_epochs"
+        epochs = tuple(epoch for epoch in epochs if epoch is not own[0])
     ended = tuple(msgspec.structs.replace(each, ended_at_ms=at_ms) for each in epochs[-1:])
-    return (*epochs[:-1], *ended, Epoch(event.epoch, commitment, scale, at_ms))[-UNREVEALED_MAX:]
+    return (*epochs[:-1], *ended, Epoch(event.epoch, commitment, scale, at_ms, signer=signer))
 
 
 def _told(epochs: tuple[Epoch, ...], event: Command, at_ms: int) -> tuple[Epoch, ...] | str:

@@ -19,10 +19,10 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.schemas.codec import MAGIC, Codec, from_json
-from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.errors import BadInput, InvariantBroken
 from sluicegate.schemas.events import (
     Command,
-    LoginChecked,
+    LoginAccepted,
     MemberEnrolled,
     MemberRevoked,
     SnapshotPublished,
@@ -36,8 +36,10 @@ from sluicegate.streams.contract.log_format import (
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.control import epochs as control_epochs
+from sluicegate.streams.control import recent_ids
+from sluicegate.streams.control.logins import with_login
 from sluicegate.streams.control.members import may_give, members_after
-from sluicegate.streams.control.pages import PAGE, SWITCHES, logins_after, pausing_members, pausing_pages
+from sluicegate.streams.control.pages import PAGE, SWITCHES, pausing_members, pausing_pages
 from sluicegate.streams.control.scopes import (
     EVERYTHING,
     GLASSES_MAX,
@@ -52,12 +54,14 @@ from sluicegate.streams.control.scopes import (
 )
 from sluicegate.streams.control.state import (
     IGNORE,
+    LOGINS,
     SNAPSHOTS,
     ControlState,
     Folded,
     LevelSet,
     Proposal,
     Snapshot,
+    SnapshotEntry,
     level_name,
 )
 from sluicegate.streams.control.terms import (
@@ -69,7 +73,7 @@ from sluicegate.streams.control.terms import (
     sign_off_fault,
     still_open,
 )
-from sluicegate.streams.keys.identity import KEY_ID, STALE_AFTER_MS, Ed25519Verifier, Keys, Verifier, check
+from sluicegate.streams.keys.identity import KEY_ID, Ed25519Verifier, Keys, Verifier, check, check_signature
 from sluicegate.streams.keys.members import with_members
 
 OVERSIGHT: Final = "oversight/"
@@ -78,8 +82,6 @@ PERSONS: Final = ("break_glass", "sign_off")
 """Commands that a person signs; operators sign all others."""
 AWAITING: Final = "awaiting_sign_off"
 """The code of an accepted activation that still needs a sign-off."""
-SEEN_KEPT_MS: Final = 2 * STALE_AFTER_MS
-"""How long a command id is remembered; older copies are refused because of their age."""
 SNAPSHOT_DIGITS: Final = 6
 """Number of hex digits of the digest in the name of a snapshot."""
 LEVEL_MAX: Final = 99
@@ -96,7 +98,8 @@ class ControlFold:
     """Computes the next control state from a record; ``operators`` maps key ids to the keys that may give commands.
 
     ``terms_of`` gives the rules of a snapshot about control, or None if the snapshot is not usable. Processes that do
-    not decide leave it out; they ignore activations, sign-offs and emergency access.
+    not decide leave it out; they ignore activations, sign-offs and emergency access. ``desks`` are the keys that sign
+    `approval.logins`. ``load_snapshot`` reads a snapshot again whose documents the state has released.
     """
 
     def __init__(
@@ -105,11 +108,15 @@ class ControlFold:
         tenant: str,
         operators: Mapping[str, Ed25519Verifier],
         terms_of: Callable[[Snapshot], SnapshotTerms | None] | None = None,
+        desks: Mapping[str, Ed25519Verifier] | None = None,
+        load_snapshot: Callable[[SnapshotEntry], Snapshot] | None = None,
     ) -> None:
         self._codec = codec
         self._tenant = tenant
         self._operators = operators
         self._terms_of = terms_of
+        self._desks = desks or {}
+        self._load_snapshot = load_snapshot
 
     def __call__(self, state: ControlState, record: Record) -> ControlState:
         """The next state. A bad record is refused, and ``last`` says why. Raises BadInput for another format."""
@@ -122,6 +129,8 @@ class ControlFold:
                         "it was then, or restore the registry from its backup"
                     )
             return self._snapshot(state, record)
+        if record.topic == LOGINS:
+            return self._login(state, record)
         return self._command(_later(state, record), record)
 
     def _checked(self, record: Record, by: str, keys: Keys) -> str | None:
@@ -150,9 +159,9 @@ class ControlFold:
         folded = Folded(event.digest[:ID_CHARS_MAX], code is None, code)
         if code is not None:
             return msgspec.structs.replace(state, last_snapshot=folded)
-        snapshot = Snapshot(event.name, event.digest, event.documents, record.timestamp_ms)
+        entry = SnapshotEntry(event.name, event.digest, record.offset, record.timestamp_ms, event.documents)
         key = event.digest if event.digest not in state.snapshots else f"{event.digest} {event.name}"
-        return msgspec.structs.replace(state, snapshots={**state.snapshots, key: snapshot}, last_snapshot=folded)
+        return msgspec.structs.replace(state, snapshots={**state.snapshots, key: entry}, last_snapshot=folded)
 
     def _command(self, state: ControlState, record: Record) -> ControlState:
         event = self._codec.decode_or_none(record.value)
@@ -160,8 +169,6 @@ class ControlFold:
             return self._token(state, record, event)
         if isinstance(event, MemberEnrolled | MemberRevoked):
             return self._member(state, record, event)
-        if isinstance(event, LoginChecked):
-            return self._login(state, record, event)
         if event is None and self._is_operators(state, record):
             state = msgspec.structs.replace(state, unknown_at=record.offset)
         if not isinstance(event, Command):
@@ -181,7 +188,7 @@ class ControlFold:
             return _refused(state, event.command_id, code)
         # The id counts as used even if the command is refused later. Workers cannot know whether it is accepted, and
         # must agree with the other processes about which later command is a copy.
-        state = msgspec.structs.replace(state, seen={**state.seen, _seen_name(event): record.timestamp_ms})
+        state = msgspec.structs.replace(state, seen=recent_ids.add(state.seen, _seen_name(event), state.at_ms))
         if event.kind == "activate":
             return self._activate(state, record, event, terms)
         if event.kind in PERSONS:
@@ -192,7 +199,9 @@ class ControlFold:
                 return _break_glass(state, record, event, terms, person)
             return self._sign_off(state, event, terms, person)
         if event.kind in control_epochs.KINDS:
-            found = control_epochs.after(state.epochs, event, record.timestamp_ms)
+            found = control_epochs.after(
+                state.epochs, event, dict(record.headers)[KEY_ID].decode(), record.timestamp_ms
+            )
             if isinstance(found, str):
                 return _refused(state, event.command_id, found)
             return _took(state, event.command_id, epochs=found)
@@ -205,12 +214,14 @@ class ControlFold:
             return _refused(state, event.command_id, members)
         return _took(state, event.command_id, members=members)
 
-    def _login(self, state: ControlState, record: Record, event: LoginChecked) -> ControlState:
-        code = self._checked(record, PAGE, with_members({}, state.members, record.timestamp_ms, "web"))
-        logins = code or logins_after(state, record, event, self._active_terms(state))
-        if isinstance(logins, str):
-            return _refused(state, event.command_id, logins)
-        return _took(state, event.command_id, logins=logins)
+    def _login(self, state: ControlState, record: Record) -> ControlState:
+        """Take a login that the desk has accepted. Its age does not matter: a desk that was down writes it late."""
+        event = self._codec.decode_or_none(record.value)
+        keys = with_members(self._desks, state.members, record.timestamp_ms, "desk")
+        checked = check_signature(record.headers, physical(self._tenant, LOGINS), record.key, record.value, keys)
+        if not isinstance(event, LoginAccepted) or checked.principal is None or checked.principal.kind != "desk":
+            return state
+        return msgspec.structs.replace(state, logins=with_login(state.logins, event, record.timestamp_ms))
 
     def _token(self, state: ControlState, record: Record, event: TokenChanged) -> ControlState:
         kind, _, agent_id = event.scope.partition(":")
@@ -231,7 +242,7 @@ class ControlFold:
             event.command_id,
             tokens=tokens if event.token_sha256 is None else {**tokens, event.token_sha256: agent_id},
             first_token_at_ms=state.first_token_at_ms or record.timestamp_ms,
-            seen={**state.seen, _seen_name(event): record.timestamp_ms},
+            seen=recent_ids.add(state.seen, _seen_name(event), state.at_ms),
         )
 
     def _fault(self, state: ControlState, record: Record, event: Command, terms: SnapshotTerms | None) -> str | None:
@@ -245,7 +256,7 @@ class ControlFold:
         code = None if on_page else self._checked(record, event.by, keys)
         if code is not None:
             return code
-        if _seen_name(event) in state.seen:
+        if is_used(state, event):
             return "repeated"
         if record.key != event.scope.encode():
             return "misrouted"
@@ -262,6 +273,13 @@ class ControlFold:
     def _active_terms(self, state: ControlState) -> SnapshotTerms | None:
         return None if state.active is None else self.terms(state.active)
 
+    def _load(self, entry: SnapshotEntry) -> Snapshot:
+        if entry.documents is not None:
+            return entry.with_documents(entry.documents)
+        if self._load_snapshot is None:
+            raise InvariantBroken(f"the documents of policy `{entry.name}` were released, and cannot be read again")
+        return self._load_snapshot(entry)
+
     def _activate(
         self, state: ControlState, record: Record, event: Command, active: SnapshotTerms | None
     ) -> ControlState:
@@ -272,9 +290,10 @@ class ControlFold:
         if settings is not None:
             lease_sec = max(1, min(settings.attempt_lease_sec, state.shortest_lease_sec or settings.attempt_lease_sec))
             state = msgspec.structs.replace(state, shortest_lease_sec=lease_sec)
-        snapshot = state.snapshot(event.policy_digest or "", event.policy_snapshot or "")
-        if snapshot is None or snapshot.appended_at_ms > record.timestamp_ms:
+        entry = state.snapshot(event.policy_digest or "", event.policy_snapshot or "")
+        if entry is None or entry.appended_at_ms > record.timestamp_ms:
             return _refused(state, event.command_id, "unknown_snapshot")
+        snapshot = self._load(entry)
         state = msgspec.structs.replace(state, pausing_pages=pausing_pages(snapshot))
         if self._terms_of is None:
             return _refused(state, event.command_id, "not_judged_here")
@@ -339,7 +358,7 @@ def _later(state: ControlState, record: Record) -> ControlState:
         revocations=kept_revocations(state.revocations, at_ms),
         glasses=tuple(glass for glass in state.glasses if glass.until_ms > at_ms),
         proposed=proposed,
-        seen={name: seen_ms for name, seen_ms in state.seen.items() if seen_ms + SEEN_KEPT_MS >= at_ms},
+        seen=recent_ids.expire(state.seen, at_ms),
     )
 
 
@@ -354,8 +373,8 @@ def _is_its_digest(event: SnapshotPublished) -> bool:
 
 
 def is_used(state: ControlState, event: Command | TokenChanged) -> bool:
-    """Whether a command id was used in the last `SEEN_KEPT_MS`; then a new command with it is refused as a copy."""
-    return _seen_name(event) in state.seen
+    """Whether a command id was used within `recent_ids.KEPT_MS`; then a new command with it is refused as a copy."""
+    return recent_ids.contains(state.seen, _seen_name(event), state.at_ms)
 
 
 def _seen_name(event: Command | TokenChanged) -> str:

@@ -57,12 +57,17 @@ def may_give(record: Record, event: Command | TokenChanged) -> bool:
     return not enrolled or event.kind in SWITCHES
 
 
+def is_revoked(state: ControlState, own: Enrolment | None) -> bool:
+    """Whether this host is enrolled, and was revoked."""
+    return own is not None and own.member_id in state.members and not state.members[own.member_id].counts(None)
+
+
 def until_revoked(fold: Fold, own: Enrolment | None) -> Fold:
     """The fold of a process on this host. It raises LoginRefused at the host's revocation, which ends the process."""
 
     def folded(state: ControlState, record: Record) -> ControlState:
         state = fold(state, record)
-        if own is not None and own.member_id in state.members and not state.members[own.member_id].counts(None):
+        if is_revoked(state, own):
             raise LoginRefused(f"{own}, which was revoked; ask an operator for a new file")
         return state
 

@@ -7,7 +7,7 @@ broker next to nothing. End-of-partition events cannot confirm this: Kafka sends
 topic is quiet. They only show that the reader has passed a transaction marker, which is not a record.
 
 A command may activate a snapshot from the other topic. Nothing is confirmed until ``complete`` says that the state has
-everything it refers to.
+everything it refers to. Some processes also read `approval.logins`, which is confirmed like the commands.
 """
 
 from __future__ import annotations
@@ -16,7 +16,8 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, Final, Generic, TypeVar
+from itertools import pairwise
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 import msgspec
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
@@ -37,13 +38,18 @@ SNAPSHOTS: Final = "policy.snapshots"
 QUIET_SEC: Final = 2.0
 """How often a state is confirmed that nobody asks for: the health page shows how old it is."""
 CONFIRM_SEC_MAX: Final = 1.0
+SAVE_EVERY_SEC: Final = 10.0
+"""The shortest time between two checkpoints."""
 _POLL_SEC: Final = 0.02
 _IDLE_SEC_MAX: Final = 0.25
 _BATCH_RECORDS: Final = 500
 
 
 class ControlConfig(msgspec.Struct, frozen=True):
-    """Settings of the reader. ``user`` is the login of the ``connection``, without the tenant."""
+    """Settings of the reader. ``user`` is the login of the ``connection``, without the tenant.
+
+    A record of one of the ``topics`` may refer to records of the topics before it.
+    """
 
     connection: Mapping[str, str]
     user: str
@@ -51,6 +57,17 @@ class ControlConfig(msgspec.Struct, frozen=True):
     tenant: str = DEFAULT_TENANT
     age_ms_max: int = 500
     wait_sec_max: float = AWAY_SEC_MAX
+    topics: tuple[str, ...] = (SNAPSHOTS, COMMANDS)
+
+
+class Checkpoints(Protocol[S]):
+    """Keeps a state over restarts, with the last record of each topic that was folded into it."""
+
+    def load(self) -> tuple[S, dict[str, Record]]:
+        """What was saved; the initial state and no records if there is nothing to go on from."""
+
+    def save(self, state: S, last: Mapping[str, Record]) -> S:
+        """Save a state; returns the state to go on with."""
 
 
 def _clock() -> float:
@@ -64,6 +81,7 @@ class ControlReader(Generic[S]):
     ``fold`` is pure: it gives the next state for a state and a record. ``acknowledge`` makes the record that says
     whether this process accepted a command or a snapshot. It is called once for each record, in the order of the topic.
     Its answers are written when the state is complete; of the commands read at the start only the last is answered.
+    With ``checkpoints`` it begins where the last reader ended.
     """
 
     def __init__(
@@ -74,6 +92,7 @@ class ControlReader(Generic[S]):
         *,
         complete: Callable[[S], bool] | None = None,
         acknowledge: Callable[[S, Record], Out | None] | None = None,
+        checkpoints: Checkpoints[S] | None = None,
     ) -> None:
         self._config = config
         self._fold = fold
@@ -82,7 +101,10 @@ class ControlReader(Generic[S]):
         self._acknowledge = acknowledge
         self._state = initial
         self._fresh_until = 0.0
-        self._reached: dict[str, int] = {COMMANDS: 0, SNAPSHOTS: 0}
+        self._checkpoints = checkpoints
+        self._last: dict[str, Record] = {}
+        self._unsaved = False
+        self._reached: dict[str, int] = dict.fromkeys(config.topics, 0)
         self._waiting: list[Record] = []
         self._owed: list[tuple[str, Out]] = []
         self._caught_up = False
@@ -120,7 +142,7 @@ class ControlReader(Generic[S]):
     def current(self) -> S:
         """The confirmed state; waits for it up to ``wait_sec_max``, then raises StaleControl.
 
-        Until the first state is confirmed, that time counts from the last command that was read.
+        Until the first state is confirmed, that time counts from the last record that was read.
         """
         if time.clock_gettime(time.CLOCK_BOOTTIME) < self._fresh_until:
             return self._state
@@ -149,8 +171,8 @@ class ControlReader(Generic[S]):
         read = 0
         while True:
             now = _clock()
-            if not self._fresh_until and self._reached[COMMANDS] > read:  # a long first read that still gets on
-                read, deadline = self._reached[COMMANDS], now + self._config.wait_sec_max
+            if not self._fresh_until and sum(self._reached.values()) > read:  # a long first read that still gets on
+                read, deadline = sum(self._reached.values()), now + self._config.wait_sec_max
             if now < self._fresh_until and confirmed <= self._fresh_until:
                 return self._state
             if self._failure is not None:
@@ -184,11 +206,12 @@ class ControlReader(Generic[S]):
                 self._changed.notify_all()
 
     def _read(self) -> None:
+        self._restore()
         consumer = self._consumer()
         producer = self._producer() if self._acknowledge else None
         try:
-            ends: dict[str, int | None] = {SNAPSHOTS: None, COMMANDS: None}
-            confirm_at = 0.0
+            ends: dict[str, int | None] = dict.fromkeys(self._config.topics)
+            confirm_at = save_at = 0.0
             while not self._stopping:
                 idle = self._caught_up and not self._waiting
                 wait_sec = min(max(confirm_at - _clock(), 0.0), _IDLE_SEC_MAX) if idle else _POLL_SEC
@@ -206,21 +229,43 @@ class ControlReader(Generic[S]):
                     confirm_at = now + (QUIET_SEC if confirmed else _POLL_SEC)
                     if confirmed:
                         self._pay(producer)
+                if self._fresh_until and self._unsaved and now >= save_at:
+                    self._save()
+                    save_at = now + SAVE_EVERY_SEC
+            if self._unsaved:
+                self._save()
         finally:
             consumer.close()
             if producer is not None:
                 producer.flush(1.0)
 
+    def _restore(self) -> None:
+        if self._checkpoints is None:
+            return
+        self._folded, self._last = self._checkpoints.load()
+        for topic, record in self._last.items():
+            self._advance(topic, record.offset + 1)
+        if COMMANDS in self._last:  # the process may have ended before its answer was in the log
+            self._owe(self._last[COMMANDS])
+
+    def _save(self) -> None:
+        self._unsaved = False
+        if self._checkpoints is not None:
+            self._folded = self._checkpoints.save(self._folded, self._last)
+
     def _confirm(self) -> bool:
         """Ask whether the state has everything, and take it if so. Safe from any thread."""
         asked_at, reached = _clock(), self._reached[COMMANDS]
-        end = self._end(COMMANDS)
-        if end is None:
-            return False
-        if end < reached:
+        ends: dict[str, int] = {}
+        for topic in self._config.topics[1:]:  # a snapshot matters only once a command names it
+            if (end := self._end(topic)) is None:
+                return False
+            ends[topic] = end
+        if (end := ends[COMMANDS]) < reached:
             raise InvariantBroken(f"`{COMMANDS}` ends at {end}, but more was read before: someone deleted records")
         with self._changed:
-            if self._waiting or self._reached[COMMANDS] < end or not self._complete(self._folded):
+            behind = any(self._reached[topic] < offset for topic, offset in ends.items())
+            if behind or self._waiting or not self._complete(self._folded):
                 return False
             self._state = self._folded
             self._fresh_until = max(self._fresh_until, asked_at + self._config.age_ms_max / 1000)
@@ -241,32 +286,40 @@ class ControlReader(Generic[S]):
                 )
             return
         record = record_of(logical(self._config.tenant, topic or ""), message)
-        if record.topic == COMMANDS:
+        if record.topic != SNAPSHOTS:
             self._waiting.append(record)
             return
         self._fold_one(record)
 
     def _fold_one(self, record: Record) -> None:
         self._folded = self._fold(self._folded, record)
+        self._last[record.topic], self._unsaved = record, True
         self._advance(record.topic, record.offset + 1)
+        self._owe(record)
+
+    def _owe(self, record: Record) -> None:
         out = self._acknowledge(self._folded, record) if self._acknowledge is not None else None
         if out is not None:
             self._owed.append((record.topic, out))
 
     def _fold_waiting(self) -> None:
-        """Apply a command only after all snapshots that were published before it; the topics have no common order."""
-        end = self._end(SNAPSHOTS)
-        if end is None or self._reached[SNAPSHOTS] < end:
-            return
-        for record in self._waiting:
-            self._fold_one(record)
-        self._waiting = []  # only now, because another thread may confirm what is folded
+        """Apply a record only after all that the topic before its own had by then; topics have no common order."""
+        for earlier, topic in pairwise(self._config.topics):
+            if not (records := [record for record in self._waiting if record.topic == topic]):
+                continue
+            end = self._end(earlier)
+            if end is None or self._reached[earlier] < end:
+                return
+            for record in records:
+                self._fold_one(record)
+            # Only now, because another thread may confirm what is folded.
+            self._waiting = [record for record in self._waiting if record.topic != topic]
 
     def _advance(self, topic: str, offset: int) -> None:
         self._reached[topic] = max(self._reached[topic], offset)
 
     def _catch_up(self, ends: dict[str, int | None]) -> None:
-        """Check whether both topics were read to the end that they had when the reader started."""
+        """Check whether all topics were read to the end that they had when the reader started."""
         read = all(end is not None and self._reached[name] >= end for name, end in ends.items())
         self._caught_up = read and not self._waiting
         if self._caught_up:
@@ -310,8 +363,8 @@ class ControlReader(Generic[S]):
 
     def _consumer(self) -> Consumer:
         consumer = Consumer({**self._reading(), "enable.partition.eof": True}, logger=LOGGER)
-        topics = (SNAPSHOTS, COMMANDS)
-        consumer.assign([TopicPartition(physical(self._config.tenant, name), 0, OFFSET_BEGINNING) for name in topics])
+        starts = {physical(self._config.tenant, name): at or OFFSET_BEGINNING for name, at in self._reached.items()}
+        consumer.assign([TopicPartition(topic, 0, offset) for topic, offset in starts.items()])
         return consumer
 
     def _reading(self) -> dict[str, Any]:

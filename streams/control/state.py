@@ -11,9 +11,10 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.errors import NewerVersion
-from sluicegate.schemas.events import LoginChecked
+from sluicegate.schemas.events import LoginAccepted
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.control.epochs import Epoch
+from sluicegate.streams.control.recent_ids import RecentIds
 from sluicegate.streams.control.scopes import BreakGlass, Revocation, Stop, covers
 from sluicegate.streams.control.terms import SignOff
 from sluicegate.streams.keys.members import Member
@@ -22,6 +23,7 @@ COMMANDS: Final = "control.commands"
 IGNORE: Final = "ignore-unknown-commands"
 """The reason with which a `resume` lets processes go on in spite of earlier commands that they cannot read."""
 SNAPSHOTS: Final = "policy.snapshots"
+LOGINS: Final = "approval.logins"
 
 
 class Snapshot(msgspec.Struct, frozen=True):
@@ -31,6 +33,20 @@ class Snapshot(msgspec.Struct, frozen=True):
     digest: str
     documents: str
     appended_at_ms: int
+
+
+class SnapshotEntry(msgspec.Struct, frozen=True):
+    """Where a published policy is in `policy.snapshots`. ``documents`` is None once they are only there."""
+
+    name: str
+    digest: str
+    offset: int
+    appended_at_ms: int
+    documents: str | None
+
+    def with_documents(self, documents: str) -> Snapshot:
+        """The snapshot, given its documents."""
+        return Snapshot(self.name, self.digest, documents, self.appended_at_ms)
 
 
 class Proposal(msgspec.Struct, frozen=True):
@@ -63,14 +79,6 @@ class LevelSet(msgspec.Struct, frozen=True):
     reason: str | None
 
 
-class Login(msgspec.Struct, frozen=True):
-    """What the page ``member_id`` last said about a person. It counts from ``at_ms``, at latest its append time."""
-
-    said: LoginChecked
-    member_id: str
-    at_ms: int
-
-
 def level_name(agent_id: str, domain: str) -> str:
     """The key in `levels` for an agent, or for an agent in one domain."""
     return f"{agent_id}\n{domain}" if domain else agent_id
@@ -101,15 +109,15 @@ class ControlState(msgspec.Struct, frozen=True):
     """When the first token was given; 0 before. The door reads nothing until then."""
     members: dict[str, Member] = {}
     """Every host that was ever enrolled, by member id."""
-    logins: dict[str, Login] = {}
-    """Logins at the OIDC provider, by subject."""
+    logins: dict[str, LoginAccepted] = {}
+    """Logins at the OIDC provider, by subject; empty in a process that does not read `approval.logins`."""
     pausing_pages: tuple[str, ...] = ()
     """Names or member ids of the enrolled pages that may pause and resume."""
     proposed: Proposal | None = None
     activated: tuple[str, ...] = ()
     shortest_lease_sec: int | None = None
-    snapshots: dict[str, Snapshot] = {}
-    seen: dict[str, int] = {}
+    snapshots: dict[str, SnapshotEntry] = {}
+    seen: RecentIds = ()
     last: Folded | None = None
     last_snapshot: Folded | None = None
     unknown_at: int | None = None
@@ -168,10 +176,16 @@ class ControlState(msgspec.Struct, frozen=True):
                 return each
         return None
 
-    def snapshot(self, digest: str, name: str) -> Snapshot | None:
+    def snapshot(self, digest: str, name: str) -> SnapshotEntry | None:
         """The published snapshot of this digest and name, or None."""
         found = self.snapshots.get(digest)
         return found if found is not None and found.name == name else self.snapshots.get(f"{digest} {name}")
+
+    def without_earlier_documents(self) -> ControlState:
+        """The state with the documents of only the newest entry of `snapshots`, which may be activated next."""
+        earlier = list(self.snapshots.items())[:-1]
+        released = {key: msgspec.structs.replace(entry, documents=None) for key, entry in earlier if entry.documents}
+        return msgspec.structs.replace(self, snapshots={**self.snapshots, **released}) if released else self
 
     def glass(
         self,

@@ -5,7 +5,7 @@ The control state needs nothing else from a policy. `processors/turn/control.py`
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -49,8 +49,6 @@ class SnapshotTerms(msgspec.Struct, frozen=True):
     break_glass_role: str | None = None
     break_glass_sec_max: int = 0
     persons: Mapping[str, Person] = {}
-    reports_logins: Callable[[str, str, str], bool] = lambda *_: False
-    """Whether the page of this member id and name may say who has logged in at this provider."""
 
 
 def required_sign_off(active: SnapshotTerms | None, new: SnapshotTerms) -> tuple[SignOff, ...]:

@@ -27,6 +27,7 @@ from sluicegate.streams.keys.identity import (
     Ed25519Verifier,
     HmacKey,
     agent_secret,
+    names_key_of,
     public_key,
 )
 from sluicegate.streams.keys.members import signs_for
@@ -39,6 +40,8 @@ ID_CHARS_MAX: Final = 128
 ED25519_PREFIX: Final = "ed25519:"
 MASTER: Final = "agents.master"
 AUDIT_MASTER: Final = "audits.master"
+NAMES_KEY: Final = "names.key"
+"""Encrypts names and addresses in logins. Only enrolments have this file; other hosts derive it."""
 OPERATORS: Final = "operators.json"
 MONITORS: Final = "monitors.json"
 GATES: Final = "gates.json"
@@ -158,6 +161,13 @@ def make_master(settings: Settings) -> bytes:
 def load_master(settings: Settings) -> bytes:
     """The master key for agents. Raises BadInput if there is none. Only the gate and `agents add` need it."""
     return _load_master(settings, MASTER)
+
+
+def load_names_key(settings: Settings) -> bytes:
+    """The key of the names and addresses in logins. Raises BadInput if this host has none."""
+    if settings.enrolment is not None:
+        return secret(settings, NAMES_KEY, "enrol this host again")
+    return names_key_of(load_master(settings))
 
 
 def make_audit_master(settings: Settings) -> bytes:

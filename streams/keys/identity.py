@@ -146,6 +146,11 @@ def agent_secret(master: bytes, agent_id: str) -> bytes:
     return hmac.digest(master, framed(b"sluicegate.agent.v1", agent_id.encode()), "sha256")
 
 
+def names_key_of(master: bytes) -> bytes:
+    """The key that encrypts names and addresses in logins, derived from the tenant's master key."""
+    return hmac.digest(master, framed(b"sluicegate.names.v1"), "sha256")
+
+
 def keyed_hash(master: bytes, text: str) -> str:
     """32 hex digits for a text, under the tenant's master key."""
     return hmac.digest(master, framed(b"sluicegate.action.v1", text.encode()), "sha256").hex()[:32]

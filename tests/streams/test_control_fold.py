@@ -20,7 +20,7 @@ from control_log_world import (
 from effort import tries
 
 from sluicegate.schemas.events import Command
-from sluicegate.streams.control import fold as control_fold
+from sluicegate.streams.control import recent_ids
 from sluicegate.streams.control import scopes as control_scopes
 from sluicegate.streams.control.scopes import (
     GLASSES_MAX,
@@ -253,7 +253,7 @@ def test_a_copy_is_stale_before_its_id_is_forgotten(log: ControlLog) -> None:
         log.later(hours)
         log.again(record)
         assert log.refused() == code
-    assert log.state.seen == {}
+    assert log.state.seen == ()
 
 
 @pytest.mark.parametrize(("kind", "signer"), [("sign_off", OLGA), ("break_glass", OLGA), ("pause", PEOPLE["ken"])])
@@ -317,6 +317,22 @@ def test_who_folds_without_bundles_reaches_the_same_pauses_stops_and_revocations
 
 def test_the_limits_are_named() -> None:
     """Everything has a limit with a name and a unit."""
-    assert (STOPS_KEPT_MS, control_fold.SEEN_KEPT_MS) == (48 * HOUR_MS, 48 * HOUR_MS)
+    assert (STOPS_KEPT_MS, recent_ids.KEPT_MS) == (48 * HOUR_MS, 48 * HOUR_MS)
     assert control_scopes.REVOCATIONS_KEPT_MS == 192 * HOUR_MS
     assert GLASSES_MAX == 100
+
+
+def test_states_share_their_recent_ids(log: ControlLog, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A command copies one chunk of ids at most, changes no earlier state, and each id expires at its own time."""
+    monkeypatch.setattr(recent_ids, "CHUNK_IDS_MAX", 2)
+    for number in range(5):
+        before = log.state
+        log.say("pause", command_id=f"id{number}")
+        log.later(1)
+    assert [id(chunk) for chunk in log.state.seen[:2]] == [id(chunk) for chunk in before.seen]
+    assert [len(chunk) for chunk in before.seen] == [2, 2]
+    log.later(45.5)
+    log.say("pause", command_id="id3")
+    assert (log.refused(), len(log.state.seen)) == ("repeated", 2)
+    log.say("pause", command_id="id2")
+    assert log.refused() is None

@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import base64
 import json
+from functools import reduce
 from typing import Any, Final
 
 from desk_world import CONTRACT, Desk, changed, people
+from world import CODEC, TENANT
 
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.processors.turn.control import Control
-from sluicegate.schemas.events import Event, LoginChecked, MemberEnrolled
+from sluicegate.schemas.events import Event, LoginAccepted, LoginChecked, MemberEnrolled, Refused
+from sluicegate.streams.control.fold import ControlFold
+from sluicegate.streams.control.logins import Names, seal_names
 from sluicegate.streams.control.members import ROOT
-from sluicegate.streams.control.state import COMMANDS
-from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier
+from sluicegate.streams.control.state import COMMANDS, LOGINS
+from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, names_key_of
+from sluicegate.testing.tenant import DESK
 
 ISSUER: Final = "https://id.example.com"
 MEMBER: Final = "page-1a2b3c"
@@ -77,10 +82,21 @@ class Company(Desk):
     def log_in(self, subject: str, *groups: str, by: Ed25519Signer | None = None, **more: Any) -> str | None:
         """The page says what the provider told it; the code of the refusal, or None."""
         self.log.advance(1)
-        fields: dict[str, Any] = {"issuer": ISSUER, "checked_at_ms": self.log.clock_ms, **more}
-        event = LoginChecked(command_id=self.number("login"), subject=subject, groups=list(groups), **fields)
-        return self.control(by or on_page("web/web"), event)
+        login_id, names = self.number("login"), Names(more.pop("name", ""), tuple(more.pop("aliases", ())))
+        sealed = seal_names(names_key_of(self.master), names, login_id)
+        fields: dict[str, Any] = {"issuer": ISSUER, "checked_at_ms": self.log.clock_ms, "names": sealed, **more}
+        return self.report(LoginChecked(login_id=login_id, subject=subject, groups=list(groups), **fields), by)
+
+    def report(self, login: LoginChecked, by: Ed25519Signer | None = None, key: str = "desk") -> str | None:
+        """Give a login to the desk; the code of the refusal, or None."""
+        self.signed(by or on_page("web/web"), "approval.verdicts", key, login)
+        self.run()
+        refusals = [event.code for event in self.events("approval.events", Refused) if event.ref == login.login_id]
+        assert refusals or self.last("approval.events", LoginAccepted).login_id == login.login_id
+        return refusals[-1] if refusals else None
 
     def terms(self) -> DeskTerms:
-        """Who may decide now."""
-        return Control(self.state(), "default", None, {}).desk
+        """Who may decide now, as a reader of `approval.logins` knows it."""
+        fold = ControlFold(CODEC, TENANT, self.trusted, desks={DESK.key_id: Ed25519Verifier(DESK.public())})
+        state = reduce(fold, self.log.records(LOGINS), self.state())
+        return Control(state, TENANT, None, {}, names_key=names_key_of(self.master)).desk

@@ -233,6 +233,7 @@ class World(Tenant):
             "job.grants.default",
             "job.grants.agent-itself",
             "agent.autonomy",
+            "approval.logins",
             "agent.audits",
         ]
         topics += [f"timer.fired.{owner}" for owner in TIMER_OWNERS]

@@ -13,12 +13,13 @@ import httpx2
 import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
-from login_world import ISSUER, MEMBER, Company, on_page
+from login_world import ISSUER, MEMBER, Company
 from starlette.testclient import TestClient
 from web_world import Page
 
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import LoginChecked
+from sluicegate.streams.keys.identity import names_key_of
 from sluicegate.streams.settings import Settings
 from sluicegate.web.access.accounts import Accounts
 from sluicegate.web.access.logins import new_link
@@ -42,7 +43,7 @@ class Site(Page):
         self.world.policy = lambda: policy.at(company.terms(), policy.compiled.page(MEMBER, "page"))
         self.world.clock = lambda: company.log.clock_ms
         provider = Provider(httpx2.Client(transport=httpx2.MockTransport(self._answer)), "https://page.example/back")
-        self.world.accounts = Accounts(provider, company.terms, self._write)
+        self.world.accounts = Accounts(provider, company.terms, self._write, names_key_of(company.master))
         self.written: list[list[str]] = []
         self.claims: dict[str, Any] = {"sub": "u-1", "groups": ["ops", "choir"]}
         self.signing: tuple[Any, str] = (KEY, "ES256")
@@ -52,7 +53,7 @@ class Site(Page):
         self._codes: dict[str, httpx2.QueryParams] = {}
 
     def _write(self, event: LoginChecked) -> None:
-        assert self.company.control(on_page("web/web"), event) is None
+        assert self.company.report(event) is None
         self.written.append(event.groups)
 
     def _answer(self, request: httpx2.Request) -> httpx2.Response:

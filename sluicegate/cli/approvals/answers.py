@@ -41,9 +41,11 @@ def _control() -> Control:
     """The active policy and the logins. Raises BadInput when no policy is active."""
     from sluicegate.admin.active_policy import control_state
     from sluicegate.processors.turn.control import Control
+    from sluicegate.streams.keys.folder import MASTER, has_secret, load_names_key
 
     found = settings()
-    control = Control(control_state(found, "reviewer"), found.tenant, None, {})
+    names_key = load_names_key(found) if found.enrolment is None and has_secret(found, MASTER) else None
+    control = Control(control_state(found, "reviewer", logins=True), found.tenant, None, {}, names_key=names_key)
     if not control.ready:
         raise BadInput("no policy is active; publish one with `sluicegate policy publish`")
     return control

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from sluicegate.clients.operator import Obeyed, Operator
     from sluicegate.policies.snapshot.load import Bundle
     from sluicegate.streams.contract.step_settings import StepSettings
-    from sluicegate.streams.control.state import ControlState, Snapshot
+    from sluicegate.streams.control.state import ControlState, Snapshot, SnapshotEntry
     from sluicegate.streams.settings import Settings
 
 
@@ -46,13 +46,13 @@ def publish(
     agree first, also for a rollback. Without FOLDER it takes that of `up`, and refuses to undo what was published in
     another way since. Exit code 1: a gate refused or did not answer.
     """
-    from sluicegate.admin.active_policy import control_state
+    from sluicegate.admin.active_policy import control_state, load_snapshot
     from sluicegate.admin.prepare import git_state
 
     out, found = Output(as_json), settings()
     if back:
         state, place = control_state(found), None
-        bundle = bundle_of(earlier(state, folder))
+        bundle = bundle_of(load_snapshot(found, earlier(state, folder)))
         built_in = FolderRecord.load(found).built_in
         if not folder and bundle.snapshot_digest in built_in and state.activated[-1] not in built_in:
             command = f"sluicegate policy publish --rollback {bundle.snapshot_name}"
@@ -174,8 +174,10 @@ def check_kafka(out: Output, found: Settings, state: ControlState, bundle: Bundl
     return {"pools_without_topic": pools, "kafka": [] if ours else warn_of_new_gaps(out, found, state, bundle)}
 
 
-def earlier(state: ControlState, named: str) -> Snapshot:
+def earlier(state: ControlState, named: str) -> SnapshotEntry:
     """The snapshot to go back to: the named one, or else the previous one. Raises BadInput when there is none."""
+    from sluicegate.streams.control.fold import ACTIVATED_MAX
+
     if state.active is None:
         raise BadInput("no policy is active yet; run `sluicegate policy publish`")
     former = [state.snapshots[digest] for digest in dict.fromkeys(reversed(state.activated[:-1]))]
@@ -188,6 +190,8 @@ def earlier(state: ControlState, named: str) -> Snapshot:
         )
     if not wanted:
         what = f"`{named}` was never active" if named else "there is no earlier snapshot"
+        if named and len(state.activated) >= ACTIVATED_MAX:
+            what = f"`{named}` is not among the last {ACTIVATED_MAX} active policies, so publish its files again"
         raise BadInput(f"{what}; earlier snapshots: {known}")
     return wanted[0]
 

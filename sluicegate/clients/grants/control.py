@@ -8,7 +8,7 @@ from sluicegate.clients.handler.judging import WorkerControl
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import ControlSource
-from sluicegate.streams.control.fold import ControlFold
+from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.control.members import until_revoked
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.control.state import ControlState
@@ -33,8 +33,7 @@ def believed_gates(settings: Settings) -> dict[str, Ed25519Verifier]:
 
 def own_control(settings: Settings, user: str, instance: str, codec: Codec) -> ControlReader[ControlState]:
     """A running reader of control commands. Raises BadInput if no operator could pause this worker."""
-    operators = trusted_operators(settings)
-    if not operators:
+    if not trusted_operators(settings):
         where = keys_dir(settings) / OPERATORS
         text = f"`{where}` lists no operator, so nobody could pause this worker"
         raise BadInput(f"{text}; use a file of `sluicegate enrol`")
@@ -45,8 +44,9 @@ def own_control(settings: Settings, user: str, instance: str, codec: Codec) -> C
         tenant=settings.tenant,
         age_ms_max=settings.control_age_ms_max,
     )
-    fold = until_revoked(ControlFold(codec, settings.tenant, operators), settings.enrolment)
-    reader = ControlReader(config, fold, ControlState(), complete=ControlState.understood)
+    folding = CheckpointedFold(settings, user, codec)
+    fold = until_revoked(folding.fold, settings.enrolment)
+    reader = ControlReader(config, fold, ControlState(), complete=ControlState.understood, checkpoints=folding)
     reader.start()
     return reader
 

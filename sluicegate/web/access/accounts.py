@@ -17,6 +17,7 @@ from sluicegate.policies.people.accounts import Account
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.events import LoginChecked
+from sluicegate.streams.control.logins import Names, seal_names
 from sluicegate.web.access.sessions import Session
 
 if TYPE_CHECKING:
@@ -44,16 +45,21 @@ class Accounts:
     """``terms`` are those of now; ``write`` returns when the desk knows of a record. Safe to share between threads."""
 
     def __init__(
-        self, provider: Provider, terms: Callable[[], DeskTerms], write: Callable[[LoginChecked], None]
+        self,
+        provider: Provider,
+        terms: Callable[[], DeskTerms],
+        write: Callable[[LoginChecked], None],
+        names_key: bytes,
     ) -> None:
         self.provider, self._terms, self._write = provider, terms, write
+        self._names_key = names_key
         self._kept: dict[str, _Kept] = {}
         self._lock = threading.Lock()
 
     def report(self, oidc: OidcEntry, told: Told, now_ms: int) -> str | None:
         """Bring the log up to date; returns the person's id, or None if the policy gives them nothing.
 
-        Every process reads these records for ever. So one is written only if the groups have changed, or if half of
+        The log keeps these records for ever. So one is written only if the groups have changed, or if half of
         `valid_sec` is over. Raises Unavailable.
         """
         terms = self._terms()
@@ -63,9 +69,16 @@ class Accounts:
         else:
             due = known.groups != told.groups or now_ms - known.at_ms >= oidc.valid_sec * 1000 // 2
         if due:
-            said = {name: getattr(told, name) for name in ("subject", "name", "aliases", "groups")}
-            command_id = f"login-{uuid.uuid4().hex}"
-            self._write(LoginChecked(command_id=command_id, issuer=oidc.issuer, checked_at_ms=now_ms, **said))
+            login_id = f"login-{uuid.uuid4().hex}"
+            login = LoginChecked(
+                login_id=login_id,
+                issuer=oidc.issuer,
+                subject=told.subject,
+                names=seal_names(self._names_key, Names(told.name, tuple(told.aliases)), login_id),
+                groups=told.groups,
+                checked_at_ms=now_ms,
+            )
+            self._write(login)
         return self._terms().with_subject(told.subject)
 
     def begin(self, session: Session, oidc: OidcEntry, told: Told, now_ms: int) -> None:

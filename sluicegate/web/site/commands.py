@@ -43,6 +43,16 @@ class Commands:
             with self._lock:
                 self._kept.appendleft(given)
 
+    def dump(self) -> bytes:
+        """All of them, for the checkpoint of the control state."""
+        return msgspec.msgpack.encode(self.latest())
+
+    def restore(self, content: bytes) -> None:
+        """Go on from a `dump`. Raises msgspec.DecodeError."""
+        commands = msgspec.msgpack.decode(content, type=list[Given])
+        with self._lock:
+            self._kept = deque(commands, maxlen=KEPT_MAX)
+
     def latest(self) -> list[Given]:
         """All of them, the newest first."""
         with self._lock:

@@ -13,12 +13,15 @@ from world import CODEC, TENANT
 
 from sluicegate.policies.changes.difference import difference
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle
+from sluicegate.processors.desk import logins
 from sluicegate.schemas.errors import SluicegateError
-from sluicegate.schemas.events import Command, MemberRevoked, Threshold
+from sluicegate.schemas.events import Command, LoginAccepted, LoginChecked, MemberRevoked, Threshold
+from sluicegate.streams.contract.engine import Out
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX
-from sluicegate.streams.control import pages
 from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.control.state import COMMANDS, IGNORE, SNAPSHOTS, ControlState
+from sluicegate.streams.control.logins import LOGIN_KEPT_MS, Names, seal_names
+from sluicegate.streams.control.state import COMMANDS, IGNORE, LOGINS, SNAPSHOTS, ControlState
+from sluicegate.streams.keys.identity import Ed25519Signer
 
 VALID_MS = 8 * 3_600_000
 WEEK_SEC = 7 * 86_400
@@ -153,9 +156,57 @@ def test_verify_replays_the_groups_from_the_log() -> None:
     company.log_in("u-1")
     assert company.grants("j1")
     assert company.verified().faults == []
-    member, nobody = company.log.records(COMMANDS)[-2:]
+    member, nobody = company.log.records("approval.verdicts")[::2]
     other = msgspec.structs.replace(member, value=nobody.value, headers=nobody.headers)
     assert company.verified([other if each == member else each for each in company.records()]).faults
+
+
+def test_no_topic_shows_a_name_or_an_address() -> None:
+    """A login adds nothing to `control.commands`, and only holders of the key read its names."""
+    company = Company()
+    commands = len(company.log.records(COMMANDS))
+    assert company.log_in("u-1", "ops", name="Noor Haddad", aliases=["noor@example.com"]) is None
+    assert len(company.log.records(COMMANDS)) == commands
+    assert not [record for record in company.records() if b"noor" in (record.key + record.value).lower()]
+    account = company.terms().accounts["u-1"]
+    assert (account.name, account.aliases) == ("Noor Haddad", ("noor@example.com",))
+
+
+def test_a_login_that_the_desk_cannot_check_in_full_is_refused() -> None:
+    """Unreadable names would hide whose job it is; under another key a copy would meet no earlier login."""
+    company = Company()
+    assert company.log_in("u-1", "ops", names=seal_names(b"x" * 32, Names(), "id")) == "malformed"
+    company.log_in("u-1", "ops")
+    first = company.last("approval.verdicts", LoginChecked)
+    company.log_in("u-1")
+    assert company.report(first, key="other") == "misrouted"
+    assert company.report(first) == "repeated"
+    assert company.terms().accounts == {}
+
+
+def test_readers_believe_only_new_logins_that_the_desk_has_signed() -> None:
+    """The desk's Kafka password neither makes up a login nor brings an old one back."""
+    company = Company()
+    company.log_in("u-1", "ops")
+    (old,) = company.log.records(LOGINS)
+    forged = msgspec.structs.replace(company.last(LOGINS, LoginAccepted), seq=99)
+    company.log_in("u-1")
+    company.plain(LOGINS, "desk", forged)
+    for signer in (on_page("web/web"), on_page("desk/desk"), FIRST_OPERATOR, Ed25519Signer("desk/desk", b"x" * 32)):
+        company.signed(signer, LOGINS, "desk", forged)
+    company.log.append(Out(LOGINS, old.key, old.value, old.headers))
+    assert company.terms().accounts == {}
+
+
+def test_the_desk_forgets_a_login_after_30_days() -> None:
+    """Its state does not grow with the people who have ever logged in."""
+    company = Company()
+    company.log_in("u-1", "ops")
+    company.log.advance(LOGIN_KEPT_MS)
+    company.log_in("u-2", "ops")
+    company.ask()
+    assert [company.do("look", "r1", person) for person in ("u-1", "u-2")] == ["unknown_key", None]
+    assert list(company.terms().accounts) == ["u-2"]
 
 
 def command(company: Company, kind: Any, by: str = "person/bob", *, own: bool = False, **more: Any) -> str | None:
@@ -278,7 +329,7 @@ def test_a_page_cannot_make_processes_ignore_an_operator() -> None:
 
 def test_the_logins_of_a_revoked_page_take_no_room(monkeypatch: pytest.MonkeyPatch) -> None:
     """A thief could otherwise keep new people out for 30 days."""
-    monkeypatch.setattr(pages, "LOGINS_MAX", 1)
+    monkeypatch.setattr(logins, "LOGINS_MAX", 1)
     company = Company()
     assert [company.log_in("made-up"), company.log_in("u-1", "ops")] == [None, "too_many_logins"]
     company.control(FIRST_OPERATOR, MemberRevoked(command_id="c", member_id=MEMBER, by=FIRST_OPERATOR.key_id))

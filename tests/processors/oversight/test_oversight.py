@@ -17,7 +17,15 @@ from sluicegate.processors.oversight.process import AGAIN_MS, MARGIN_MS, Due, Ov
 from sluicegate.processors.turn.control import Control, snapshot_terms
 from sluicegate.schemas.events import AuditDrawn, Cause, Command
 from sluicegate.streams.contract.topics import TOPICS
-from sluicegate.streams.control.epochs import REVEAL_AFTER_MS, UNREVEALED_MAX, Epoch, commitment_of, epoch_key
+from sluicegate.streams.control.epochs import (
+    ABANDONED_AFTER_MS,
+    REVEAL_AFTER_MS,
+    UNREVEALED_MAX,
+    Epoch,
+    after,
+    commitment_of,
+    epoch_key,
+)
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Publisher, event_headers
@@ -173,14 +181,21 @@ def test_oversight_gives_epochs_and_revokes_single_jobs_and_nothing_else(
         assert (state.pauses, state.stops, state.levels) == ((), (), {})
 
 
-def test_forgotten_epochs_make_room() -> None:
-    """However many epochs nobody can tell, the next one begins."""
+def test_at_the_limit_no_secret_epoch_is_dropped_and_the_next_is_refused() -> None:
+    """Each can still be revealed. The limit never holds up another signer, nor anybody for more than 30 days."""
     world = World(files())
-    for number in range(1, UNREVEALED_MAX + 3):
+    for number in range(1, UNREVEALED_MAX + 2):
         begin_epoch(world, number, master=b"x" * 32)
-    assert len(world.state().epochs) == UNREVEALED_MAX
-    assert world.state().epoch == world.state().epochs[-1]
-    assert due(world.state(), 0, DAY, MASTER) == Due(begins=UNREVEALED_MAX + 3)
+    state = world.state()
+    assert state.last is not None
+    assert (state.last.code, state.epochs[0].number, len(state.epochs)) == ("too_many_epochs", 1, UNREVEALED_MAX)
+    assert due(state, 0, DAY, MASTER) == Due(begins=UNREVEALED_MAX + 1)
+    fields: dict[str, Any] = {"epoch": UNREVEALED_MAX + 1, "commitment": "0" * 64, "scale": "1"}
+    command = Command(command_id="c", kind="epoch", scope="everything", by=OVERSIGHT.key_id, **fields)
+    assert len(after(state.epochs, command, OVERSIGHT.key_id, state.at_ms)) == UNREVEALED_MAX + 1
+    world.log.advance(ABANDONED_AFTER_MS)
+    begin_epoch(world, UNREVEALED_MAX + 1)
+    assert [epoch.number for epoch in world.state().epochs] == list(range(2, UNREVEALED_MAX + 2))
 
 
 def test_the_mix_is_read_from_the_log(tenant: TenantFactory) -> None:

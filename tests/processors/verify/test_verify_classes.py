@@ -8,6 +8,7 @@ from typing import Any, Final
 import pytest
 from audit_world import lived
 from desk_world import Desk
+from login_world import Company
 from test_facts_of_others import TWICE, pay
 from test_facts_of_others import files as payments
 from test_gate_questions import answer, ask
@@ -80,7 +81,10 @@ def lives() -> list[World]:
 
     titled = World(policy_files(**{"actions.yaml": 'actions: [{ topics: ["*"], title: Read }]'}))
     titled.submit("j1", "job.crm.read", ask=Ask(reason="unsure"))
-    return [jobs, leaking, trusted, again, desk, flow, twice, titled, lived(12)]
+
+    company = Company()
+    company.log_in("u-1", "ops")
+    return [jobs, leaking, trusted, again, desk, flow, twice, titled, company, lived(12)]
 
 
 class Specimen:

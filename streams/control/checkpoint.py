@@ -1,0 +1,200 @@
+"""A local checkpoint of the control state, so that a start reads only the records that are new.
+
+The checkpoint is a cache: without it, the same state is folded from the beginning. It is used only if
+
+- its HMAC is right. The key comes from this host's Kafka password and enrolment key, so the right to write the run
+  folder is not enough to forge a pause or a policy;
+- it was made from the same inputs, which the HMAC covers too: version, tenant, trusted keys and topics;
+- Kafka still has the last record that it read of each topic. So it is not used for another log or an older backup.
+
+An old checkpoint that somebody puts back does no harm, because everything after it is read again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import logging
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import InvariantBroken, SluicegateError, Unavailable
+from sluicegate.schemas.events import SnapshotPublished
+from sluicegate.schemas.payload import framed
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.log_format import format_stamp
+from sluicegate.streams.control.accepted import CommandHistory, telling
+from sluicegate.streams.control.fold import ControlFold
+from sluicegate.streams.control.members import is_revoked
+from sluicegate.streams.control.state import COMMANDS, LOGINS, SNAPSHOTS, ControlState, Snapshot, SnapshotEntry
+from sluicegate.streams.control.terms import SnapshotTerms
+from sluicegate.streams.kafka.client import Tail
+from sluicegate.streams.keys.enrolment import OWN_KEY
+from sluicegate.streams.keys.folder import read_private, trusted_operators, trusted_services, write_private
+from sluicegate.streams.keys.logins import password_of
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+log = logging.getLogger(__name__)
+
+FOLDER: Final = "control"
+POLL_SEC: Final = 0.1
+STALL_SEC_MAX: Final = 30.0
+"""How long reading may make no progress."""
+_MAC_BYTES: Final = 32
+
+
+class _Checkpoint(msgspec.Struct, frozen=True):
+    """The file after its HMAC. ``last`` has offset and hash of the last folded record of each topic."""
+
+    state: ControlState
+    last: dict[str, tuple[int, bytes]]
+    history: bytes
+
+
+class CheckpointedFold:
+    """The control fold of one Kafka login on this host, with its checkpoint in the run folder.
+
+    Args:
+        settings: The settings of this host.
+        user: The Kafka login, without the tenant.
+        codec: Decodes the records.
+        terms_of: As in `ControlFold`.
+        logins: Whether the state also says who has logged in at the OIDC provider.
+        history: Is told of each accepted command, and is saved with the state.
+
+    Raises:
+        BadInput: The password or the trusted keys cannot be read.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        user: str,
+        codec: Codec,
+        terms_of: Callable[[Snapshot], SnapshotTerms | None] | None = None,
+        *,
+        logins: bool = False,
+        history: CommandHistory | None = None,
+    ) -> None:
+        self._settings, self._user, self._codec, self._history = settings, user, codec, history
+        self.topics = (SNAPSHOTS, COMMANDS, LOGINS) if logins else (SNAPSHOTS, COMMANDS)
+        """A record may refer to those of the topics before its own."""
+        operators, services = trusted_operators(settings), trusted_services(settings) if logins else {}
+        desks = {key_id: key for key_id, key in services.items() if key_id.startswith("desk/")}
+        fold = ControlFold(codec, settings.tenant, operators, terms_of, desks, self.load_snapshot)
+        self.fold = fold if history is None else telling(fold, codec, history.accept)
+        parts = {"policy": terms_of is not None, "logins": logins, "history": history is not None}
+        name = "+".join([user, *(part for part, is_kept in parts.items() if is_kept)])
+        self.path = settings.run_dir / FOLDER / f"{settings.tenant}.{name}.checkpoint"
+        trusted = {key_id: key.public for key_id, key in {**operators, **desks}.items()}
+        # Builds between two releases have the same version, but may differ in the fields of the state.
+        inputs = (format_stamp(), msgspec.json.schema(_Checkpoint), self.path.name, settings.registry_url, trusted)
+        own_key = b"" if settings.enrolment is None else settings.enrolment.files.get(OWN_KEY, b"")
+        self._key = hmac.digest(
+            framed(password_of(settings, user).encode(), own_key),
+            framed(b"sluicegate.control_checkpoint.v1", msgspec.json.encode(inputs, order="sorted")),
+            "sha256",
+        )
+
+    def load(self) -> tuple[ControlState, dict[str, Record]]:
+        """The saved state and the last record of each topic in it; the empty state if no checkpoint can be used."""
+        try:
+            content = read_private(self.path, "the control log is read from its beginning")
+            mac, body = content[:_MAC_BYTES], content[_MAC_BYTES:]
+            if not hmac.compare_digest(mac, hmac.digest(self._key, body, "sha256")):
+                raise InvariantBroken("it is damaged, or was made by another version or with other keys")
+            saved = msgspec.msgpack.decode(body, type=_Checkpoint)
+            last = self._read_at({topic: offset for topic, (offset, _) in saved.last.items()})
+            if _fingerprints(last) != saved.last:
+                raise InvariantBroken("it belongs to another log")
+            if is_revoked(saved.state, self._settings.enrolment):
+                raise InvariantBroken("this host was revoked")  # a process ends when it reads that record
+            if self._history is not None:
+                self._history.restore(saved.history)
+        except (SluicegateError, msgspec.DecodeError) as error:
+            if self.path.is_file():
+                log.info("ignoring the checkpoint `%s`: %s", self.path, error)
+            return ControlState(), {}
+        return saved.state, last
+
+    def save(self, state: ControlState, last: Mapping[str, Record]) -> ControlState:
+        """Write the checkpoint, if the run folder can be written.
+
+        Args:
+            state: The state to save.
+            last: The last record of each topic that was folded into it.
+
+        Returns:
+            The state to go on with: the same, without the documents of earlier snapshots.
+        """
+        state = state.without_earlier_documents()
+        history = b"" if self._history is None else self._history.dump()
+        body = msgspec.msgpack.encode(_Checkpoint(state, _fingerprints(last), history))
+        try:
+            write_private(self.path, hmac.digest(self._key, body, "sha256") + body)
+        except OSError as error:
+            log.info("cannot write `%s` (%s), so the next start reads more", self.path, error.strerror)
+        return state
+
+    def read_current(self) -> ControlState:
+        """The state now, for a command that reads it once. Raises Unavailable if the log cannot be read to its end."""
+        state, last = self.load()
+        starts = {(topic, 0): last[topic].offset + 1 if topic in last else 0 for topic in self.topics}
+        with closing(Tail(self._settings, self._user, (), start=starts, once=True)) as tail:
+            # Asked in this order, the ends include whatever a record before them refers to.
+            ends = {topic: tail.span(topic, 0)[1] for topic in reversed(self.topics)}
+            records = list(_read_until(tail, ends))
+        for record in sorted(records, key=lambda record: self.topics.index(record.topic)):
+            state, last[record.topic] = self.fold(state, record), record
+        return self.save(state, last) if records else state
+
+    def load_snapshot(self, entry: SnapshotEntry) -> Snapshot:
+        """A published snapshot with its documents, which are read from Kafka if the state no longer has them.
+
+        Raises:
+            Unavailable: Kafka does not answer.
+            InvariantBroken: The snapshot is no longer in the log.
+        """
+        if entry.documents is not None:
+            return entry.with_documents(entry.documents)
+        record = self._read_at({SNAPSHOTS: entry.offset}).get(SNAPSHOTS)
+        event = None if record is None else self._codec.decode_or_none(record.value)
+        documents = event.documents if isinstance(event, SnapshotPublished) else ""
+        if hashlib.sha256(documents.encode()).hexdigest() != entry.digest:
+            raise InvariantBroken(
+                f"policy `{entry.name}` is no longer at offset {entry.offset} of `{SNAPSHOTS}`; run `sluicegate verify`"
+            )
+        return entry.with_documents(documents)
+
+    def _read_at(self, offsets: Mapping[str, int]) -> dict[str, Record]:
+        """The record at an offset of each topic, or an earlier one or none if the topic does not have that offset."""
+        starts = {(topic, 0): offset for topic, offset in offsets.items()}
+        with closing(Tail(self._settings, self._user, (), start=starts, once=True)) as tail:
+            ends = {topic: offset + 1 for topic, offset in offsets.items()}
+            return {record.topic: record for record in _read_until(tail, ends, or_end=True)}
+
+
+def _read_until(tail: Tail, ends: Mapping[str, int], *, or_end: bool = False) -> Iterator[Record]:
+    """The records before an offset of each topic. With ``or_end`` the topics may be shorter. Raises Unavailable."""
+    deadline = time.monotonic() + STALL_SEC_MAX
+    while any(tail.positions()[topic, 0] < end for topic, end in ends.items()) and not (or_end and tail.at_end()):
+        if records := [record for record in tail.poll(POLL_SEC) if record.offset < ends[record.topic]]:
+            deadline = time.monotonic() + STALL_SEC_MAX
+        elif time.monotonic() > deadline:
+            raise Unavailable(f"no record of `{'`, `'.join(ends)}` arrived for {STALL_SEC_MAX:g} s; try again")
+        yield from records
+
+
+def _fingerprints(records: Mapping[str, Record]) -> dict[str, tuple[int, bytes]]:
+    """Offset and hash of each record. The hash covers its append time and its signature."""
+    return {
+        topic: (record.offset, hashlib.sha256(msgspec.msgpack.encode(record)).digest())
+        for topic, record in records.items()
+    }

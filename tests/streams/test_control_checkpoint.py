@@ -1,0 +1,165 @@
+"""A start goes on from the local checkpoint of the control state, unless there is any doubt about it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+
+import msgspec
+import pytest
+from control_log_world import CODEC, digest_of, documents_of, snapshot_name
+from fixtures_clickhouse import sample
+from fixtures_kafka import TenantFactory
+from waiting import until
+
+from sluicegate.clients.operator import Operator
+from sluicegate.schemas.events import Command
+from sluicegate.streams.contract.engine import Out, Record
+from sluicegate.streams.control import checkpoint
+from sluicegate.streams.control.checkpoint import CheckpointedFold
+from sluicegate.streams.control.reader import ControlConfig, ControlReader
+from sluicegate.streams.control.state import COMMANDS, LOGINS, ControlState, Snapshot
+from sluicegate.streams.control.terms import SnapshotTerms
+from sluicegate.streams.kafka.client import Publisher
+from sluicegate.streams.keys import folder as keys
+from sluicegate.streams.keys.logins import OPERATOR, READER, WEB, kafka_config
+from sluicegate.streams.settings import Settings
+from sluicegate.web.site.commands import Commands
+
+pytestmark = pytest.mark.kafka
+
+
+class Site:
+    """A tenant that has had the policies `a`, `b` and `c`, with its own run folder."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        keys.new_operator(settings, OPERATOR)
+        keys.new_service(settings, "desk")
+        self.operator = Operator(settings)
+        self.compiled: list[str] = []
+        self._active: str | None = None
+        for name in "abc":
+            self.operator.publish_snapshot(snapshot(name), None, git_dirty=False)
+            self.activate(name)
+
+    def activate(self, name: str) -> None:
+        self.operator.activate(snapshot(name), previous=self._active)
+        self._active = snapshot_name(name)
+
+    def terms_of(self, policy: Snapshot) -> SnapshotTerms:
+        self.compiled.append(policy.name[0])
+        return SnapshotTerms()
+
+    def folding(self, user: str = WEB, history: Commands | None = None) -> CheckpointedFold:
+        self.compiled.clear()
+        return CheckpointedFold(self.settings, user, CODEC, self.terms_of, logins=True, history=history)
+
+    def read_as_process(self, history: Commands | None = None, answered: list[Record] | None = None) -> ControlState:
+        """The state of a reader that starts, catches up and ends."""
+
+        def acknowledge(state: ControlState, record: Record) -> Out | None:
+            if answered is not None:
+                answered.append(record)
+            return None
+
+        folding, connection = self.folding(history=history), kafka_config(self.settings, WEB)
+        config = ControlConfig(connection, WEB, "0", self.settings.tenant, 2_000, topics=folding.topics)
+        reader = ControlReader(config, folding.fold, ControlState(), acknowledge=acknowledge, checkpoints=folding)
+        reader.start()
+        try:
+            state = reader.current()
+            until(folding.path.exists)
+            return state
+        finally:
+            reader.stop()
+
+
+def snapshot(name: str) -> Snapshot:
+    return Snapshot(snapshot_name(name), digest_of(name), documents_of(name), 0)
+
+
+@pytest.fixture
+def site(tenant: TenantFactory, kafka_dir: Path, tmp_path: Path) -> Iterator[Site]:
+    settings = tenant(services=(OPERATOR, READER, WEB, "desk"))
+    own = {"run_dir": tmp_path, "logins_file": kafka_dir / "logins.json", "bootstrap": settings.servers}
+    prepared = Site(settings.model_copy(update=own))
+    with prepared.operator:
+        yield prepared
+
+
+@pytest.mark.parametrize("read", [lambda site: site.folding().read_current(), Site.read_as_process])
+def test_a_restart_folds_only_what_is_new(site: Site, read: Callable[[Site], ControlState]) -> None:
+    """It has the same state as without a checkpoint, also after a rollback to a policy that it no longer holds."""
+    read(site)
+    assert set(site.compiled) == set("abc")
+    site.operator.command("pause", "tag:prod", None)
+    state = read(site)
+    assert (state.pauses, set(site.compiled)) == (("tag:prod",), {"c"})
+    assert [entry.documents for entry in state.snapshots.values()] == [None, None, documents_of("c")]
+    site.activate("a")
+    state = read(site)
+    assert state.active is not None
+    assert state.active.documents == documents_of("a")
+    site.folding().path.unlink()
+    assert read(site).without_earlier_documents() == state
+
+
+def test_a_checkpoint_in_doubt_is_ignored(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Whoever can write the run folder, but has no secret of this host, cannot lift a pause."""
+    site.operator.command("pause", "everything", None)
+    state = site.folding().read_current()
+    path, last = site.folding().path, site.folding().load()[1]
+    genuine, forged = path.read_bytes(), msgspec.structs.replace(state, pauses=())
+
+    def assert_ignored() -> None:
+        assert site.folding().read_current() == state
+        assert "a" in site.compiled
+
+    for content in (b"", genuine[:-1], genuine.replace(b"everything", b"tag:unused")):
+        path.write_bytes(content)
+        assert_ignored()
+    for name, other in (
+        ("password_of", lambda *_: "guessed"),
+        ("format_stamp", lambda: b"newer 9.9"),
+        ("trusted_operators", lambda _: {}),
+    ):
+        with monkeypatch.context() as patched:
+            patched.setattr(checkpoint, name, other)
+            site.folding().save(forged, last)
+        assert_ignored()
+    for of_another_log in ({"timestamp_ms": 1}, {"offset": 4}, {"offset": 99}):
+        site.folding().save(forged, {**last, COMMANDS: msgspec.structs.replace(last[COMMANDS], **of_another_log)})
+        assert_ignored()
+    site.folding().save(forged, last)
+    assert site.folding().read_current() == forged  # so each case above was ignored for its own reason
+
+
+def test_a_run_folder_that_cannot_be_written_is_only_slower(site: Site) -> None:
+    """The state is the same."""
+    (site.settings.run_dir / checkpoint.FOLDER).touch()
+    assert site.folding().read_current().offset == 2
+
+
+def test_a_restart_keeps_the_history_and_answers_the_last_command(site: Site) -> None:
+    """The web UI still says who paused, and a gate that ended before its answer was in the log gives it now."""
+    command_id = site.operator.command("pause", "everything", "a drill")
+    site.read_as_process(Commands())
+    history, answered = Commands(), list[Record]()
+    site.read_as_process(history, answered)
+    assert [command.reason for command in history.latest()] == ["a drill"]
+    (event,) = [CODEC.decode(record.value) for record in answered]
+    assert isinstance(event, Command)
+    assert event.command_id == command_id
+
+
+def test_a_reader_has_every_login_that_the_desk_has_written(site: Site) -> None:
+    """Before its first answer, and after a restart."""
+    signer = keys.service_signer(site.settings, "desk")
+    with closing(Publisher(site.settings, "desk")) as publisher:
+        for count, subject in enumerate(("u-1", "u-2"), 1):
+            login = sample("LoginAccepted", subject=subject, valid_from_ms=2**60)
+            publisher.publish_signed(signer, CODEC, LOGINS, b"desk", login, subject)
+            assert len(site.read_as_process().logins) == count
+    assert list(site.folding(READER).read_current().logins) == ["u-1", "u-2"]
