@@ -27,7 +27,7 @@ def is_archived(settings: Settings, client: AdminClient, topic: str, found: str)
     wanted_ms, found_ms = spec_of(name).retention_ms, int(found)
     if settings.archive_dir is None or found_ms == FOR_EVER or FOR_EVER < wanted_ms <= found_ms:
         return False
-    segments = Segments(settings.archive_dir / settings.tenant)
+    segments = Segments(settings.archive_path)
     partitions = client.list_topics(topic, timeout=ANSWER_SEC_MAX).topics[topic].partitions
     younger = OffsetSpec.for_timestamp(max(0, int(time.time() * 1000) - found_ms))
     starts, due, ends = (

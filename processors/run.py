@@ -138,8 +138,10 @@ def _run(name: str, settings: Settings, instance: str, ddl: Sequence[str], stack
         from sluicegate.processors.clickhouse import service
         from sluicegate.processors.telemetry.reader import telemetry
         from sluicegate.streams.log.reading import check_log_format
+        from sluicegate.streams.log.scheduled_archive import archiving_on_schedule
 
         check_log_format(settings, name)  # the steps learn it from their control state
+        stack.enter_context(archiving_on_schedule(settings, name))
         stack.enter_context(telemetry(settings))
         service.serve(settings, ddl, stopped_by_signals(), lambda projector: announce(projector.status))
     elif name == "oversight":

@@ -84,7 +84,9 @@ class Settings(BaseSettings):
     clickhouse_retention_days: int = Field(default=0, ge=0, le=10_000)
     """How long ClickHouse keeps rows, in days; 0 for ever, as Kafka does regardless."""
     archive_dir: Path | None = None
-    """Folder where `sluicegate archive` keeps the log for longer than Kafka does."""
+    """Folder that keeps the log for longer than Kafka does; default `archive` in `run_dir`."""
+    archive_every_sec: int = Field(default=86_400, ge=0, le=259_200)
+    """How often the projector archives the topics that Kafka deletes by age, in seconds; 0 for never."""
     keys_host: str = ""
     """Address on which the key service listens for other hosts, with TLS; empty for this machine only."""
     keys_port: int = Field(default=0, ge=0, le=65_535)
@@ -218,6 +220,11 @@ class Settings(BaseSettings):
     def logins_path(self) -> Path:
         """The file of logins and passwords."""
         return self.logins_file or self.run_dir / "logins.json"
+
+    @property
+    def archive_path(self) -> Path:
+        """The folder of this tenant's archive."""
+        return (self.archive_dir or self.run_dir / "archive") / self.tenant
 
     @property
     def secret_paths(self) -> tuple[Path, ...]:

@@ -62,6 +62,7 @@ SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     "handlers_max": ("worker",),
     "audit_epoch_sec": ("oversight",),
     **dict.fromkeys(("clickhouse_dsn", "clickhouse_cluster", "clickhouse_retention_days"), ("projector",)),
+    "archive_every_sec": ("projector",),
     "web_url": ("web", "notify"),
 }
 """Settings, and the roles that get them. Folders, and the addresses to listen on, are each host's own."""

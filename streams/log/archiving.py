@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from sluicegate.schemas.errors import BadInput
+from sluicegate.streams.contract.topics import FOR_EVER, spec_of
+from sluicegate.streams.keys.logins import READER
 from sluicegate.streams.log.reading import Place, log_topics, read_from, spans
 
 if TYPE_CHECKING:
@@ -33,10 +35,20 @@ class Sealed(msgspec.Struct):
     head: str = ""
 
 
-def seal(found: Settings, segments: Segments, check: bool = False) -> Sealed:
-    """Archive what is committed now and is new. Raises BadInput when the archive belongs to another log."""
-    places = [(topic, partition) for topic, count in log_topics(found).items() for partition in range(count)]
-    lows, ends = spans(found, places)
+def seal(
+    found: Settings, segments: Segments, check: bool = False, *, user: str = READER, only_expiring: bool = False
+) -> Sealed:
+    """Archive what is committed now and is new; with ``only_expiring``, of the topics that Kafka deletes by age.
+
+    ``user`` is the Kafka login. Raises BadInput when the archive belongs to another log.
+    """
+    places = [
+        (topic, partition)
+        for topic, count in log_topics(found, user).items()
+        if not only_expiring or spec_of(topic).retention_ms != FOR_EVER
+        for partition in range(count)
+    ]
+    lows, ends = spans(found, places, user)
     done = Sealed()
     starts: dict[Place, int] = {}
     for place in places:
@@ -61,7 +73,7 @@ def seal(found: Settings, segments: Segments, check: bool = False) -> Sealed:
         done.segments += 1
         starts[place], sizes[place] = end, 0
 
-    for record in read_from(found, starts, {place: ends[place] for place in starts}):
+    for record in read_from(found, starts, {place: ends[place] for place in starts}, user=user):
         place = (record.topic, record.partition)
         waiting[place].append(record)
         sizes[place] += len(record.value)

@@ -111,7 +111,7 @@ def read_log(
 ) -> Log[list[Record]]:
     """Read everything that is committed now, or ``only`` some topics; ``progress`` gets the number of records so far.
 
-    Records that Kafka has deleted come from the archive, if the settings name one.
+    Records that Kafka has deleted come from the archive, if it has them.
     Raises NotPermitted, LoginRefused or Unavailable, also when a writer keeps a transaction open for too long; BadInput
     for an archive that was changed.
     """
@@ -145,20 +145,23 @@ def read_joined(
     ``starts`` is where Kafka's log begins, ``ends`` how far it is read. Reading the records raises as `read_log`.
     """
     reached, archived = dict(starts), list[Iterator[Record]]()
-    if settings.archive_dir is not None:
-        segments = Segments(settings.archive_dir / settings.tenant)
-        for place, start in starts.items():
-            reached[place] = segments.reach(place, start)
-            archived.append(segments.records(place, max(reached[place], since.get(place, 0)), start))
+    segments = Segments(settings.archive_path)
+    for place, start in starts.items():
+        reached[place] = segments.reach(place, start)
+        archived.append(segments.records(place, max(reached[place], since.get(place, 0)), start))
     live = {place: max(start, since.get(place, 0)) for place, start in starts.items()}
     return reached, chain(*archived, read_from(settings, live, ends, progress))
 
 
 def read_from(
-    settings: Settings, starts: Mapping[Place, int], ends: Mapping[Place, int], progress: Callable[[int], Any] = int
+    settings: Settings,
+    starts: Mapping[Place, int],
+    ends: Mapping[Place, int],
+    progress: Callable[[int], Any] = int,
+    user: str = READER,
 ) -> Iterator[Record]:
     """The committed records from ``starts`` to before ``ends``; raises as `read_log`."""
-    tail = Tail(settings, READER, (), start=starts, once=True)
+    tail = Tail(settings, user, (), start=starts, once=True)
     try:
         yield from _to_ends(tail, ends, progress)
     finally:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import os
 import shutil
 from collections.abc import Iterable
 from pathlib import Path
@@ -22,7 +23,9 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import physical
 from sluicegate.streams.log.archiving import seal
 from sluicegate.streams.log.reading import read_log
+from sluicegate.streams.log.scheduled_archive import STAMP_FILE, ArchiveSchedule, archiving_on_schedule
 from sluicegate.streams.log.segments import Segments
+from sluicegate.streams.process.metrics import METRICS
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.kafka
@@ -173,6 +176,36 @@ def test_log_and_archive_are_read_as_one(tenant: TenantFactory, tmp_path: Path) 
     made_up = Segments(tmp_path / "other")
     made_up.add(PLACE, 0, 7, [*found.records[:6], msgspec.structs.replace(found.records[6], value=b"else")])
     assert seal(settings, made_up, check=True).differing == ["job.outputs/0/6"]
+
+
+def test_the_schedule_keeps_what_kafka_deletes_without_any_setting(tenant: TenantFactory) -> None:
+    """With the projector's login, once in an interval. What Kafka keeps for ever is not copied."""
+    settings = tenant(services=("projector", "auditor"))
+    writer = Writer(settings)
+    for topic, kind in (("job.outputs", "Output"), ("job.intents", "Intent")):
+        writer.write(topic, CODEC.encode(sample(kind)))
+    writer.flush()
+    before = read_log(settings).records
+    with archiving_on_schedule(settings, "projector"):
+        until(lambda: METRICS.get_sample_value("sluicegate_archive_due") == 0)
+    cut(settings, "job.outputs", 1)
+    assert sorted(read_log(settings).records, key=repr) == sorted(before, key=repr)
+    assert Segments(settings.archive_path).end(("job.intents", 0)) == 0
+    writer.write("job.outputs", CODEC.encode(sample("Output")))
+    writer.flush()
+    ArchiveSchedule(settings, "projector").run_if_due()
+    assert Segments(settings.archive_path).end(PLACE) == 1
+    os.utime(settings.archive_path / STAMP_FILE, (0, 0))
+    ArchiveSchedule(settings, "projector").run_if_due()
+    assert Segments(settings.archive_path).end(PLACE) == 2
+
+
+def test_a_scheduled_run_that_fails_stays_due(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """That raises the alert, and the projector goes on."""
+    (tmp_path / "file").touch()
+    with archiving_on_schedule(Settings(archive_dir=tmp_path / "file"), "projector"):
+        until(lambda: "cannot archive" in caplog.text)
+        assert METRICS.get_sample_value("sluicegate_archive_due") == 1
 
 
 def test_a_shorter_retention_is_taken_where_the_archive_reaches(tenant: TenantFactory, tmp_path: Path) -> None:

@@ -33,6 +33,7 @@ x-all-volumes: &all-volumes
   - ./first_start.py:/first_start.py:ro
   - *policies
   - admin:/data
+  - archive:/archive
   - kafka:/hosts/kafka
   - clickhouse-plan:/hosts/clickhouse-plan
   - gate:/hosts/gate
@@ -98,7 +99,8 @@ services:
     environment:
       SLUICEGATE_DOOR_URL: https://localhost:8444
       TMPDIR: /data  # `verify` needs more room than memory has
-    volumes: [admin:/data, *policies]
+      SLUICEGATE_ARCHIVE_DIR: /archive
+    volumes: [admin:/data, archive:/archive, *policies]
 
   gate:
     <<: *process
@@ -135,9 +137,10 @@ services:
   projector:
     <<: *process
     command: [run, projector]
-    volumes: [projector:/data]
+    volumes: [projector:/data, archive:/archive]
     environment:
       <<: *enrolled
+      SLUICEGATE_ARCHIVE_DIR: /archive
       SLUICEGATE_AUDIT_HOST: 0.0.0.0
       SLUICEGATE_AUDIT_PORT: 7444
   web:
@@ -171,6 +174,7 @@ services:
 
 volumes:
   admin:
+  archive:
   kafka:
   clickhouse:
   clickhouse-plan:

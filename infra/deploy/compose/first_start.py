@@ -23,7 +23,7 @@ from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, new_password, save_logins
 from sluicegate.streams.log.clickhouse_plan import server_plan
 
-DATA, HOSTS = Path("/data"), Path("/hosts")
+DATA, HOSTS, ARCHIVE = Path("/data"), Path("/hosts"), Path("/archive")
 KAFKA, PLAN = HOSTS / "kafka", HOSTS / "clickhouse-plan"
 USER_ID, KAFKA_USER_ID = 10001, 1000
 CERTIFICATE_DAYS: Final = 825
@@ -64,7 +64,7 @@ def make_secrets() -> None:
     (PLAN / "plan.sql").write_text("".join([f"{each};\n" for each in server_plan(Settings(), secrets.token_hex(16))]))
     for role in ("web", "door"):
         make_certificate(role)
-    for volume in (DATA, KAFKA, *roles()):
+    for volume in (DATA, ARCHIVE, KAFKA, *roles()):
         owner = KAFKA_USER_ID if volume == KAFKA else USER_ID
         for path in (volume, *volume.rglob("*")):
             os.lchown(path, owner, owner)

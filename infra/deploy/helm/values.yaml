@@ -39,9 +39,11 @@ roles:
   workflows: {storage: 10Gi}
   watch: {}
   oversight: {}
-  # Its volume is the only one that cannot be made again from Kafka. Back it up.
+  # Its volume cannot be made again from Kafka. Back it up.
   keys: {storage: 1Gi}
-  projector: {}
+  # Each day it archives what Kafka deletes by age; `verify` needs that. The archive grows with the jobs' outputs.
+  # It is in /data/run/archive. Or name a claim of yours as `archiveClaim`, and mount that where `verify` runs, too.
+  projector: {storage: 10Gi}
   # Its index of jobs grows with the log, and stops when less than 64 MB are free. Watch this volume.
   web: {storage: 1Gi}
   door: {replicas: 2}

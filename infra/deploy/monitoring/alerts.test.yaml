@@ -174,3 +174,17 @@ tests:
             exp_annotations:
               summary: The desk has raised an alarm for the leads of reviewers.
               runbook: docs/monitor.md#sluicegatedeskalarm
+
+  - interval: 1m
+    input_series:
+      - series: sluicegate_archive_due
+        values: 0x10 1x30 0x140 1x130
+    alert_rule_test:
+      - {alertname: SluicegateArchiveLate, eval_time: 170m}
+      - alertname: SluicegateArchiveLate
+        eval_time: 310m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The log is not archived, and Kafka will delete records that `verify` needs.
+              runbook: docs/monitor.md#sluicegatearchivelate

@@ -88,3 +88,11 @@ groups:
         annotations:
           summary: The desk has raised an alarm for the leads of reviewers.
           runbook: docs/monitor.md#sluicegatedeskalarm
+
+      - alert: SluicegateArchiveLate
+        expr: min by (tenant) (max_over_time(sluicegate_archive_due[10m])) > 0
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: The log is not archived, and Kafka will delete records that `verify` needs.
+          runbook: docs/monitor.md#sluicegatearchivelate

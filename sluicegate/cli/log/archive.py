@@ -27,15 +27,13 @@ def archive(
 ) -> None:
     """Copy new records from Kafka into a tamper-evident archive.
 
-    Run it more often than Kafka's shortest retention. With the setting `archive_dir`, `verify` and `audit` read from
-    the archive what Kafka no longer has. The printed hash covers the whole archive: keep it elsewhere, and check it
-    later with --since. Exit code 1: records were lost before this run, or something was changed.
+    The projector does this each day for the topics that Kafka deletes by age; this command copies all topics. `verify`
+    and `audit` read from `archive_dir` what Kafka no longer has. The printed hash covers the whole archive: keep it
+    elsewhere, and check it later with --since. Exit code 1: records were lost before this run, or any were changed.
     """
     out = Output(as_json)
     found = settings()
-    folder = to or found.archive_dir
-    if folder is None:
-        raise BadInput("give a folder with --to, or set `archive_dir`")
+    folder = to or found.archive_path.parent
     from sluicegate.streams.log.archiving import seal
     from sluicegate.streams.log.segments import Segments
 
@@ -56,5 +54,5 @@ def archive(
         out.say(f"different in log and archive: {escape_line(text)}")
     if done.lost or done.differing or stands is False:
         raise typer.Exit(output.NEGATIVE)
-    if found.archive_dir is None:
+    if to is not None and found.archive_dir is None:
         out.next(f"set `archive_dir: {folder}`, so that `verify` reads it")

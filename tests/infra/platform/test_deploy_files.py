@@ -32,6 +32,7 @@ def full() -> Objects:
         roles={
             "notify": {"replicas": 1, "env": [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "a", "key": "a"}}}]},
             "web": {"tlsSecret": "page", "serviceType": "LoadBalancer", "tolerations": [{"operator": "Exists"}]},
+            "projector": {"archiveClaim": "shared"},
             "worker-deploy": {"image": "mine", "command": ["python", "worker.py"], "secret": "other"},
         },
     )
@@ -127,13 +128,14 @@ def test_state_outlives_pods_and_replicas_go_one_at_a_time() -> None:
         ({"roles": {"projector": {"replicas": 2}}}, "projector/replicas"),
         ({"defaults": {"replicas": 2}}, "defaults/replicas"),
         ({"roles": {"keys": {"storage": ""}}}, "keys/storage"),
+        ({"roles": {"projector": {"storage": ""}}}, "projector/storage"),
         ({"roles": {"worker": {}}}, "command"),
         ({"defaults": {"settings": {"clickhouse_dsn": "http://a:b@c"}}}, "clickhouse_dsn"),
         ({"defaults": {"terminationGracePeriodSeconds": 5}}, "terminationGracePeriodSeconds"),
     ],
 )
 def test_values_that_would_do_harm_are_refused(values: dict[str, Any], named: str) -> None:
-    """Two projectors write twice, keys without a volume are lost, a password in a value is public."""
+    """A second projector is never ready, keys or an archive need a volume, a password in a value is public."""
     with pytest.raises(ValueError, match=named):
         rendered(**values)
 
@@ -145,10 +147,24 @@ def test_the_compose_file_gives_each_process_its_own_volume() -> None:
     assert services["kafka"]["image"] == f"apache/kafka:{KAFKA_VERSION}"
     assert {port["host_ip"] for each in services.values() for port in each.get("ports", ())} == {"127.0.0.1"}
     for role in set(get_args(Processor)) - {"notify"}:
-        found = services[role]
-        assert (found["command"], [each["source"] for each in found["volumes"]]) == (["run", role], [role])
+        found, own = services[role], [role, "archive"] if role == "projector" else [role]
+        assert (found["command"], [each["source"] for each in found["volumes"]]) == (["run", role], own)
         settings = settings_of(found["environment"])
         assert all(port["target"] == getattr(settings, f"{role}_port") for port in found.get("ports", ()))
+
+
+def test_the_archive_outlives_the_projector_and_verify_can_read_it(full: Objects) -> None:
+    """On the pod's volume, on a claim of the user's, or in compose on a volume that `admin` has, too."""
+    own, claimed = specs(rendered(), "StatefulSet")["projector"], specs(full, "StatefulSet")["projector"]
+    assert "volumeClaimTemplates" in own
+    assert settings_of(first_pod(own)[1]).archive_path.is_relative_to("/data")
+    pod = claimed["template"]["spec"]
+    assert {"name": "archive", "persistentVolumeClaim": {"claimName": "shared"}} in pod["volumes"]
+    folder = str(settings_of(first_pod(claimed)[1]).archive_dir)
+    assert {"name": "archive", "mountPath": folder} in pod["containers"][0]["volumeMounts"]
+    services = yaml.safe_load((ROOT / "infra/deploy/compose/compose.yaml").read_text())["services"]
+    for name in ("projector", "admin"):
+        assert f"archive:{services[name]['environment']['SLUICEGATE_ARCHIVE_DIR']}" in services[name]["volumes"]
 
 
 def test_every_package_reaches_the_build_of_the_image() -> None:

@@ -22,6 +22,10 @@
 {{- with get $prefixes $role }}
   {{- $_ := merge $settings (dict (print . "_host") "0.0.0.0" (print . "_port") $port) }}
 {{- end }}
+{{- $archive := and (eq $role "projector") $v.archiveClaim }}
+{{- if $archive }}
+  {{- $_ := set $settings "archive_dir" "/archive" }}
+{{- end }}
 {{- if $tls }}
   {{- $_ := merge $settings (dict (print $role "_tls_cert") "/etc/tls/tls.crt" (print $role "_tls_key") "/etc/tls/tls.key") }}
 {{- end }}
@@ -101,12 +105,18 @@ spec:
             - {name: enrolment, mountPath: /etc/sluicegate, readOnly: true}
             - {name: data, mountPath: /data}
             - {name: tmp, mountPath: /tmp}
+            {{- if $archive }}
+            - {name: archive, mountPath: /archive}
+            {{- end }}
             {{- if $tls }}
             - {name: tls, mountPath: /etc/tls, readOnly: true}
             {{- end }}
       volumes:
         - {name: enrolment, secret: {secretName: {{ $v.secret | default $name | quote }}, defaultMode: 0440}}
         - {name: tmp, emptyDir: {}}
+        {{- with $archive }}
+        - {name: archive, persistentVolumeClaim: {claimName: {{ quote . }}}}
+        {{- end }}
         {{- with $tls }}
         - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
         {{- end }}
