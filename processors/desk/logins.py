@@ -51,7 +51,7 @@ def on_login(turn: Turn, event: LoginChecked) -> None:
     stored = _read_logins(turn)
     logins = kept_logins(stored.values(), turn.at_ms)
     if (fault := _find_fault(turn, event, member_id, logins)) is not None:
-        refuse(turn, "login", event.login_id[:LOGIN_BYTES_MAX], *fault, None, key_id)
+        refuse(turn, "login", event.login_id, *fault, None, key_id)
         return
     logins[event.subject] = login = turn.journal(
         LoginAccepted,

@@ -5,7 +5,8 @@ The checkpoint is a cache: without it, the same state is folded from the beginni
 - its HMAC is right. The key comes from this host's Kafka password and enrolment key, so the right to write the run
   folder is not enough to forge a pause or a policy;
 - it was made from the same inputs, which the HMAC covers too: version, tenant, trusted keys and topics;
-- Kafka still has the last record that it read of each topic. So it is not used for another log or an older backup.
+- Kafka still has the last record that it read of each topic. So it is not used for another log or an older backup;
+- the policies that did not compile still do not. The cause may have been this host, such as a missing package.
 
 An old checkpoint that somebody puts back does no harm, because everything after it is read again.
 """
@@ -51,10 +52,14 @@ _MAC_BYTES: Final = 32
 
 
 class _Checkpoint(msgspec.Struct, frozen=True):
-    """The file after its HMAC. ``last`` has offset and hash of the last folded record of each topic."""
+    """The file after its HMAC. ``last`` has offset and hash of the last folded record of each topic.
+
+    ``unusable`` has digest and name of each snapshot that did not compile.
+    """
 
     state: ControlState
     last: dict[str, tuple[int, bytes]]
+    unusable: set[tuple[str, str]]
     history: bytes
 
 
@@ -88,7 +93,9 @@ class CheckpointedFold:
         """A record may refer to those of the topics before its own."""
         operators, services = trusted_operators(settings), trusted_services(settings) if logins else {}
         desks = {key_id: key for key_id, key in services.items() if key_id.startswith("desk/")}
-        fold = ControlFold(codec, settings.tenant, operators, terms_of, desks, self.load_snapshot)
+        self._terms_of, self._unusable = terms_of, set[tuple[str, str]]()
+        read_terms = None if terms_of is None else self._read_terms
+        fold = ControlFold(codec, settings.tenant, operators, read_terms, desks, self.load_snapshot)
         self.fold = fold if history is None else telling(fold, codec, history.accept)
         parts = {"policy": terms_of is not None, "logins": logins, "history": history is not None}
         name = "+".join([user, *(part for part, is_kept in parts.items() if is_kept)])
@@ -116,6 +123,9 @@ class CheckpointedFold:
                 raise InvariantBroken("it belongs to another log")
             if is_revoked(saved.state, self._settings.enrolment):
                 raise InvariantBroken("this host was revoked")  # a process ends when it reads that record
+            entries = [saved.state.snapshot(digest, name) for digest, name in saved.unusable]
+            if any(entry is None or self._read_terms(self.load_snapshot(entry)) is not None for entry in entries):
+                raise InvariantBroken("it refused a policy that can be used now")
             if self._history is not None:
                 self._history.restore(saved.history)
         except (SluicegateError, msgspec.DecodeError) as error:
@@ -135,8 +145,10 @@ class CheckpointedFold:
             The state to go on with: the same, without the documents of earlier snapshots.
         """
         state = state.without_earlier_documents()
+        if state.unknown_at is not None:  # a restart must try that command again; the registry may have it by then
+            return state
         history = b"" if self._history is None else self._history.dump()
-        body = msgspec.msgpack.encode(_Checkpoint(state, _fingerprints(last), history))
+        body = msgspec.msgpack.encode(_Checkpoint(state, _fingerprints(last), self._unusable, history))
         try:
             write_private(self.path, hmac.digest(self._key, body, "sha256") + body)
         except OSError as error:
@@ -172,6 +184,12 @@ class CheckpointedFold:
                 f"policy `{entry.name}` is no longer at offset {entry.offset} of `{SNAPSHOTS}`; run `sluicegate verify`"
             )
         return entry.with_documents(documents)
+
+    def _read_terms(self, snapshot: Snapshot) -> SnapshotTerms | None:
+        terms = None if self._terms_of is None else self._terms_of(snapshot)
+        if terms is None:
+            self._unusable.add((snapshot.digest, snapshot.name))
+        return terms
 
     def _read_at(self, offsets: Mapping[str, int]) -> dict[str, Record]:
         """The record at an offset of each topic, or an earlier one or none if the topic does not have that offset."""

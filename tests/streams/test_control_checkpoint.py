@@ -39,6 +39,7 @@ class Site:
         keys.new_service(settings, "desk")
         self.operator = Operator(settings)
         self.compiled: list[str] = []
+        self.unusable = ""
         self._active: str | None = None
         for name in "abc":
             self.operator.publish_snapshot(snapshot(name), None, git_dirty=False)
@@ -48,9 +49,9 @@ class Site:
         self.operator.activate(snapshot(name), previous=self._active)
         self._active = snapshot_name(name)
 
-    def terms_of(self, policy: Snapshot) -> SnapshotTerms:
+    def terms_of(self, policy: Snapshot) -> SnapshotTerms | None:
         self.compiled.append(policy.name[0])
-        return SnapshotTerms()
+        return None if policy.name[0] == self.unusable else SnapshotTerms()
 
     def folding(self, user: str = WEB, history: Commands | None = None) -> CheckpointedFold:
         self.compiled.clear()
@@ -134,6 +135,16 @@ def test_a_checkpoint_in_doubt_is_ignored(site: Site, monkeypatch: pytest.Monkey
         assert_ignored()
     site.folding().save(forged, last)
     assert site.folding().read_current() == forged  # so each case above was ignored for its own reason
+
+
+def test_a_fault_of_this_host_does_not_outlast_a_restart(site: Site) -> None:
+    """A policy that only this host could not compile would otherwise stay refused here, and nowhere else."""
+    site.unusable = "c"
+    before = site.folding().read_current()
+    assert site.folding().read_current() == before
+    assert site.compiled == ["c"]
+    site.unusable = ""
+    assert (before.activated[-1], site.folding().read_current().activated[-1]) == (digest_of("b"), digest_of("c"))
 
 
 def test_a_run_folder_that_cannot_be_written_is_only_slower(site: Site) -> None:
