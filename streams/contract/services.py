@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, Literal, NamedTuple
 
-Secret = Literal["agent_master", "epoch_keys", "payload_keys", "signing_key"]
+Secret = Literal["agent_master", "epoch_keys", "names_key", "payload_keys", "signing_key"]
 """In this order: to check what agents sign, to draw samples, to open and seal payloads, to sign what lets a job run."""
 
 
@@ -33,13 +33,13 @@ SERVICES: Final = {
     for service in (
         Service("gate", _STEP, 1, ("agent_master", "epoch_keys", "payload_keys", "signing_key")),
         Service("outputs", _STEP, 2, ("payload_keys",)),
-        Service("desk", _STEP, 3, ("epoch_keys", "signing_key")),
+        Service("desk", _STEP, 3, ("epoch_keys", "names_key", "signing_key")),
         Service("workflows", _STEP, 4, ("agent_master", "payload_keys")),
         Service("watch", "processors.run:start_timers", 5),
-        Service("oversight", "processors.run:start_oversight", 6),
+        Service("oversight", "processors.run:start_oversight", 6, ("names_key",)),
         Service("keys", "processors.run:start_keys", 7, ("agent_master",)),
         Service("projector", "processors.run:start_projector", 8),
-        Service("web", "web.process:start_web", 9, is_processor=False),
+        Service("web", "web.process:start_web", 9, ("names_key",), is_processor=False),
         Service("door", "api.process:start_api", 10, is_processor=False),
         Service("notify", "processors.run:start_notify", 11, is_processor=False),
     )
