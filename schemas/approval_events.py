@@ -39,6 +39,7 @@ from sluicegate.schemas.records import (
     RunId,
     Sealed,
     Severity,
+    SubmissionSeq,
     Tenant,
     Threshold,
     TierWord,
@@ -68,6 +69,7 @@ class ApprovalRequest(Event, kw_only=True):
     queue: Queue
     job_id: JobId
     agent_id: AgentId
+    submission_seq: SubmissionSeq = 0
     agent_owner: Annotated[str | None, "owner of the agent; may not approve"] = None
     agent_version: AgentVersion
     topic: JobTopic
@@ -160,6 +162,7 @@ class RequestOpened(Journal, kw_only=True):
     queue: Queue
     job_id: JobId
     agent_id: AgentId
+    submission_seq: SubmissionSeq = 0
     topic: JobTopic
     reason: Annotated[str, "why a person is asked"]
     expires_at_ms: Annotated[int, "when it expires, ms since the epoch"]

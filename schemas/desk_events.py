@@ -22,6 +22,7 @@ from sluicegate.schemas.records import (
     SameAction,
     Sealed,
     Share,
+    SubmissionEvent,
     TierWord,
     Total,
 )
@@ -151,11 +152,9 @@ class Question(Event, kw_only=True):
     text: Text
 
 
-class Questioned(Journal, kw_only=True):
+class Questioned(SubmissionEvent, kw_only=True):
     """The gate passes a question on to the agent."""
 
-    job_id: JobId
-    agent_id: AgentId
     request_id: RequestId
     question_id: QuestionId
     text: Text
@@ -199,11 +198,9 @@ class RequestTitled(Journal, kw_only=True):
     edited: TitleEdited = False
 
 
-class Compared(Journal, kw_only=True):
+class Compared(SubmissionEvent, kw_only=True):
     """The gate asks the desk about the jobs of other agents, because a rule needs that; the job waits."""
 
-    job_id: JobId
-    agent_id: AgentId
     action: Action | None = None
     shares: Shares = []
 

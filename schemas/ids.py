@@ -11,6 +11,8 @@ from sluicegate.schemas.records import Fact
 ID_HEX_DIGITS = 32
 WORKFLOW: Final = "workflow/"
 """Prefix of the agent ids of workflows: `workflow/customer-refund`."""
+CLOSED_BY_REVIEW: Final = "outputs"
+"""`Closed.by` of a job that has a `Result`. The cause of that `Closed` is the result."""
 AGENT_POOL: Final = "agent-itself"
 """The pool of jobs that their agent runs itself (`run_by: agent`). It has no workers: the door takes its grants."""
 RUN_BY_AGENT: Final = Fact(name="run_by_agent", value=1.0, source="actions.yaml")

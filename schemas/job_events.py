@@ -23,6 +23,7 @@ from sluicegate.schemas.records import (
     JobHash,
     JobId,
     JobOutcome,
+    JobState,
     JobTopic,
     Journal,
     JudgedTags,
@@ -36,6 +37,7 @@ from sluicegate.schemas.records import (
     PolicyDigest,
     PolicySnapshot,
     Pool,
+    QuestionId,
     Reason,
     RedactionDetail,
     RequestId,
@@ -47,6 +49,8 @@ from sluicegate.schemas.records import (
     Sealed,
     StartByMs,
     StopWord,
+    SubmissionEvent,
+    SubmissionSeq,
     SubmittedHash,
     Succeeded,
     Tenant,
@@ -99,21 +103,17 @@ class Withdrawal(Event, kw_only=True):
     context: Context | None = None
 
 
-class Titled(Journal, kw_only=True):
+class Titled(SubmissionEvent, kw_only=True):
     """What a job does, in one line for people; the latest one counts."""
 
-    job_id: JobId
-    agent_id: AgentId
     job_hash: JobHash
     title: Annotated[Sealed | None, "the title, encrypted; null if the job has none any more"] = None
     edited: Annotated[bool, "whether a reviewer has edited the payload"] = False
 
 
-class Decision(Journal, kw_only=True):
+class Decision(SubmissionEvent, kw_only=True):
     """What policy says about one intent, with everything the decision used."""
 
-    job_id: JobId
-    agent_id: AgentId
     tenant: Tenant
     agent_version: AgentVersion
     topic: JobTopic
@@ -146,13 +146,12 @@ class Decision(Journal, kw_only=True):
     break_glass: Annotated[str | None, "id of the emergency access command that replaced the approval"] = None
     submitted_hash: SubmittedHash | None = None
     permit_id: Annotated[str | None, "the earlier approval request whose permit covered this job"] = None
+    after_lost_attempt: Annotated[bool, "whether a worker was lost before; then `Closed` follows a denial"] = False
 
 
-class Granted(Journal, kw_only=True):
+class Granted(SubmissionEvent, kw_only=True):
     """The gate permits one attempt; the terms of the grant it wrote."""
 
-    job_id: JobId
-    agent_id: AgentId
     grant_id: GrantId
     attempt: Attempt
     pool: Pool
@@ -171,14 +170,13 @@ class Granted(Journal, kw_only=True):
     judged_tags: JudgedTags = []
 
 
-class Repeated(Journal, kw_only=True):
+class Repeated(SubmissionEvent, kw_only=True):
     """The same intent was submitted again: it gets the same answer and no second grant."""
 
-    job_id: JobId
-    agent_id: AgentId
-    decision: DecisionWord
-    decision_seq: Annotated[int, "seq of the first decision"]
-    outcome: JobOutcome | None = None
+    decision: Annotated[DecisionWord | None, "the decision; null if the job is on hold and not judged yet"] = None
+    decision_seq: Annotated[int, "seq of the decision; 0 without one"]
+    state: JobState
+    attempt: Annotated[int, "the attempt that is granted; 0 if none is"] = 0
 
 
 class Refused(Journal, kw_only=True):
@@ -198,22 +196,19 @@ class Refused(Journal, kw_only=True):
     run_id: RunId | None = None
 
 
-class Held(Journal, kw_only=True):
+class Held(SubmissionEvent, kw_only=True):
     """A job waits because its scope is paused; the gate decides again when its timer fires."""
 
-    job_id: JobId
-    agent_id: AgentId
     scope: Annotated[str, "the paused scope"]
     job_hash: JobHash
     until_ms: Annotated[int, "when the gate decides again, ms since the epoch"]
 
 
-class Closed(Journal, kw_only=True):
+class Closed(SubmissionEvent, kw_only=True):
     """How a job ended, for its agent. After `unknown`, a late report ends it a second time."""
 
-    job_id: JobId
-    agent_id: AgentId
     outcome: JobOutcome
+    attempt: Attempt = 0
     reason: Reason | None = None
     by: Annotated[str | None, "who or what decided"] = None
     counts_as: Annotated[str | None, "in the agent's trust: `succeeded`, `failed`, or null for neither"] = None
@@ -221,8 +216,34 @@ class Closed(Journal, kw_only=True):
     run_id: RunId | None = None
 
 
+class AttemptLost(SubmissionEvent, kw_only=True):
+    """A worker was lost while it ran the job, and the gate asks a person whether to try again."""
+
+    request_id: RequestId
+
+
+class Reopened(SubmissionEvent, kw_only=True):
+    """A job that ended as `unknown` is open again, because its agent has reported late."""
+
+    attempt: Attempt
+
+
+class Answered(SubmissionEvent, kw_only=True):
+    """The gate passed the agent's answer on to the reviewers."""
+
+    question_id: QuestionId
+
+
+class NotWithdrawn(Journal, kw_only=True):
+    """A withdrawal came too late, or names no job."""
+
+    job_id: JobId
+    agent_id: AgentId
+    reason: Reason
+
+
 class Noted(Journal, kw_only=True):
-    """An input that changed nothing for others."""
+    """An input that changed nothing for others. It is for people: what programs need has an event of its own."""
 
     job_id: JobId | None = None
     agent_id: AgentId | None = None
@@ -235,6 +256,7 @@ class Grant(Event, kw_only=True):
 
     job_id: JobId
     agent_id: AgentId
+    submission_seq: SubmissionSeq = 0
     grant_id: GrantId
     attempt: Attempt
     tenant: Tenant
@@ -338,33 +360,56 @@ class Output(WorkerEvent, kw_only=True):
     door_review: Annotated[DoorReview | None, "only if `output` is the summary of a larger one"] = None
 
 
-class AttemptOpened(Journal, kw_only=True):
+class AttemptOpened(SubmissionEvent, kw_only=True):
     """Output review knows the grant and waits for its start and output."""
 
-    job_id: JobId
-    agent_id: AgentId
     grant_id: GrantId
     attempt: Attempt
     job_hash: JobHash
 
 
-class AttemptEnded(Journal, kw_only=True):
-    """An attempt ended without an output; the gate decides what follows."""
+class AttemptRunning(SubmissionEvent, kw_only=True):
+    """What the events about a running attempt begin with."""
+
+    grant_id: GrantId
+    attempt: Attempt
+    worker_id: WorkerId
+
+
+class AttemptStarted(AttemptRunning, kw_only=True):
+    """Output review accepted a worker's start. It accepts only one for each attempt."""
+
+
+class AttemptRenewed(AttemptRunning, kw_only=True):
+    """A running attempt showed that it is alive, so its lease begins again."""
+
+
+class AttemptReopened(AttemptRunning, kw_only=True):
+    """Output review accepted the report of an agent after its time."""
+
+
+class Parked(Journal, kw_only=True):
+    """A worker's event came before its grant or its start, and waits for it."""
 
     job_id: JobId
     agent_id: AgentId
+    event_type: Annotated[str, "class of the worker's event, such as `Started`"]
+
+
+class AttemptEnded(SubmissionEvent, kw_only=True):
+    """An attempt ended without an output; the gate decides what follows."""
+
     grant_id: GrantId
     attempt: Attempt
     outcome: AttemptWord
+    has_started: Annotated[bool, "whether a worker's start was accepted"] = False
     worker_id: WorkerId | None = None
     detail: Detail | None = None
 
 
-class Quarantined(Journal, kw_only=True):
+class Quarantined(SubmissionEvent, kw_only=True):
     """An output is held until a person decides whether the agent gets it."""
 
-    job_id: JobId
-    agent_id: AgentId
     grant_id: GrantId
     attempt: Attempt
     topic: JobTopic
@@ -385,11 +430,9 @@ class Quarantined(Journal, kw_only=True):
     mark_contexts: MarkContexts = []
 
 
-class Result(Journal, kw_only=True):
+class Result(SubmissionEvent, kw_only=True):
     """The reviewed output of one job: what its agent gets."""
 
-    job_id: JobId
-    agent_id: AgentId
     grant_id: GrantId
     attempt: Attempt
     topic: JobTopic

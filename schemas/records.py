@@ -21,6 +21,13 @@ ResolutionOutcome = Annotated[Literal["approved", "denied", "expired", "withdraw
 JobOutcome = Annotated[
     Literal["succeeded", "failed", "denied", "expired", "withdrawn", "lapsed", "unknown"], "how the job ended"
 ]
+JobState = Annotated[
+    Literal[
+        "paused", "waiting", "queued", "ready", "running", "output_held",
+        "succeeded", "failed", "denied", "expired", "withdrawn", "lapsed", "unknown",
+    ],
+    "where the job stands, or how it ended",
+]  # fmt: skip
 VerdictWord = Annotated[Literal["approve", "deny"], "what the reviewer said"]
 TierWord = Annotated[Literal["high", "medium", "low"], "how risky the request is"]
 TimeoutWord = Annotated[Literal["deny", "escalate", "approve"], "what happens to a request that nobody decides in time"]
@@ -81,7 +88,7 @@ ErrorClass = Annotated[str, "kind of error, for a sample that is wrong or harmfu
 GrantedSeq = Annotated[int, "seq of the gate's `Granted` event"]
 GrantId = Annotated[str, "id of the grant"]
 JobHash = Annotated[str, "SHA-256 in hex over payload, topic, agent, tags and salt of the job"]
-JobId = Annotated[str, "id of the job, chosen by its submitter and used once"]
+JobId = Annotated[str, "id of the job, chosen by its submitter; used once within the idempotency window"]
 JobTopic = Annotated[str, "topic of the job, such as job.deploy.prod"]
 JudgedTags = Annotated[list[str], "risk tags of the topic and of the agent, sorted"]
 Level = Annotated[int, "autonomy level of the agent; null where the policy has no levels"]
@@ -100,6 +107,7 @@ RequestId = Annotated[str, "id of the approval request"]
 RetrySafe = Annotated[bool, "whether a lost attempt may run again without asking a person"]
 RunId = Annotated[str, "id of the workflow run"]
 StartByMs = Annotated[int, "no attempt may start later, ms since the epoch"]
+SubmissionSeq = Annotated[int, "seq of the gate's first event about this use of the job id; 0 if there is no job"]
 SubmittedHash = Annotated[str, "hash of the job as submitted, where a reviewer edited its payload"]
 Succeeded = Annotated[bool, "whether the handler returned instead of raising"]
 Tenant = Annotated[str, "name of the tenant"]
@@ -127,6 +135,14 @@ class Journal(Event, kw_only=True):
     seq: Annotated[int, "number of this event among those of its key in this journal, from 1, without gaps"]
     control_offset: ControlOffset
     judge: Annotated[int, "version of the logic that decided"]
+
+
+class SubmissionEvent(Journal, kw_only=True):
+    """What a journal's events about one submission of a job begin with."""
+
+    job_id: JobId
+    agent_id: AgentId
+    submission_seq: SubmissionSeq = 0
 
 
 class Sealed(msgspec.Struct, kw_only=True):

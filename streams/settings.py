@@ -140,6 +140,8 @@ class Settings(BaseSettings):
     """How long an approval request stays open if no rule says otherwise, in seconds."""
     audit_epoch_sec: int = Field(default=86_400, ge=60)
     """How long one secret key draws the samples for audit before it is published, in seconds."""
+    idempotency_window_sec: int = Field(default=2_592_000, ge=172_800)
+    """How long after its end a job or a workflow run cannot run again under the same id, in seconds."""
     start_within_sec: int = Field(default=300, ge=1)
     """How long a worker may wait before it starts a granted job, in seconds."""
     attempt_lease_sec: int = Field(default=30, ge=3)

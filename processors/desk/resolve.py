@@ -146,6 +146,7 @@ def put_on_desk(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
         queue=entry.queue,
         job_id=request.job_id,
         agent_id=request.agent_id,
+        submission_seq=request.submission_seq,
         topic=request.topic,
         reason=request.reason,
         expires_at_ms=entry.expires_at_ms,

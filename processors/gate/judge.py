@@ -27,6 +27,7 @@ from sluicegate.processors.gate.state import (
     judged_tags,
     save,
     shut,
+    submission_of,
     submitted_hash,
 )
 from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED, Turn
@@ -164,8 +165,7 @@ def _decide(
     by_permit = judgement.decision == "REQUIRE_APPROVAL" and met.request_id is None
     return turn.journal(
         Decision,
-        job_id=intent.job_id,
-        agent_id=intent.agent_id,
+        **submission_of(intent, job),
         tenant=intent.tenant,
         agent_version=intent.agent_version,
         topic=intent.topic,
@@ -196,6 +196,7 @@ def _decide(
         break_glass=None if met.glass is None else met.glass.command_id,
         submitted_hash=submitted_hash(intent, job),
         permit_id=job.permit_id if by_permit else None,
+        after_lost_attempt=job.lost,
     )
 
 

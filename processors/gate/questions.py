@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import Final
 
 from sluicegate.processors.gate.limits import Fault, seal_fault, sender_refused
-from sluicegate.processors.gate.state import Job, entry_name, job_of
+from sluicegate.processors.gate.state import Job, entry_name, job_of, submission_of
 from sluicegate.processors.turn.turn import DEFAULT_DESK, Turn
-from sluicegate.schemas.events import Answer, Question, Questioned, RequestAnswered
+from sluicegate.schemas.events import Answer, Answered, Question, Questioned, RequestAnswered
 from sluicegate.schemas.ids import derived_id
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX
 
@@ -30,8 +30,7 @@ def on_question(turn: Turn, event: Question) -> None:
     turn.put(entry_name(event.job_id), job)
     turn.journal(
         Questioned,
-        job_id=event.job_id,
-        agent_id=event.agent_id,
+        **submission_of(event, job),
         request_id=event.request_id,
         question_id=event.question_id,
         text=event.text,
@@ -69,7 +68,7 @@ def on_answer(turn: Turn, event: Answer) -> None:
         answer=event.answer,
     )
     turn.send("approval.requests", DEFAULT_DESK, answered, derived_id("answer", event.request_id, event.question_id))
-    turn.note("answer", event.question_id, event.job_id, event.agent_id)
+    turn.journal(Answered, **submission_of(event, job), question_id=event.question_id)
 
 
 def _fault(turn: Turn, event: Answer, job: Job | None) -> Fault | None:

@@ -138,6 +138,7 @@ def request_of(
         tier=tier,
         job_id=intent.job_id,
         agent_id=intent.agent_id,
+        submission_seq=job.submission_seq,
         agent_version=intent.agent_version,
         topic=intent.topic,
         risk_tags=job.tags,

@@ -9,10 +9,12 @@ import msgspec
 from sluicegate.policies.snapshot import subject
 from sluicegate.policies.trust.autonomy import Job as Scored
 from sluicegate.policies.trust.sampling import Inclusion
-from sluicegate.processors.turn.turn import DEFAULT_DESK, REMEMBERED_MS, Card, Turn
+from sluicegate.processors.turn.turn import DEFAULT_DESK, Card, Turn
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     ActionEnded,
+    Answer,
+    AttemptRunning,
     Closed,
     DecisionWord,
     Fact,
@@ -21,6 +23,8 @@ from sluicegate.schemas.events import (
     Held,
     Intent,
     JobOutcome,
+    JobState,
+    Question,
     RuleRef,
     SameAction,
     Sealed,
@@ -29,6 +33,7 @@ from sluicegate.schemas.ids import AGENT_POOL, derived_id
 
 OVERDUE_KEPT_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
 """How long a job without a report is kept: longer than `outputs` accepts one."""
+_OPEN_STATES: Final[dict[str, JobState]] = {"held": "paused", "asked": "waiting", "granted": "queued"}
 NO_CONSTRAINTS: Final = "{}"
 LOST_SAID: Final = "; an earlier attempt was lost, so its effect is unknown"
 
@@ -190,6 +195,8 @@ class Job(Attempted, kw_only=True, omit_defaults=True):
 
     phase: Literal["held", "asked", "granted", "closed"]
     job_hash: str
+    submission_seq: int = 0
+    """The number of its first event. It tells this job from earlier ones with the same id."""
     intent: bytes = b""
     """The intent, exactly as it came, until the job is closed."""
     title: Sealed | None = None
@@ -208,9 +215,29 @@ class Job(Attempted, kw_only=True, omit_defaults=True):
     forget_at_ms: int = 0
 
 
+_KEPT_WHEN_CLOSED: Final = frozenset(
+    {
+        *("phase", "job_hash", "submission_seq", "decision", "decision_seq", "outcome", "forget_at_ms"),
+        *("edited_hash", "review_id", "audit_id", "scored", "domain"),  # for reviews after the fact
+    }
+)
+"""A closed entry stays for the whole idempotency window, so it keeps no more than it must."""
+_ONLY_WHILE_OPEN: Final = tuple(name for name in Job.__struct_fields__ if name not in _KEPT_WHEN_CLOSED)
+
+
 def entry_name(job_id: str) -> str:
     """The name of a job's entry."""
     return f"job/{job_id}"
+
+
+def submission_of(event: Intent | Question | Answer | AttemptRunning, job: Job) -> dict[str, Any]:
+    """The fields that name a submission in the journal."""
+    return {"job_id": event.job_id, "agent_id": event.agent_id, "submission_seq": job.submission_seq}
+
+
+def state_of(job: Job) -> JobState:
+    """The state of a job as far as the gate knows it."""
+    return job.outcome or _OPEN_STATES[job.phase]
 
 
 def submitted_hash(intent: Intent, job: Job) -> str | None:
@@ -254,8 +281,7 @@ def grant(turn: Turn, intent: Intent, job: Job) -> None:
     job.phase, job.by_agent = "granted", action.pool == AGENT_POOL
     job.granted_at_ms, job.failures_count = turn.at_ms, action.failures_count
     terms: dict[str, Any] = {
-        "job_id": intent.job_id,
-        "agent_id": intent.agent_id,
+        **submission_of(intent, job),
         "grant_id": job.grant_id,
         "attempt": job.attempt,
         "pool": action.pool,
@@ -301,8 +327,7 @@ def hold(turn: Turn, intent: Intent, job: Job, scope: str) -> None:
     job.phase = "held"
     turn.journal(
         Held,
-        job_id=intent.job_id,
-        agent_id=intent.agent_id,
+        **submission_of(intent, job),
         scope=scope,
         job_hash=intent.job_hash,
         until_ms=job.hold_until_ms,
@@ -320,7 +345,7 @@ def close(
     by: str | None,
     counts_as: str | None = None,
 ) -> None:
-    """Close the job and tell its agent. The entry stays for a while, so that the id is not used again.
+    """Close the job and tell its agent. The entry stays for the idempotency window, so that the id is not used again.
 
     If an attempt was lost, the job may have taken effect, so its outcome is then `unknown`.
     """
@@ -329,9 +354,9 @@ def close(
         outcome = "unknown"
     turn.journal(
         Closed,
-        job_id=intent.job_id,
-        agent_id=intent.agent_id,
+        **submission_of(intent, job),
         outcome=outcome,
+        attempt=job.attempt,
         reason=reason,
         by=by,
         counts_as=counts_as,
@@ -371,14 +396,13 @@ def shut(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome) -> None:
     """Mark the entry as closed and drop what only an open job needs."""
     discount(turn, job)
     end_action(turn, intent, job, outcome)
-    job.others = None
     job.phase = "closed"
     job.outcome = outcome
+    job.forget_at_ms = turn.at_ms + turn.control.settings.idempotency_window_sec * 1000
     if job.overdue and outcome == "unknown":  # its report may still come, and then it can be drawn for an audit
-        job.forget_at_ms = turn.at_ms + OVERDUE_KEPT_MS
+        job.forget_at_ms = max(job.forget_at_ms, turn.at_ms + OVERDUE_KEPT_MS)
     else:
-        job.intent, job.title = b"", None
-        job.satisfied = []
-        job.features, job.facts, job.rules, job.questions, job.depends = [], [], [], [], {}
-        job.forget_at_ms = turn.at_ms + REMEMBERED_MS
+        blank = Job(phase="closed", job_hash="")
+        for name in _ONLY_WHILE_OPEN:
+            setattr(job, name, getattr(blank, name))
     turn.retire(entry_name(intent.job_id), job.forget_at_ms)

@@ -27,10 +27,12 @@ from sluicegate.processors.gate.state import (
     hold,
     job_of,
     save,
+    state_of,
+    submission_of,
     timer_name,
 )
 from sluicegate.processors.gate.titles import give_title, on_title_wanted, send_title
-from sluicegate.processors.outputs.state import BREACH, DESTROY, LATE_REPORT
+from sluicegate.processors.outputs.state import BREACH, DESTROY
 from sluicegate.processors.turn.replies import tell_run
 from sluicegate.processors.turn.requests import TITLE_WANTED, withdraw
 from sluicegate.processors.turn.turn import REMEMBERED_MS, Handlers, Processor, Turn, approvers, said_by
@@ -38,14 +40,18 @@ from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import (
     Answer,
     AttemptEnded,
+    AttemptLost,
+    AttemptReopened,
     ComparisonAnswered,
     Event,
     Incident,
     Intent,
     JobOutcome,
     Noted,
+    NotWithdrawn,
     Quarantined,
     Question,
+    Reopened,
     Repeated,
     RequestKind,
     Resolution,
@@ -54,7 +60,7 @@ from sluicegate.schemas.events import (
     TimerFired,
     Withdrawal,
 )
-from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.ids import CLOSED_BY_REVIEW, WORKFLOW
 
 UNREPORTED: Final = "the agent took the permission and never reported an output, so the effect is unknown"
 CLEAN: Final = ("ALLOW", "REDACT")
@@ -66,9 +72,10 @@ def addressed(topic: str, event: Event) -> bool:
     if topic == "approval.resolutions":
         return getattr(event, "origin", "gate") == "gate"
     if topic == "job.results" and isinstance(event, Noted):
-        return event.kind in (TITLE_WANTED, LATE_REPORT)
+        return event.kind == TITLE_WANTED
     if topic == "job.results":
-        return isinstance(event, (Result, AttemptEnded)) or (isinstance(event, Quarantined) and event.rule == BREACH)
+        is_breach = isinstance(event, Quarantined) and event.rule == BREACH
+        return is_breach or isinstance(event, (Result, AttemptEnded, AttemptReopened))
     return True
 
 
@@ -112,6 +119,7 @@ def on_intent(turn: Turn, intent: Intent) -> None:
     job = Job(
         phase="held",
         job_hash=intent.job_hash,
+        submission_seq=turn.card.seq + 1,
         intent=turn.record.value,
         since=turn.control.offset,
         constraints=intent.constraints,
@@ -129,16 +137,13 @@ def _again(turn: Turn, intent: Intent, known: Job) -> None:
     if known.job_hash != intent.job_hash:
         _refuse_intent(turn, intent, "id_reused", f"job id `{intent.job_id}` was used for other content; use a new id")
         return
-    if known.phase == "held" and not known.decision_seq:
-        turn.note("repeated", "on hold, not judged yet", intent.job_id, intent.agent_id)
-        return
     turn.journal(
         Repeated,
-        job_id=intent.job_id,
-        agent_id=intent.agent_id,
-        decision=known.decision,
+        **submission_of(intent, known),
+        decision=known.decision if known.decision_seq else None,
         decision_seq=known.decision_seq,
-        outcome=known.outcome,
+        state=state_of(known),
+        attempt=known.attempt if known.phase == "granted" else 0,
     )
 
 
@@ -149,7 +154,7 @@ def on_withdrawal(turn: Turn, event: Withdrawal) -> None:
     job = job_of(turn, event.job_id)
     if job is None or job.phase in ("granted", "closed"):
         detail = "unknown job" if job is None else f"too late: {job.phase}"
-        turn.note("not_withdrawn", detail, event.job_id, event.agent_id)
+        turn.journal(NotWithdrawn, job_id=event.job_id, agent_id=event.agent_id, reason=detail)
         return
     intent = intent_of(turn, job)
     reason = event.reason if event.agent_id.startswith(WORKFLOW) else None  # what an agent says is never our word
@@ -252,7 +257,7 @@ def on_result(turn: Turn, event: Result) -> None:
     intent = intent_of(turn, job)
     outcome: JobOutcome = "succeeded" if event.succeeded else "failed"
     audits.finished(turn, intent, job, outcome, event)
-    close(turn, intent, job, outcome, None, "outputs", counts_as)
+    close(turn, intent, job, outcome, None, CLOSED_BY_REVIEW, counts_as)
 
 
 def _score(turn: Turn, event: Result, job: Job) -> str | None:
@@ -274,19 +279,17 @@ def _score(turn: Turn, event: Result, job: Job) -> str | None:
     return "succeeded"
 
 
-def on_note(turn: Turn, event: Noted) -> None:
-    """Outputs wants a title, or has accepted a late report. Then the job is open again until its result comes."""
-    if event.kind == TITLE_WANTED:
-        on_title_wanted(turn, event)
+def on_late_report(turn: Turn, event: AttemptReopened) -> None:
+    """Output review has accepted a late report: the job is open again until its result comes."""
+    unreported.forgive(turn, event.job_id)
+    job = job_of(turn, event.job_id)
+    if job is None or not job.overdue or job.outcome != "unknown" or job.grant_id != event.grant_id:
+        turn.note("late_report", "not the current attempt", event.job_id, event.agent_id)
         return
-    job_id = event.job_id or ""
-    unreported.forgive(turn, job_id)
-    job = job_of(turn, job_id)
-    if job is not None and job.overdue and job.outcome == "unknown" and job.grant_id == event.detail:
-        job.phase, job.outcome, job.forget_at_ms = "granted", None, 0
-        count(turn, job)
-        turn.put(entry_name(job_id), job)
-    turn.note(LATE_REPORT, event.detail, job_id, event.agent_id)
+    job.phase, job.outcome, job.forget_at_ms = "granted", None, 0
+    count(turn, job)
+    turn.put(entry_name(event.job_id), job)
+    turn.journal(Reopened, **submission_of(event, job), attempt=job.attempt)
 
 
 def on_breach(turn: Turn, event: Quarantined) -> None:
@@ -337,7 +340,7 @@ def on_attempt_ended(turn: Turn, event: AttemptEnded) -> None:
         request_id = ask_people(
             turn, intent, job, kind="lost_attempt", rules=[rule], reason=reason, ceiling=job.constraints, facts=[]
         )
-        turn.note("attempt_lost", request_id, event.job_id, event.agent_id)
+        turn.journal(AttemptLost, **submission_of(intent, job), request_id=request_id)
         save(turn, intent, job)
 
 
@@ -443,7 +446,8 @@ HANDLERS: Final[Handlers] = {
     ("job.results", Result): on_result,
     ("job.results", AttemptEnded): on_attempt_ended,
     ("job.results", Quarantined): on_breach,
-    ("job.results", Noted): on_note,
+    ("job.results", Noted): on_title_wanted,
+    ("job.results", AttemptReopened): on_late_report,
     ("agent.incidents", Incident): on_incident,
     ("timer.fired.gate", TimerFired): on_timer,
 }

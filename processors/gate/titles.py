@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from sluicegate.processors.gate.facts import payload_of
-from sluicegate.processors.gate.state import Job, job_of
+from sluicegate.processors.gate.state import Job, job_of, submission_of
 from sluicegate.processors.turn.turn import DEFAULT_DESK, Turn
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import Intent, Noted, RequestTitle, Sealed, Titled
@@ -27,8 +27,7 @@ def give_title(turn: Turn, intent: Intent, job: Job, payload: Any = None) -> Non
     if job.title is not None or before is not None:
         turn.journal(
             Titled,
-            job_id=intent.job_id,
-            agent_id=intent.agent_id,
+            **submission_of(intent, job),
             job_hash=intent.job_hash,
             title=job.title,
             edited=job.edited_hash is not None,

@@ -105,7 +105,7 @@ def on_output(turn: Turn, event: Output, attempt: Attempt) -> None:
 def _reviewed_fields(turn: Turn, event: Output, attempt: Attempt, found: Review) -> dict[str, Any]:
     """The fields that a result and a quarantine have in common."""
     return {
-        **ids_of(event),
+        **ids_of(event, attempt),
         "topic": attempt.topic,
         "succeeded": event.succeeded,
         "output_safety_decision": found.decision,
@@ -180,6 +180,7 @@ def _request(turn: Turn, event: Output, attempt: Attempt, kept: Kept, raw: Seale
         tier=tier,
         job_id=event.job_id,
         agent_id=event.agent_id,
+        submission_seq=attempt.submission_seq,
         agent_version=turn.control.version(event.agent_id),
         topic=attempt.topic,
         risk_tags=sorted(action.risk_tags),
@@ -229,6 +230,7 @@ def on_resolution(turn: Turn, event: Resolution) -> None:
         Result,
         job_id=event.job_id,
         agent_id=event.agent_id,
+        submission_seq=attempt.submission_seq,
         grant_id=attempt.grant_id,
         attempt=attempt.attempt,
         topic=attempt.topic,

@@ -27,8 +27,6 @@ BREACH: Final = "breach"
 """The rule that holds the output of an attempt that broke a constraint."""
 DESTROY: Final = "destroy"
 """The choice to never release a held output."""
-LATE_REPORT: Final = "late_report"
-"""The kind of the note that an agent's report is accepted after its time. Its detail is the grant's id."""
 LEASES_MAX: Final = 32
 """How many running jobs of an agent share one timer for their leases. Each further one has its own."""
 BREACHES_MAX: Final = 20
@@ -54,6 +52,7 @@ class Attempt(msgspec.Struct, kw_only=True):
     attempt: int
     job_hash: str
     topic: str
+    submission_seq: int = 0
     pool: str = ""
     """Empty if an earlier build wrote the entry."""
     worker_id: str | None = None
@@ -80,11 +79,12 @@ def entry_name(job_id: str) -> str:
     return f"job/{job_id}"
 
 
-def ids_of(event: WorkerEvent | Granted) -> dict[str, Any]:
+def ids_of(event: WorkerEvent | Granted, attempt: Attempt) -> dict[str, Any]:
     """The fields that name an attempt."""
     return {
         "job_id": event.job_id,
         "agent_id": event.agent_id,
+        "submission_seq": attempt.submission_seq,
         "grant_id": event.grant_id,
         "attempt": event.attempt,
     }

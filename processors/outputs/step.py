@@ -14,7 +14,6 @@ import msgspec
 from sluicegate.processors.outputs.review import on_output, on_resolution
 from sluicegate.processors.outputs.state import (
     BREACHES_MAX,
-    LATE_REPORT,
     LEASES_MAX,
     WORKER_EVENTS,
     Attempt,
@@ -32,6 +31,9 @@ from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import (
     AttemptEnded,
     AttemptOpened,
+    AttemptRenewed,
+    AttemptReopened,
+    AttemptStarted,
     AttemptWord,
     Breached,
     Ended,
@@ -40,6 +42,7 @@ from sluicegate.schemas.events import (
     GrantRefused,
     Lapsed,
     Output,
+    Parked,
     Progressed,
     Question,
     Resolution,
@@ -82,7 +85,7 @@ Only the worker says so. But a worker that lies only ends an attempt that it cou
 """
 
 
-class Parked(msgspec.Struct, kw_only=True):
+class ParkedEvents(msgspec.Struct, kw_only=True):
     """Worker events of one job that came before their grant or start, encoded and in order.
 
     The wait has two halves. The first starts when the event was appended, so if outputs was away it may be over before
@@ -123,6 +126,7 @@ def on_granted(turn: Turn, event: Granted) -> None:
         attempt=event.attempt,
         job_hash=event.job_hash,
         topic=event.topic,
+        submission_seq=event.submission_seq,
         pool=event.pool,
         run_id=event.run_id,
         correlation_id=event.correlation_id,
@@ -136,7 +140,7 @@ def on_granted(turn: Turn, event: Granted) -> None:
         attempt.report_within_ms = int((runtime_sec + turn.control.settings.attempt_lease_sec) * 1000)
         attempt.lease_until_ms = event.start_by_ms
         _watch_lease(turn, event.job_id, attempt)
-    turn.journal(AttemptOpened, **ids_of(event), job_hash=event.job_hash)
+    turn.journal(AttemptOpened, **ids_of(event, attempt), job_hash=event.job_hash)
     turn.put(entry_name(event.job_id), attempt)
     _unpark(turn, event.job_id, attempt)
 
@@ -144,7 +148,7 @@ def on_granted(turn: Turn, event: Granted) -> None:
 def _unpark(turn: Turn, job_id: str, attempt: Attempt) -> None:
     """Handle the parked worker events of a job again, in order."""
     name = f"parked/{job_id}"
-    parked = turn.get(name, Parked)
+    parked = turn.get(name, ParkedEvents)
     if parked is None:
         return
     turn.drop(name)
@@ -227,9 +231,9 @@ def _park(turn: Turn, event: WorkerEvent, appended_ms: int, pool: str = "") -> N
         )
         return
     name = f"parked/{event.job_id}"
-    parked = turn.get(name, Parked)
+    parked = turn.get(name, ParkedEvents)
     if parked is None:
-        parked = Parked(until_ms=turn.at_ms + settings.unmatched_wait_sec * 1000 // 2)
+        parked = ParkedEvents(until_ms=turn.at_ms + settings.unmatched_wait_sec * 1000 // 2)
         turn.arm(name, parked.until_ms)
     if pool:
         parked.pools[len(parked.events)] = pool
@@ -237,7 +241,7 @@ def _park(turn: Turn, event: WorkerEvent, appended_ms: int, pool: str = "") -> N
     parked.appended_ms.append(appended_ms)
     turn.card.parked += 1
     turn.put(name, parked)
-    turn.note("parked", type(event).__name__, event.job_id, event.agent_id)
+    turn.journal(Parked, job_id=event.job_id, agent_id=event.agent_id, event_type=type(event).__name__)
 
 
 def _meet(turn: Turn, event: WorkerEvent, attempt: Attempt, appended_ms: int) -> None:
@@ -264,7 +268,7 @@ def _meet(turn: Turn, event: WorkerEvent, attempt: Attempt, appended_ms: int) ->
     elif isinstance(event, Progressed):
         attempt.lease_until_ms = turn.at_ms + turn.control.settings.attempt_lease_sec * 1000
         turn.put(entry_name(event.job_id), attempt)
-        turn.note("progress", None, event.job_id, event.agent_id)
+        turn.journal(AttemptRenewed, **ids_of(event, attempt), worker_id=event.worker_id)
     elif isinstance(event, Ended):
         if event.outcome in ("lapsed", "overran"):
             _end(turn, event, attempt, "lapsed" if event.outcome == "lapsed" else "overran", event.detail)
@@ -278,7 +282,7 @@ def _reopen(turn: Turn, event: Output, attempt: Attempt) -> None:
     attempt.lease_until_ms = turn.at_ms + turn.control.settings.attempt_lease_sec * 1000
     _watch_lease(turn, event.job_id, attempt)  # ends it again if the output is malformed
     turn.put(entry_name(event.job_id), attempt)
-    turn.note(LATE_REPORT, event.grant_id, event.job_id, event.agent_id)
+    turn.journal(AttemptReopened, **ids_of(event, attempt), worker_id=event.worker_id)
 
 
 def _breached(turn: Turn, event: Breached, attempt: Attempt) -> None:
@@ -319,7 +323,7 @@ def _started(turn: Turn, event: Started, attempt: Attempt, appended_ms: int) -> 
     attempt.worker_id = event.worker_id
     attempt.lease_until_ms = turn.at_ms + (attempt.report_within_ms or turn.control.settings.attempt_lease_sec * 1000)
     _watch_lease(turn, event.job_id, attempt)
-    turn.note("started", event.worker_id, event.job_id, event.agent_id)
+    turn.journal(AttemptStarted, **ids_of(event, attempt), worker_id=event.worker_id)
     for word, message in _unpermitted(turn, event, attempt, appended_ms):
         attempt.breached = [*attempt.breached, word]  # the job runs, but its output is held
         refuse(turn, event, word, message)
@@ -344,7 +348,14 @@ def _unpermitted(turn: Turn, event: Started, attempt: Attempt, appended_ms: int)
 
 def _end(turn: Turn, event: WorkerEvent, attempt: Attempt, outcome: AttemptWord, detail: str | None) -> None:
     over(turn, event.job_id, attempt)
-    turn.journal(AttemptEnded, **ids_of(event), outcome=outcome, worker_id=event.worker_id, detail=detail)
+    turn.journal(
+        AttemptEnded,
+        **ids_of(event, attempt),
+        outcome=outcome,
+        has_started=attempt.worker_id is not None,
+        worker_id=event.worker_id,
+        detail=detail,
+    )
 
 
 # --- time
@@ -418,9 +429,11 @@ def _lease_over(turn: Turn, job_id: str, late_ms: int) -> int:
         AttemptEnded,
         job_id=job_id,
         agent_id=turn.key,
+        submission_seq=attempt.submission_seq,
         grant_id=attempt.grant_id,
         attempt=attempt.attempt,
         outcome="lapsed" if untaken else "lost",
+        has_started=not untaken,
         worker_id=attempt.worker_id,
         detail=detail,
     )
@@ -429,7 +442,7 @@ def _lease_over(turn: Turn, job_id: str, late_ms: int) -> int:
 
 def _parked_over(turn: Turn, job_id: str) -> None:
     name = f"parked/{job_id}"
-    parked = turn.get(name, Parked)
+    parked = turn.get(name, ParkedEvents)
     if parked is None:
         turn.note("timer", "not armed", job_id, turn.key)
         return

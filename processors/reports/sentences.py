@@ -28,9 +28,13 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Granted: f"the gate grants {JOB}, attempt {{attempt}}, to pool {{pool}}{{constraints: within @}}; "
     "it must start by {start_by_ms}",
     ev.Titled: f"{JOB} gets its title{{edited:, as edited}}",
-    ev.Repeated: f"{JOB} was submitted again; the first decision {{decision}} still applies{{outcome:, outcome @}}",
+    ev.Repeated: f"{JOB} was submitted again; it is {{state}}{{decision:, and the decision @ still applies}}",
     ev.Held: f"{JOB} is held, because {{scope}} is paused; it is judged again at {{until_ms}}",
     ev.Closed: f"{JOB} ended: {{outcome}}{{by: by @}}{{reason:, @}}",
+    ev.AttemptLost: f"the worker of {JOB} was lost; request {{request_id}} asks whether to try again",
+    ev.Reopened: f"{JOB} is open again, because its report has come",
+    ev.Answered: "the gate passes on the answer of {agent_id} about job {job_id}",
+    ev.NotWithdrawn: f"{JOB} is not withdrawn: {{reason}}",
     ev.Noted: "noted: {kind}{job_id: of job @}{detail:: @}",
     ev.Grant: "pool {pool} receives the grant of job {job_id}, attempt {attempt}, {topic}{constraints: within @}",
     ev.Started: f"{WORKER} starts {JOB}, attempt {{attempt}}",
@@ -40,6 +44,10 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Ended: f"{WORKER} ended {JOB}, attempt {{attempt}}: {{outcome}}{{detail:, @}}",
     ev.StopAnswered: f"{WORKER} was asked to stop {JOB}, attempt {{attempt}}: {{answer}}{{detail:, @}}",
     ev.AttemptOpened: f"output review waits for attempt {{attempt}} of {JOB}",
+    ev.AttemptStarted: f"output review accepts the start of attempt {{attempt}} of {JOB}",
+    ev.AttemptRenewed: f"the lease of attempt {{attempt}} of {JOB} begins again",
+    ev.AttemptReopened: f"output review accepts the late report of {JOB}",
+    ev.Parked: f"{{event_type}} of {JOB} came early, and waits",
     ev.AttemptEnded: f"attempt {{attempt}} of {JOB} did not finish: {{outcome}}{{detail:, @}}",
     ev.Quarantined: f"the output of {JOB} is held for a person until {{expires_at_ms}}: "
     "{output_safety_decision} by rule {rule}{reason:, @}",
@@ -174,7 +182,7 @@ _CHOICES: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
     ev.Acknowledged: _acknowledged,
 }
 """Events whose template depends on a field."""
-_WORDS: Final = frozenset(("kind", "outcome", "word", "change", "answer", "code"))
+_WORDS: Final = frozenset(("kind", "outcome", "state", "word", "change", "answer", "code"))
 """Fields that hold words of the schema, whose underscores are printed as spaces."""
 
 

@@ -5,29 +5,28 @@ It keeps only words that are ours or that the gate has checked: no payload, outp
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from typing import Final
 
 import msgspec
 
-from sluicegate.processors.telemetry.order import INTENTS, Seen
+from sluicegate.processors.telemetry.order import Seen
 from sluicegate.schemas.events import (
     AttemptEnded,
+    AttemptStarted,
     Cause,
-    Closed,
     Compared,
     Decision,
-    Event,
     Granted,
     Held,
-    Noted,
+    Parked,
     Quarantined,
     Result,
+    SubmissionEvent,
 )
 from sluicegate.schemas.traceparent import traceparent_in
+from sluicegate.streams.views.jobs import JobView, apply, outcome_of
 
-JOBS_MAX: Final = 50_000
-"""How many open jobs are followed. Beyond that the oldest is dropped."""
+DECISIONS: Final = "job.decisions"
 STAGES_MAX: Final = 40
 PERSON: Final = "wait for a person"
 QUEUED: Final = "wait for a worker"
@@ -57,7 +56,7 @@ class Job(msgspec.Struct):
     outcome: str = ""
     asked: bool = False
     """Whether it has waited for a person."""
-    lost: bool = False
+    view: JobView = JobView()
     decisions: int = 0
     starts: int = 0
     stages: list[Stage] = []
@@ -86,38 +85,31 @@ def rules_of(decision: Decision) -> list[str]:
     return [f"{rule.layer}/{rule.id}" for rule in decision.rules]
 
 
-def outcome_of(event: Event, job: Job | None) -> str:
-    """How a job ends with this event; empty if it does not."""
-    if isinstance(event, Decision) and event.decision == "DENY":
-        return "" if job is not None and job.lost else "denied"  # after a lost attempt `Closed` follows
-    return event.outcome if isinstance(event, Closed) else ""
-
-
 class Jobs:
-    """The open jobs, by agent and job id."""
+    """The open jobs, by agent and job id. The gate limits how many an agent has, so none is dropped here."""
 
     def __init__(self) -> None:
-        self.open: OrderedDict[tuple[str, str], Job] = OrderedDict()
+        self.open: dict[tuple[str, str], Job] = {}
 
     def see(self, seen: Seen) -> Job | None:
         """The job after this event; None if it is about no job whose beginning was read."""
         event = seen.event
         key = getattr(event, "agent_id", ""), getattr(event, "job_id", "")
-        if key not in self.open and isinstance(event, (Decision, Held, Compared)) and event.cause.topic == INTENTS:
+        if isinstance(event, SubmissionEvent) and seen.record.topic == DECISIONS and event.seq == event.submission_seq:
             self.open[key] = Job(*key, traceparent_in(seen.record.headers), seen.input_ms, seen.input_ms)
-            if len(self.open) > JOBS_MAX:
-                self.open.popitem(last=False)
         job = self.open.get(key)
         if job is not None:
-            _advance(job, seen)
-            job.outcome = outcome_of(event, job)
+            state_before, job.view = job.view.state, apply(job.view, event)
+            _time_stages(job, seen, has_moved=job.view.state != state_before)
+            job.outcome = outcome_of(event) or ""
             if job.outcome:
                 job.leave(seen.record.timestamp_ms)
                 del self.open[key]
         return job
 
 
-def _advance(job: Job, seen: Seen) -> None:
+def _time_stages(job: Job, seen: Seen, *, has_moved: bool) -> None:
+    """Record what the steps did in an event, and begin the stage of the job's new state."""
     event, input_ms, written_ms = seen.event, seen.input_ms, seen.record.timestamp_ms
     match event:
         case Held() if job.now is None or job.now.name != "paused":
@@ -127,30 +119,25 @@ def _advance(job: Job, seen: Seen) -> None:
         case Decision():
             job.topic, job.judged, job.decisions = event.topic, event.cause, job.decisions + 1
             job.enter("gate", input_ms, decision=event.decision, rules=rules_of(event), policy=event.policy_snapshot)
-            if event.decision == "REQUIRE_APPROVAL":
-                job.enter(PERSON, written_ms, request_id=event.request_id or "")
+            has_moved = True  # a job that is judged again may wait again
         case Granted():
             if event.cause != job.judged:
                 job.enter("gate", input_ms)
             job.pool = event.pool
             job.enter(QUEUED, written_ms, pool=event.pool, attempt=event.attempt)
-        case Noted(kind="parked", detail="Started" | "Output" as name):
-            job.parked_ms.setdefault(name, input_ms)
-        case Noted(kind="started"):
+        case Parked(event_type="Started" | "Output"):
+            job.parked_ms.setdefault(event.event_type, input_ms)
+        case AttemptStarted():
             job.starts += 1
-            job.enter(WORKER, job.parked_ms.pop("Started", input_ms), pool=job.pool)
-        case Noted(kind="progress") if job.now is not None and job.now.name == QUEUED:
-            job.enter(WORKER, input_ms, pool=job.pool)  # it started before the place where reading began
         case AttemptEnded() if job.now is not None:
-            job.lost = job.lost or event.outcome == "lost"
             job.now.attributes["outcome"] = event.outcome
             job.leave(input_ms)
-        case Noted(kind="attempt_lost"):
-            job.enter(PERSON, written_ms, request_id=event.detail or "")
         case Quarantined() | Result():
             job.enter("review", job.parked_ms.pop("Output", input_ms), decision=event.output_safety_decision)
             job.leave(written_ms)
-            if isinstance(event, Quarantined):
-                job.enter(PERSON, written_ms, request_id=event.request_id)
         case _:
             pass
+    if has_moved and job.view.state == "running":
+        job.enter(WORKER, job.parked_ms.pop("Started", input_ms), pool=job.pool)
+    elif has_moved and job.view.state in ("waiting", "output_held") and not isinstance(event, Result):
+        job.enter(PERSON, written_ms, request_id=getattr(event, "request_id", None) or "")

@@ -6,14 +6,14 @@ from typing import Any, Final, get_args
 
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
-from sluicegate.processors.telemetry.jobs import Job, outcome_of, rules_of
+from sluicegate.processors.telemetry.jobs import Job, rules_of
 from sluicegate.processors.telemetry.order import JOURNALS, Seen
 from sluicegate.schemas.events import (
     Alarmed,
     AttemptEnded,
+    AttemptStarted,
     DeadLetter,
     Decision,
-    Noted,
     Quarantined,
     Refused,
     Resolved,
@@ -21,6 +21,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.records import AttemptWord, DecisionWord, JobOutcome, ResolutionOutcome, SafetyWord
 from sluicegate.streams.process.metrics import OTHER, Bounded
+from sluicegate.streams.views.jobs import outcome_of
 
 BUCKETS_SEC: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 900, 1800, 3600, 14_400, 86_400)
 ALARMS: Final = "median_wait p95_wait queue_unserved disagreement nobody_there nobody_may_take top_of_ladder".split()
@@ -80,7 +81,7 @@ class Meters:
                 self._alarms(event.code).inc()
             case _:
                 pass
-        if outcome := outcome_of(event, job):
+        if outcome := outcome_of(event):
             self._jobs(outcome).inc()
         if job is not None:
             self._time(seen, job)
@@ -91,7 +92,7 @@ class Meters:
             case Decision() if job.decisions == 1:
                 paused = any(stage.name == "paused" for stage in job.stages)
                 self._decided(str(paused).lower()).observe(max(seen.record.timestamp_ms - job.began_ms, 0) / 1000)
-            case Noted(kind="started") if job.starts == 1:
+            case AttemptStarted() if job.starts == 1:
                 self._started(*labels).observe((job.reached_ms - job.began_ms) / 1000)
             case Result():
                 self._finished(*labels).observe((job.reached_ms - job.began_ms) / 1000)

@@ -5,14 +5,9 @@ Only the workflow engine signs as ``workflow/<name>``, so the run that such a jo
 
 from __future__ import annotations
 
-from typing import Final
-
 from sluicegate.processors.turn.turn import Turn
 from sluicegate.schemas.events import Closed, Decision, Event, Granted, Refused, Result
-from sluicegate.schemas.ids import WORKFLOW
-
-OUTPUTS: Final = "outputs"
-"""Closes a job that has a result. The run gets the result itself instead."""
+from sluicegate.schemas.ids import CLOSED_BY_REVIEW, WORKFLOW
 
 
 def tell_run(turn: Turn) -> None:
@@ -32,7 +27,7 @@ def beginners(turn: Turn, began_by: str | None) -> list[str]:
 
 def _is_news(event: Event) -> bool:
     if isinstance(event, Closed):
-        return event.run_id is not None and event.by != OUTPUTS
+        return event.run_id is not None and event.by != CLOSED_BY_REVIEW  # the run gets the result itself
     if isinstance(event, Decision):  # an allowed job is granted in the same turn
         return event.run_id is not None and event.decision in ("REQUIRE_APPROVAL", "DENY")
     return isinstance(event, (Granted, Refused, Result)) and event.run_id is not None

@@ -27,7 +27,7 @@ from sluicegate.streams.contract.partitioner import partition_for
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, physical
 from sluicegate.streams.keys.identity import RECORD_ID, STALE_AFTER_MS, Checked, Verifier, check, check_signature, sign
 
-JUDGE: Final = 16
+JUDGE: Final = 17
 """The version of the steps' behaviour. Raise it with every change after which `verify` would recompute an event
 differently, its texts included. `verify` reports events of another version as `judge` faults."""
 PAYLOAD_ERASED: Final = "payload_erased"

@@ -30,6 +30,8 @@ def _changed_settings(before: StepSettings, after: StepSettings) -> Iterator[str
             continue
         if name == "sealing":
             wider = value == "none"
+        elif name == "idempotency_window_sec":
+            wider = value < old[name]  # a job may run again sooner
         else:
             wider = name.endswith(("_max", "start_within_sec")) and value > old[name]  # agents may do more
         yield f"{'wider: ' if wider else ''}setting `{name}` from `{old[name]}` to `{value}`"

@@ -15,7 +15,7 @@ from sluicegate.policies.documents.definition import RUN, Step, Unclear
 from sluicegate.policies.people.requests import Asked, RuleSaid, asking_rule, said_in
 from sluicegate.policies.workflows.run import Act, AskPeople, Ended, Said, Wake, Withdraw
 from sluicegate.processors.turn.requests import request_by, send_request, withdraw
-from sluicegate.processors.turn.turn import ERASED, REMEMBERED_MS
+from sluicegate.processors.turn.turn import ERASED
 from sluicegate.processors.workflows.state import FORGET, Known, Returned, result_name
 from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import (
@@ -77,7 +77,8 @@ def _end(now: Known, course: Course, effect: Ended) -> None:
         output=_output(now),
         took_ms=now.turn.at_ms - now.begun.at_ms,
     )
-    now.turn.arm(f"{FORGET}/0/", now.turn.at_ms + REMEMBERED_MS)
+    # The ids of its jobs are made of the run's id, so the run is kept for as long as the gate keeps them.
+    now.turn.arm(f"{FORGET}/0/", now.turn.at_ms + now.turn.control.settings.idempotency_window_sec * 1000)
 
 
 def _say(now: Known, course: Course, said: Said) -> None:

@@ -342,7 +342,7 @@ def on_timer(turn: Turn, event: TimerFired) -> None:
 
 
 def _forget(turn: Turn, now: Known) -> None:
-    """Delete the state of a finished run, once its signed trigger is too old to be used again."""
+    """Delete the state of a finished run, once its id may be used again."""
     if now.run.outcome is None:
         turn.note("timer", "the run is still going on")
         return
@@ -350,7 +350,7 @@ def _forget(turn: Turn, now: Known) -> None:
         turn.drop(result_name(name))
     turn.drop(BEGUN)
     turn.drop(RUN_STATE)
-    turn.note("forgotten", f"the run ended more than {REMEMBERED_MS // 3_600_000} hours ago")
+    turn.note("forgotten", "the idempotency window of the run is over")
 
 
 HANDLERS: Final[Handlers] = {

@@ -143,7 +143,7 @@ async def _permission(call: Call, event: ToolEvent, payload: Loggable, deadline:
             job = await call.submit(
                 f"{prefix}{number:06}", _topic(call, event), payload, {"cwd": event.cwd}, correlation_id=run
             )
-        await jobs.until(job.job_id, lambda job: job.phase not in _UNDECIDED, deadline)
+        await jobs.until(job.job_id, lambda job: job.state not in _UNDECIDED, deadline)
         job, permission = await jobs.take(job.job_id, event.tool_use_id, 0, call.confirm)
         if not job.by_agent or job.runner in (None, runner_of(event.tool_use_id)):
             return status_of(job, await jobs.outcome(job), permission)
@@ -227,7 +227,7 @@ async def post_tool_use_failure(call: Call, given: ToolEvent) -> HookAnswer:
     This hook can neither replace the error's text nor end the turn. `PostToolBatch` ends it if review objects.
     """
     job = await _report_failure(call, (await _started(call, given)).job_id, given.error, interrupted=given.is_interrupt)
-    await call.jobs.until(job.job_id, lambda job: job.phase == "ended", call.began + _options(call).wait_sec)
+    await call.jobs.until(job.job_id, lambda job: job.has_ended, call.began + _options(call).wait_sec)
     return HookAnswer()
 
 
@@ -270,7 +270,7 @@ async def user_prompt_submit(call: Call, given: HookEvent) -> HookAnswer:
 async def _close(call: Call, jobs: list[Job], *, withdraws: bool) -> HookAnswer:
     async def close(job: Job) -> None:
         with suppress(Declined):  # it has moved on
-            if job.phase == "running":
+            if job.state == "running":
                 await _report_failure(call, job.job_id, NO_RESULT, interrupted=True)
             elif withdraws:
                 await call.jobs.withdraw(job.job_id)
@@ -288,7 +288,7 @@ async def end_turn(call: Call, given: HookEvent) -> HookAnswer:
     own = [
         job
         for job in call.jobs.open_with(_session(given))
-        if job.phase != "running" or (job.decision is not None and job.decision.correlation_id == given.session_id)
+        if job.state != "running" or (job.decision is not None and job.decision.correlation_id == given.session_id)
     ]
     return await _close(call, own, withdraws=_options(call).defers)
 

@@ -24,7 +24,9 @@ it, denies it, or asks a person. The output is reviewed before the model reads i
 4. Once `done` is true, give the model `output` if there is one, else `message`.
 
 A denial is an outcome with status 200, not an error. After 429, 503 or a lost connection, repeat the request with the
-same `job_id` and `claim`: no job runs twice. Run nothing without `permitted`.
+same `job_id` and `claim`: no job runs twice, while it is open and for the idempotency window after its end (30 days
+unless the operator has set `idempotency_window_sec`). Later the same `job_id` is a new job. Run nothing without
+`permitted`.
 """
 _SCHEMAS: Final = "#/components/schemas/{model}"
 _RETRY: Final = {"Retry-After": {"description": "Seconds until you should ask again.", "schema": {"type": "integer"}}}

@@ -109,7 +109,7 @@ async def submit_job(call: Call, given: Submission) -> JobStatus:
 async def _seen_before(jobs: Delegate, given: Submission, payload: Loggable) -> Job | None:
     """The job that runs this very call already: a hook and a proxy that see one action give the same claim."""
     job = None if given.claim is None else jobs.claimed(given.claim)
-    if job is None or job.phase != "running" or job.grant is None or job.grant.topic != given.topic:
+    if job is None or job.state != "running" or job.grant is None or job.grant.topic != given.topic:
         return None
     # In any order of keys: Claude Code may change it between the two.
     sides = await jobs.payload(job), json.loads(payload.content)
@@ -162,7 +162,7 @@ async def get_job(call: Call, given: Wait) -> JobStatus:
     asked = (await call.jobs.find(call.job_id)).fold.question
 
     def news(job: Job) -> bool:
-        return job.phase in ("ended", "ready") or job.fold.question not in (None, asked)
+        return job.has_ended or job.state == "ready" or job.fold.question not in (None, asked)
 
     return await call.status(await call.jobs.until(call.job_id, news, call.began + given.wait_sec))
 

@@ -5,7 +5,7 @@ The model's text never quotes policy: a rule's reason often names the very limit
 
 from __future__ import annotations
 
-from typing import Final, Literal, cast
+from typing import Final, Literal
 
 from sluicegate.api.contents import has_summary
 from sluicegate.api.jobs.job import Job
@@ -57,7 +57,7 @@ def status_of(
 
     ``has_parts`` says that the caller will put back the parts of the output that are not in the log.
     """
-    state = cast(State, job.phase if permission is None else "permitted") if outcome is None else outcome.outcome
+    state: State = job.state if permission is None else "permitted"
     status = JobStatus(job_id=job.job_id, state=state, done=outcome is not None, message=MESSAGES[state])
     if job.decision is not None:
         status.reason, status.run_by = job.decision.reason, "agent" if job.by_agent else "worker"

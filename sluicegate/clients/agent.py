@@ -26,7 +26,7 @@ from sluicegate.clients.jobs.intents import (
     why_cancelled,
 )
 from sluicegate.clients.jobs.keys import PATIENCE_SEC, keyring_of
-from sluicegate.clients.jobs.outcomes import Handle, OpenQuestion
+from sluicegate.clients.jobs.outcomes import UNKNOWN_PLACE, Handle, OpenQuestion
 from sluicegate.clients.pending import AsyncPending, Pending
 from sluicegate.clients.signing import AsyncClient, SigningClient
 from sluicegate.schemas.errors import BadInput, RecordTooLarge
@@ -100,8 +100,10 @@ class Agent(SigningClient):
         """Submit a job; returns as soon as Kafka has stored it.
 
         ``topic`` names the kind of action, such as ``job.deploy.web``; ``payload`` is any JSON.
-        ``job_id`` is random by default. Choose your own to submit the same job again after a crash: it never runs
-        twice. ``risk_tags`` adds to the tags that the policy sets. ``confidence`` is the agent's own, from 0 to 1.
+        ``job_id`` is random by default. Choose your own to submit the same job again after a crash: it does not
+        run twice, while it is open and for `idempotency_window_sec` after its end (30 days by default). Later the same
+        id is a new job. ``risk_tags`` adds to the tags that the policy sets.
+        ``confidence`` is the agent's own, from 0 to 1.
         ``context`` is any JSON that helps a reviewer to decide. ``ask`` requests a person's approval even if the policy
         does not. ``traceparent`` is the parent of the job's trace; by default the current span of OpenTelemetry.
 
@@ -158,12 +160,12 @@ class Agent(SigningClient):
                 f"this handle belongs to agent `{found.agent_id}`, not to `{self.agent_id}`; use that agent's client"
             )
         reader = self._reader()
-        pending = Pending(self, reader, found)
-        reader.rewind(found.decisions_from, found.results_from)
+        pending = Pending(self, reader, found, is_current=found.offset != UNKNOWN_PLACE)
+        reader.rewind(found.decisions_from, found.results_from, pending.caught_up)
         return pending
 
     def find(self, job_id: str) -> Pending:
-        """Wait for a job by its id. Slower than `resume`: it reads the whole history of this agent."""
+        """Wait for the latest job with an id. Slower than `resume`: it reads the whole history of this agent."""
         return self.resume(Handle.of_job(self.agent_id, job_id))
 
     def answer(self, question: OpenQuestion, answer: Any) -> None:

@@ -6,13 +6,14 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final, Literal, TypeVar
 
 from sluicegate.clients.jobs.answers import Answers
 from sluicegate.clients.jobs.outcomes import Handle, JobFold, Judged, NotCancelled, OpenQuestion, Outcome
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
 from sluicegate.schemas.titles import Title
+from sluicegate.streams.views.jobs import JobState
 
 if TYPE_CHECKING:
     from sluicegate.clients.agent import Agent
@@ -26,7 +27,7 @@ Answer = TypeVar("Answer")
 class Pending:
     """One submitted job. A denied or failed job raises nothing; waiting only raises if Kafka cannot be read."""
 
-    def __init__(self, agent: Agent, answers: Answers, handle: Handle) -> None:
+    def __init__(self, agent: Agent, answers: Answers, handle: Handle, *, is_current: bool = True) -> None:
         self._agent, self._answers, self._handle = agent, answers, handle
         self.job_id = handle.job_id
         self._fold = JobFold(handle, agent.keys)
@@ -34,6 +35,8 @@ class Pending:
         self._listeners: set[Callable[[], None]] = set()
         self._failure: SluicegateError | None = None
         self._held_back: list[Event] | None = None
+        self._is_current = is_current
+        """False while old events are read again: they may be about an earlier job with the same id."""
         answers.watch(self)
 
     @property
@@ -42,10 +45,10 @@ class Pending:
         return self._handle
 
     @property
-    def state(self) -> str:
-        """The state, for people: submitted, held, waiting for approval, decided, granted, or the outcome."""
+    def state(self) -> JobState | Literal["submitted"]:
+        """`submitted`, `paused`, `waiting`, `queued`, `running`, `output_held`, or the outcome."""
         with self._changed:
-            return self._fold.state
+            return self._fold.state if self._is_current else "submitted"
 
     def title(self) -> Title | None:
         """How people see the job named; None if it has no title yet, or if that cannot be decrypted now."""
@@ -80,6 +83,12 @@ class Pending:
             events, self._held_back = self._held_back or [], None
             for event in events:
                 self._fold.see(event)
+            self._tell()
+
+    def caught_up(self) -> None:
+        """The thread that reads has reached the end of the log."""
+        with self._changed:
+            self._is_current = True
             self._tell()
 
     def fail(self, error: SluicegateError) -> None:
@@ -148,19 +157,20 @@ class Pending:
             closed = self._answers.look_back_closed(self.job_id)
             with self._changed:
                 if closed is not None:
-                    self._fold.adopt_closed(closed)
+                    self._fold.see(closed)
         with self._changed:
             cause = self._fold.wanted_result
         if cause is not None:
             result = self._answers.look_at_result(cause, self.job_id)
             with self._changed:
                 if result is not None:
-                    self._fold.adopt_result(result)
+                    self._fold.see(result)
                 else:
                     self._fold.result_absent()
 
     def _incomplete(self) -> bool:
-        return self._fold.wants_closed or self._fold.wanted_result is not None
+        with self._changed:
+            return self._is_current and (self._fold.wants_closed or self._fold.wanted_result is not None)
 
     def _check(self) -> None:
         if self._failure is not None:
@@ -172,7 +182,7 @@ class Pending:
             if self._incomplete():
                 self._complete()
             with self._changed:
-                answer = ask()
+                answer = ask() if self._is_current else None
                 if answer is not None:
                     return answer
                 self._check()
@@ -196,7 +206,7 @@ class AsyncPending:
         return self._pending.handle
 
     @property
-    def state(self) -> str:
+    def state(self) -> JobState | Literal["submitted"]:
         """As `Pending.state`."""
         return self._pending.state
 
@@ -232,7 +242,8 @@ class AsyncPending:
                 changed.clear()
                 if pending._incomplete():
                     await asyncio.to_thread(pending._complete)
-                answer = await asyncio.to_thread(ask)  # this may ask the key service for the key of a result
+                # In a thread, because it may ask the key service for the key of a result.
+                answer = await asyncio.to_thread(ask) if pending._is_current else None
                 if answer is not None:
                     return answer
                 pending._check()

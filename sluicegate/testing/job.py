@@ -29,8 +29,6 @@ class Job:
         for event in answers[self._seen :]:
             self._fold.see(event)
         self._seen = len(answers)
-        if self._fold.wanted_result is not None:  # everything was read: the attempt ended without an output
-            self._fold.result_absent()
         return self._fold
 
     @property
@@ -71,7 +69,7 @@ class Job:
 
     @property
     def state(self) -> str:
-        """In words: `held`, `waiting for approval`, `granted`, `output held for review`, or the outcome."""
+        """`paused`, `waiting` (for a person), `queued` (for a worker), `running`, `output_held`, or the outcome."""
         return self._now().state
 
     @property

@@ -9,6 +9,7 @@ class StepSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The settings that decisions depend on. They are recorded with each activation of a policy, for the replay."""
 
     request_timeout_sec: int = 3600
+    idempotency_window_sec: int = 30 * 86_400
     start_within_sec: int = 300
     attempt_lease_sec: int = 30
     attempts_max: int = 3

@@ -107,7 +107,8 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "agent",
         "gate",
         "agent door outputs workflows reviewer web",
-        "Decision Granted Repeated Refused Held Closed Questioned Compared Titled Noted Acknowledged",
+        "Decision Granted Repeated Refused Held Closed Questioned Compared Titled Noted Acknowledged "
+        "AttemptLost Reopened Answered NotWithdrawn",
     ),
     _spec("job.grants", "job", "gate", "worker door", "Grant", retention_ms=7 * DAY_MS, per="pool"),
     _spec(
@@ -123,7 +124,8 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "agent",
         "outputs",
         "gate agent door",
-        "Result Quarantined AttemptOpened AttemptEnded Refused Noted",
+        "Result Quarantined AttemptOpened AttemptStarted AttemptRenewed AttemptReopened AttemptEnded Parked "
+        "Refused Noted",
     ),
     _spec("agent.incidents", "agent", "monitor operator", "gate", "Incident"),
     _spec("agent.autonomy", "agent", "gate", "reviewer web", "LevelChanged"),

@@ -130,10 +130,10 @@ def test_a_pause_holds_and_a_resume_lets_go(cli: Cli) -> None:
     paused = cli("control", "pause", "agent:cleaner", "--reason", "drill", "--json").json()
     assert (paused["acknowledged"], paused["missing"]) == (["0"], [])
     held = cli.submitted("cleaner", "job.report.read")
-    assert held["state"] == "held"
+    assert held["state"] == "paused"
     assert "agent:cleaner" in cli("control", "show").out
     assert cli("control", "resume", "agent:cleaner").code == 0
-    assert cli.awaited("cleaner", held["job_id"], "granted")["decision"]["decision"] == "ALLOW"
+    assert cli.awaited("cleaner", held["job_id"], "queued")["decision"]["decision"] == "ALLOW"
     assert cli("control", "resume", "agent:cleaner").code == 2
     assert cli("control", "pause", "nonsense").code == 2
 

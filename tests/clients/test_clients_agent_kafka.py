@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Iterator
 
 import pytest
-from clients_events import closed, decision, noted, place, questioned, refused, repeated, result
+from clients_events import answered, closed, decision, place, questioned, refused, repeated, result
 from clients_world import WAIT_SEC, Hand
 from fixtures_kafka import TenantFactory
 from waiting import until
@@ -219,6 +219,6 @@ def test_a_question_is_answered_in_one_line(agent: Agent, gate: Hand) -> None:
     assert isinstance(events[-1], Answer)
     assert (events[-1].question_id, events[-1].request_id) == ("q1", "r1")
     assert not pending.answered(question, 0)
-    gate.write("job.decisions", "a", noted("answer", "q1"))
+    gate.write("job.decisions", "a", answered("q1"))
     assert pending.answered(question, WAIT_SEC)
     assert pending.question() is None

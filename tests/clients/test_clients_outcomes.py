@@ -3,12 +3,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from clients_events import closed, decision, journal, noted, place, questioned, refused, repeated, result
+from clients_events import answered, closed, decision, journal, place, questioned, refused, repeated, result
+from msgspec.structs import replace
 from world import World, policy_files
 
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.events import Event, Noted
+from sluicegate.schemas.events import Event, Noted, NotWithdrawn
 
 MINE = Handle(agent_id="a", job_id="j1", job_hash="h1", partition=0, offset=7, decisions_from=3, results_from=4)
 
@@ -109,16 +110,32 @@ def test_repeat_gets_the_first_answer_and_looks_for_its_end() -> None:
     assert found.judged is not None
     assert found.judged.again
     assert found.wants_closed
-    found.adopt_closed(closed("succeeded", cause=place("job.results", 12)))
+    found.see(closed("succeeded", cause=place("job.results", 12), by="outputs"))
     assert found.wanted_result == place("job.results", 12)
-    found.adopt_result(result())
+    found.see(result())
     assert found.outcome is not None
     assert found.outcome.value == {"rows": 3}
 
 
+def test_a_denied_job_that_is_sent_again_is_denied_at_once() -> None:
+    """A denial by policy has no `Closed` event to look for."""
+    found = fold(replace(repeated("denied"), decision="DENY"))
+    assert not found.wants_closed
+    assert found.outcome is not None
+    assert (found.outcome.outcome, found.outcome.by) == ("denied", "policy")
+
+
+def test_a_handle_stays_with_its_own_submission() -> None:
+    """Not with an earlier or a later one of the same id and content."""
+    earlier = decision("DENY", cause=place(offset=1), submission_seq=1)
+    own = decision("REQUIRE_APPROVAL", seq=2, submission_seq=2, request_id="r1")
+    later = decision("DENY", cause=place(offset=9), seq=3, submission_seq=3)
+    assert (fold(earlier).state, fold(earlier, own, later).state) == ("submitted", "waiting")
+
+
 def test_end_whose_result_is_gone_is_still_an_end() -> None:
     """When nothing of this job stands where its result should be, the closing word alone is the answer."""
-    found = fold(decision(), closed("failed", cause=place("job.results", 12), reason="attempts used up"))
+    found = fold(decision(), closed("failed", cause=place("job.results", 12), by="outputs", reason="attempts used up"))
     assert found.outcome is None
     found.result_absent()
     assert found.outcome is not None
@@ -173,7 +190,7 @@ def test_withdrawal_that_went_to_the_desk_is_not_refused() -> None:
     found.see(Noted(**journal(place(offset=9)), **note, kind="withdrawal", detail="passed to the desk"))
     assert found.not_cancelled is None
     found.withdrawal_sent(0, 10)
-    found.see(Noted(**journal(place(offset=10)), **note, kind="not_withdrawn", detail="too late: granted"))
+    found.see(NotWithdrawn(**journal(place(offset=10)), **note, reason="too late: granted"))
     assert found.not_cancelled is not None
     assert found.not_cancelled.reason == "too late: granted"
 
@@ -184,7 +201,7 @@ def test_an_open_question_is_the_first_that_nobody_answered() -> None:
     found = fold(questioned("q2", 4), questioned("q1", 2), asked)
     assert found.question is not None
     assert (found.question.question_id, found.question.text, found.question.request_id) == ("q1", "why now?", "r1")
-    found.see(noted("answer", "q1"))
+    found.see(answered("q1"))
     found.see(questioned("q1", 2))
     assert found.question is not None
     assert found.question.question_id == "q2"

@@ -172,7 +172,7 @@ def _all_attacks(world: World) -> None:
     attacks.on_timers_and_the_rest(world)
     on_runs(world)
     world.flush()
-    world.until("the honest start", lambda: bool(world.events("Noted", kind="started", job_id="deploy")))
+    world.until("the honest start", lambda: bool(world.events("AttemptStarted", job_id="deploy")))
     attacks.on_outputs_of_the_start(world)
     world.flush()
     _read_answers(world)

@@ -165,7 +165,7 @@ def test_a_pause_is_no_way_past_the_limits() -> None:
     assert world.verified().clean
 
 
-# --- job ids that come again after 48 hours
+# --- job ids that come again after the idempotency window
 
 
 def test_a_job_id_that_comes_again_gets_a_request_of_its_own(world: World) -> None:
@@ -173,7 +173,7 @@ def test_a_job_id_that_comes_again_gets_a_request_of_its_own(world: World) -> No
     for _ in range(2):
         world.submit("j1", "job.deploy.web")
         world.decide("j1", "deny")
-        world.advance(48 * 3600 + 1)
+        world.advance(30 * 86_400 + 1)
     closed = world.events("job.decisions", Closed)
     assert [event.outcome for event in closed] == ["denied", "denied"]
     assert len({event.request_id for event in world.events("approval.events", RequestOpened)}) == 2
@@ -186,7 +186,7 @@ def test_a_job_id_that_comes_again_gets_its_result(world: World, sec: int) -> No
         world.submit("j1", "job.crm.read")
         world.start(world.grants("j1")[-1])
         world.finish(world.grants("j1")[-1])
-        world.advance(48 * 3600 + sec)
+        world.advance(30 * 86_400 + sec)
     assert [event.outcome for event in world.events("job.decisions", Closed)] == ["succeeded", "succeeded"]
     assert len({grant.grant_id for grant in world.grants("j1")}) == 2
     assert world.verified().clean

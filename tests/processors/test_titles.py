@@ -304,7 +304,7 @@ def test_an_id_that_is_used_again_does_not_keep_its_title(office: Office) -> Non
     """Neither in evidence nor in `job status`."""
     world, fold = office.world, JobFold(Handle.of_job("deployer", "j1"))
     pay(world, amount=999)
-    world.advance(3 * 86_400)
+    world.advance(31 * 86_400)
     world.submit("j1", "job.crm.read")
     for record in world.records():
         if record.topic == "job.decisions":

@@ -157,7 +157,7 @@ def test_commands_of_the_policies_guide_print_what_it_shows(
 @pytest.mark.parametrize(
     ("name", "promised"),
     [
-        ("gate_a_function.py", ["40 USD: succeeded {'refunded_usd': 40}", "400 USD: waiting for approval"]),
+        ("gate_a_function.py", ["40 USD: succeeded {'refunded_usd': 40}", "400 USD: waiting"]),
         ("approve_from_code.py", ["in queue support-leads", "accepted", "the job is granted", "the job is denied"]),
         ("audit_query.py", ["ALLOW: ", "REQUIRE_APPROVAL: ", "without a grant: none", "everything about job-"]),
     ],

@@ -45,9 +45,9 @@ def test_every_program_is_small_and_listed() -> None:
     [
         (
             "custom_constraint.py",
-            ["40 rows: succeeded", "4000 rows: output held for review", "`max_rows` allows 100 more"],
+            ["40 rows: succeeded", "4000 rows: output_held", "`max_rows` allows 100 more"],
         ),
-        ("output_policy.py", ["'note': 'renews [REDACTED]'", "held: output held for review", "'login': '[REDACTED]'"]),
+        ("output_policy.py", ["'note': 'renews [REDACTED]'", "held: output_held", "'login': '[REDACTED]'"]),
         ("run_a_workflow.py", ["o-1: completed", "o-2 waits for a person", "ask approved, pay started, pay completed"]),
     ],
 )

@@ -52,7 +52,7 @@ class Cli:
         """Submit a job that nobody runs; what is known when the gate has decided."""
         said = self("job", "submit", *words, "--as", agent, "--wait", "0.1", "--json")
         assert said.code == 4, said
-        return self.awaited(agent, said.json()["job_id"], "granted", "waiting for approval", "held")
+        return self.awaited(agent, said.json()["job_id"], "queued", "running", "waiting", "paused")
 
     def held(self) -> tuple[str, str]:
         """Submit a job that waits for a person; its id and its request's id."""

@@ -7,13 +7,13 @@ from typing import Any
 
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.events import (
+    Answered,
     ApprovalRequest,
     Cause,
     Closed,
     Decision,
     Grant,
     Intent,
-    Noted,
     Questioned,
     Refused,
     Repeated,
@@ -74,11 +74,13 @@ def refused(*, cause: Cause | None = None, authenticated: bool = True, **more: A
 
 
 def repeated(outcome: Any = None, *, cause: Cause | None = None) -> Repeated:
-    return Repeated(**journal(cause), job_id="j1", agent_id="a", decision="ALLOW", decision_seq=1, outcome=outcome)
+    return Repeated(
+        **journal(cause), job_id="j1", agent_id="a", decision="ALLOW", decision_seq=1, state=outcome or "queued"
+    )
 
 
 def closed(outcome: Any, *, cause: Cause | None = None, reason: str | None = None, by: str | None = None) -> Closed:
-    return Closed(**journal(cause), job_id="j1", agent_id="a", outcome=outcome, reason=reason, by=by)
+    return Closed(**journal(cause, 9), job_id="j1", agent_id="a", outcome=outcome, reason=reason, by=by)
 
 
 def questioned(question_id: str = "q1", seq: int = 2) -> Questioned:
@@ -87,8 +89,8 @@ def questioned(question_id: str = "q1", seq: int = 2) -> Questioned:
     return Questioned(**known, job_id="j1", agent_id="a", request_id="r1", question_id=question_id, text="why now?")
 
 
-def noted(kind: str, detail: str, seq: int = 3) -> Noted:
-    return Noted(**journal(seq=seq), job_id="j1", agent_id="a", kind=kind, detail=detail)
+def answered(question_id: str, seq: int = 3) -> Answered:
+    return Answered(**journal(seq=seq), job_id="j1", agent_id="a", question_id=question_id)
 
 
 def result(content: bytes | None = b'{"rows":3}', *, succeeded: bool = True, safety: Any = "ALLOW") -> Result:

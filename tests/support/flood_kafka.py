@@ -16,7 +16,7 @@ from sluicegate.cli.audit.verify import verify_copy
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import Decision, Event, Noted, Refused, Repeated
+from sluicegate.schemas.events import Decision, Event, Refused, Repeated
 from sluicegate.streams.contract.engine import Headers
 from sluicegate.streams.contract.partitioner import partition_for
 from sluicegate.streams.contract.registry import registry_for
@@ -56,7 +56,7 @@ DOCUMENTS: Final[Mapping[str, Any]] = {
 }
 T = TypeVar("T")
 Ready = tuple[bytes, Headers]
-Answer = Decision | Refused | Repeated | Noted
+Answer = Decision | Refused | Repeated
 """Each intent has exactly one of them in the journal."""
 
 

@@ -181,8 +181,8 @@ class Checker:
                 self.faults.append({"place": ["job.grants", -1, -1], "message": f"`{grant_id}` was never handed out"})
 
     def results(self) -> None:
-        notes = [e for _, e in self.events("Noted", "job.results") if e["kind"] == "started"]
-        started = {self.cause(e)["event"]["grant_id"] for e in notes}
+        accepted = {e["grant_id"] for _, e in self.events("AttemptStarted", "job.results")}
+        started = accepted & {e["grant_id"] for _, e in self.events("Started")}
         outputs = {(e["grant_id"], e["output_hash"]) for _, e in self.events("Output")}
         done: Counter[str] = Counter()
         for record, event in self.events("Result", "job.results"):

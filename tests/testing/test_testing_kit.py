@@ -64,7 +64,7 @@ def test_an_allowed_job_runs_at_once(gate: Gate) -> None:
 def test_a_person_approves_under_a_tighter_limit(gate: Gate) -> None:
     """The job waits until then, and the handler gets the limit of the approval."""
     job = large(gate)
-    assert (job.decision, job.state, job.result) == ("REQUIRE_APPROVAL", "waiting for approval", None)
+    assert (job.decision, job.state, job.result) == ("REQUIRE_APPROVAL", "waiting", None)
     assert job.request.queue == "support-leads"
     gate.approve(job, by="mei", constraints={"max_amount_usd": 200})
     assert job.result == {"refunded_usd": 200}
@@ -84,7 +84,7 @@ def test_the_desk_refuses_who_may_not_decide(gate: Gate) -> None:
     with pytest.raises(VerdictRefused) as refused:
         gate.approve(job, by="ken")
     assert refused.value.code == "own_agent"
-    assert job.state == "waiting for approval"
+    assert job.state == "waiting"
 
 
 def test_nobody_answers(gate: Gate) -> None:
@@ -100,7 +100,7 @@ def test_a_late_handler_gets_what_was_granted() -> None:
     """As when a worker starts after the decision."""
     with Gate(DEMO) as gate:
         job = submit(gate, "job.crm.read", {})
-        assert job.state == "granted"
+        assert job.state == "queued"
         gate.handles("job.crm.read")(lambda call: call.attempt)
         assert job.result == 1
 
@@ -109,7 +109,7 @@ def test_a_pause_holds_and_a_resume_lets_go(gate: Gate) -> None:
     """As in production, a held job is judged at its next timer."""
     gate.pause("topic:job.support.*")
     job = submit(gate)
-    assert (job.decision, job.reasons, job.state) == (None, (), "held")
+    assert (job.decision, job.reasons, job.state) == (None, (), "paused")
     gate.resume("topic:job.support.*")
     gate.advance(minutes=1)
     assert job.outcome == "succeeded"
@@ -128,7 +128,7 @@ def test_outputs_are_reviewed(gate: Gate) -> None:
     gate.handles("job.crm.*")(lambda call: {"name": "Ann", "ssn": "536-90-4399"} | call.payload)
     assert submit(gate, "job.crm.read", {}).result == {"name": "Ann", "ssn": "[REDACTED]"}
     released, destroyed = (submit(gate, "job.crm.list", {"login": f"token {token}"}) for _ in range(2))
-    assert released.state == "output held for review"
+    assert released.state == "output_held"
     gate.approve(released, by="mei", choice="release_redacted")
     assert "Ann" in str(released.result)
     assert token not in str(released.result)
@@ -187,7 +187,7 @@ def test_more_than_the_budget_cannot_be_spent() -> None:
         )
         job = submit(greedy)
         (breach,) = greedy.events(Breached)
-    assert (job.state, type(job.error).__name__) == ("output held for review", "BudgetExceeded")
+    assert (job.state, type(job.error).__name__) == ("output_held", "BudgetExceeded")
     assert (breach.constraint, breach.prevented) == ("max_amount_usd", True)
 
 
@@ -218,7 +218,7 @@ def test_a_host_that_is_not_listed_is_not_reached(gate: Gate) -> None:
     job = submit(gate, "job.partner.external-api", {})
     (breach,) = gate.events(Breached)
     assert (breach.constraint, breach.prevented) == ("network_allowlist", True)
-    assert job.state == "output held for review"
+    assert job.state == "output_held"
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
         assert client.getpeername() == server.getsockname()
 
@@ -249,7 +249,7 @@ def test_policies_without_people_and_agents() -> None:
         job = gate.submit("job.prod.deploy", risk_tags=["prod", "write"])
         assert job.decision == "REQUIRE_APPROVAL"
         gate.approve(job, by="mei")
-        assert job.state == "granted", "no handler takes it"
+        assert job.state == "queued", "no handler takes it"
 
 
 def test_the_test_says_when_it_is() -> None:

@@ -59,7 +59,7 @@ def payments() -> World:
         "reviewers.yaml": yaml.safe_dump(people),
         "bundle.yaml": "break_glass: { role: commander, max_sec: 3600 }",
     }
-    world = World(policy_files(**files))
+    world = World(policy_files(**files), idempotency_window_sec=2 * 86_400)
 
     def pay(job_id: str, topic: str, amount: Any = 9_000, agent: str = "deployer") -> None:
         world.submit(job_id, f"job.pay.{topic}", json.dumps({"amount": amount, "to": "Secret Ltd"}).encode(), agent)
@@ -139,12 +139,12 @@ def test_payments_that_nobody_approved_are_exactly_those(page: Page, order: int)
         "unreadable": "policy",
     }
     assert found(ada, "approved=person&amount_above=5.000", "approved_by") == {"raised": ["ken"], "person": ["ken"]}
-    assert found(ada, "reviewer=mia") == {"twice": "denied", "person": "denied", "emergency": "granted"}
+    assert found(ada, "reviewer=mia") == {"twice": "denied", "person": "denied", "emergency": "queued"}
 
 
 def test_no_refusal_changes_a_job(auditor: TestClient) -> None:
     """One that the agent did not sign makes no job either."""
-    assert (found(auditor, "words=policy"), found(auditor, "outcome=refused")) == ({"policy": "granted"}, {})
+    assert (found(auditor, "words=policy"), found(auditor, "outcome=refused")) == ({"policy": "queued"}, {})
 
 
 def test_a_story_tells_each_step_of_this_job_only(auditor: TestClient) -> None:

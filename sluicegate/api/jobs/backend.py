@@ -13,13 +13,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
-from sluicegate.api.jobs.index import KEPT_MS, JobIndex
-from sluicegate.api.jobs.job import STARTED, Entry
+from sluicegate.api.jobs.index import KEPT_LONGER_MS, JobIndex
+from sluicegate.api.jobs.job import Entry
 from sluicegate.clients.grants.control import believed_gates
 from sluicegate.clients.jobs.answers import DECISIONS, RESULTS
-from sluicegate.clients.jobs.outcomes import ANSWERED, INTENTS
+from sluicegate.clients.jobs.outcomes import INTENTS
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import AttemptOpened, Noted, Refused, Repeated
+from sluicegate.schemas.events import AttemptOpened, AttemptRenewed, Grant, Refused, Repeated, SubmissionEvent
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control.reader import ControlReader
@@ -32,8 +32,6 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 TOPICS: Final = (DECISIONS, RESULTS, f"job.grants.{AGENT_POOL}")
-NOTES: Final = (STARTED, ANSWERED, "attempt_lost")
-"""The kinds of notes that change where a job stands."""
 LOOK_SEC: Final = 0.2
 DRAIN_SEC_MAX: Final = 2.0
 QUIET_SEC: Final = 0.5
@@ -75,6 +73,10 @@ class Backend:
     def ready(self) -> bool:
         """Whether the index has all that was in the log when the door started."""
         return self._caught_up or not self._control.latest.first_token_at_ms
+
+    @property
+    def _kept_ms(self) -> int:
+        return self._control.latest.settings.idempotency_window_sec * 1000 + KEPT_LONGER_MS
 
     async def control(self) -> ControlState:
         """Tokens, policy and pauses, at most `control_age_ms_max` old. Raises StaleControl."""
@@ -132,7 +134,7 @@ class Backend:
             time.sleep(LOOK_SEC)
             return
         if self._tail is None:
-            self._tail = self._open(first_ms - KEPT_MS)
+            self._tail = self._open(first_ms - self._kept_ms)
         records, positions = self._tail.poll(LOOK_SEC), self._tail.positions()
         if records:
             self._take(records, positions)
@@ -153,15 +155,16 @@ class Backend:
         for record in records:
             event = self.codec.decode_or_none(record.value)
             agent_id, job_id = getattr(event, "agent_id", None), getattr(event, "job_id", None)
-            if event is None or not agent_id or not job_id or isinstance(event, AttemptOpened):
+            if event is None or not agent_id or not job_id or isinstance(event, (AttemptOpened, AttemptRenewed)):
                 continue
             changed.add((agent_id, job_id))
             if isinstance(event, (Refused, Repeated)):
-                if event.cause.topic == INTENTS:
+                is_undecided = isinstance(event, Repeated) and event.decision is None  # its caller waits on
+                if event.cause.topic == INTENTS and not is_undecided:
                     replies[event.cause.partition, event.cause.offset] = event
-            elif not isinstance(event, Noted) or event.kind in NOTES:
+            elif isinstance(event, (SubmissionEvent, Grant)):
                 kept.append((agent_id, job_id, Entry(record, event)))
-        self.index.add(kept, positions)
+        self.index.add(kept, positions, self._kept_ms)
         self.replies.update(replies)  # only now: whoever sees a reply must see what came before it
         while len(self.replies) > REPLIES_MAX:
             self.replies.popitem(last=False)

@@ -141,7 +141,7 @@ class Delegate:
         """A job of this agent. Raises Declined, in the same way whether or not another agent has one of this id."""
         job = await self.until(job_id, lambda job: job.job_hash, time.monotonic() + BEHIND_SEC_MAX)
         if not job.job_hash:
-            raise Declined("unknown_job", "you have no job of this id; a job is kept for three days after its end")
+            raise Declined("unknown_job", "you have no job of this id; a job is forgotten after the idempotency window")
         return job
 
     async def payload_bytes_max(self) -> int:
@@ -188,23 +188,23 @@ class Delegate:
         runner = runner_of(claim)
 
         def ours(job: Job) -> bool:
-            taken = job.phase == "running" and job.runner == runner and job.grant is not None
-            return (job.phase == "ready" or taken) and not job.closed
+            taken = job.state == "running" and job.runner == runner and job.grant is not None
+            return (job.state == "ready" or taken) and not job.closed
 
         # A decision and its grant are in two topics: an allowed job is `queued` for a moment.
-        await self.until(job_id, lambda job: not job.by_agent or job.phase != "queued", time.monotonic() + AGAIN_SEC)
-        while ours(job := await self.until(job_id, lambda job: job.phase == "ended" or ours(job), deadline)):
+        await self.until(job_id, lambda job: not job.by_agent or job.state != "queued", time.monotonic() + AGAIN_SEC)
+        while ours(job := await self.until(job_id, lambda job: job.has_ended or ours(job), deadline)):
             await still_there()
             judgement, (grant, record) = await self._judge(job), _granted(job)
-            if job.phase == "running" and isinstance(judgement, Start):
+            if job.state == "running" and isinstance(judgement, Start):
                 return job, judgement
             events = self._events(runner)
             if isinstance(judgement, Start):
                 await self._tell_outputs(job, events.started(grant, record.headers))
-            elif isinstance(judgement, Refuse) and job.phase == "ready":
+            elif isinstance(judgement, Refuse) and job.state == "ready":
                 await self._tell_outputs(job, events.refused(grant, judgement.code, judgement.message, record))
             elif time.monotonic() >= deadline or self._backend.stopping:
-                job.phase = "paused" if job.phase == "ready" else job.phase
+                job.state = "paused" if job.state == "ready" else job.state
                 break
             else:
                 await asyncio.sleep(min(AGAIN_SEC, deadline - time.monotonic()))
@@ -217,7 +217,7 @@ class Delegate:
         if (fault := signature_fault(record, self.tenant, self._backend.gates, members)) is not None:
             return Refuse(*fault)
         own: dict[str, Any] = {"tenant": self.tenant, "pool": AGENT_POOL, "keys": self._keys}
-        at_ms = _now_ms() - (HAND_OUT_MS_MAX if job.phase == "running" else 0)
+        at_ms = _now_ms() - (HAND_OUT_MS_MAX if job.state == "running" else 0)
         judgement = await self.in_thread(judge_grant, grant, at_ms, (), None, **own)
         control = await self._backend.control()  # last, because asking for the key may take time
         if (revoked := revocation_of(grant, control)) is not None:
@@ -275,19 +275,19 @@ class Delegate:
 
     async def withdraw(self, job_id: str) -> Job:
         """End a job that has not started. One that has ended stays as it is. Raises Declined if it is too late."""
-        job, open_phases = await self.find(job_id), ("paused", "waiting")
+        job, open_states = await self.find(job_id), ("paused", "waiting")
         event = Withdrawal(job_id=job_id, agent_id=self.agent_id)
         record_id = derived_id("withdrawal", self.agent_id, job_id)
-        while job.phase in open_phases or (job.by_agent and job.phase in ("queued", "ready")):
-            if job.phase in open_phases:  # also after a grant has lapsed
-                job = await self._tell_gate(job_id, event, record_id, lambda job: job.phase not in open_phases)
-            elif job.phase == "ready":
+        while job.state in open_states or (job.by_agent and job.state in ("queued", "ready")):
+            if job.state in open_states:  # also after a grant has lapsed
+                job = await self._tell_gate(job_id, event, record_id, lambda job: job.state not in open_states)
+            elif job.state == "ready":
                 (grant, record), events = _granted(job), self._events(AGENT_POOL)
                 refusal = events.refused(grant, REVOKED, "the agent withdrew the job", record)
                 job = await self._tell_outputs(job, refusal)
             else:
-                job = await self._answered(job_id, lambda job: job.phase != "queued", "the gate")
-        if job.phase != "ended":
+                job = await self._answered(job_id, lambda job: job.state != "queued", "the gate")
+        if not job.has_ended:
             raise Declined("too_late", "the job has started or is about to; wait for its result")
         return job
 
@@ -303,7 +303,7 @@ class Delegate:
 
     async def outcome(self, job: Job) -> Outcome | None:
         """How a job ended, with its decrypted result; None if it has not."""
-        return await self.in_thread(lambda: job.fold.outcome) if job.phase == "ended" else None
+        return await self.in_thread(lambda: job.fold.outcome) if job.has_ended else None
 
     def _events(self, runner: str) -> WorkerEvents:
         events = WorkerEvents(self._backend.codec, runner, self._keys, self.tenant)
@@ -318,7 +318,7 @@ class Delegate:
         def has_moved(now: Job) -> bool:
             if job.runner is not None:  # a report; the time for it may end while it is under way
                 return now.succeeded is not None
-            return (now.phase, now.grant) != (job.phase, job.grant)
+            return (now.state, now.grant) != (job.state, job.grant)
 
         return await self._answered(job.job_id, has_moved, "outputs")
 

@@ -13,19 +13,20 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.api.jobs.job import STARTED, Entry, ends_job
+from sluicegate.api.jobs.job import Entry
 from sluicegate.schemas.codec import Codec, decoder_of
-from sluicegate.schemas.events import Noted
+from sluicegate.schemas.events import AttemptStarted
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.keys.identity import STALE_AFTER_MS
+from sluicegate.streams.views.jobs import outcome_of
 
-KEPT_MS: Final = 3 * STALE_AFTER_MS
-"""How long a job is kept after its end: longer than the gate remembers its id."""
+KEPT_LONGER_MS: Final = STALE_AFTER_MS
+"""How much longer than the gate the index keeps a job. It must know every id that the gate would not take as new."""
 FORGET_AT_ONCE: Final = 1_000
 _TABLES: Final = """
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL;
-CREATE TABLE IF NOT EXISTS records (agent, job, topic, at_offset, at_ms, ends, runner, record);
+CREATE TABLE IF NOT EXISTS records (agent, job, submission, topic, at_offset, at_ms, ends, runner, record);
 CREATE UNIQUE INDEX IF NOT EXISTS of_job ON records (agent, job, topic, at_offset);
 CREATE INDEX IF NOT EXISTS of_runner ON records (agent, runner) WHERE runner IS NOT NULL;
 CREATE INDEX IF NOT EXISTS ended ON records (at_ms) WHERE ends;
@@ -60,19 +61,25 @@ class JobIndex:
         with self._lock:
             return {(topic, part): offset for topic, part, offset in self._db.execute("SELECT * FROM positions")}
 
-    def add(self, entries: Iterable[tuple[str, str, Entry]], positions: Mapping[tuple[str, int], int]) -> None:
-        """Store (agent, job id, entry) and how far the log is read, all or nothing. Forgets jobs that are long over."""
+    def add(
+        self, entries: Iterable[tuple[str, str, Entry]], positions: Mapping[tuple[str, int], int], kept_ms: int
+    ) -> None:
+        """Store (agent, job id, entry) and how far the log is read, all or nothing.
+
+        Forgets jobs that ended more than ``kept_ms`` before these entries.
+        """
         with self._lock, self._db as db:
             reached_ms = 0
             for agent, job, (record, event) in entries:
-                runner = event.detail if isinstance(event, Noted) and event.kind == STARTED else None
-                row = (agent, job, record.topic, record.offset, record.timestamp_ms, ends_job(event), runner)
-                db.execute("INSERT OR IGNORE INTO records VALUES (?, ?, ?, ?, ?, ?, ?, ?)", (*row, _packed(record)))
+                runner = event.worker_id if isinstance(event, AttemptStarted) else None
+                place = (agent, job, getattr(event, "submission_seq", 0), record.topic, record.offset)
+                row = (*place, record.timestamp_ms, outcome_of(event) is not None, runner, _packed(record))
+                db.execute("INSERT OR IGNORE INTO records VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", row)
                 reached_ms = record.timestamp_ms
             db.executemany("REPLACE INTO positions VALUES (?, ?, ?)", [(*at, next_) for at, next_ in positions.items()])
-            query = "SELECT agent, job, at_ms + ? FROM records WHERE ends AND at_ms < ? LIMIT ?"
-            over = db.execute(query, (STALE_AFTER_MS, reached_ms - KEPT_MS, FORGET_AT_ONCE)).fetchall()
-            db.executemany("DELETE FROM records WHERE agent = ? AND job = ? AND at_ms < ?", over)
+            query = "SELECT agent, job, submission FROM records WHERE ends AND at_ms < ? LIMIT ?"
+            over = db.execute(query, (reached_ms - kept_ms, FORGET_AT_ONCE)).fetchall()
+            db.executemany("DELETE FROM records WHERE agent = ? AND job = ? AND submission = ?", over)
 
     def entries(self, agent: str, job: str) -> list[Entry]:
         """Those of one job, in the order of each topic."""
@@ -94,7 +101,8 @@ class JobIndex:
 
     def open_with(self, agent: str, prefix: str) -> list[str]:
         """The ids with a prefix whose jobs have not ended."""
-        query = "SELECT job FROM records WHERE agent = ? AND job BETWEEN ? AND ? GROUP BY job HAVING NOT max(ends)"
+        query = """SELECT job FROM records WHERE agent = ? AND job BETWEEN ? AND ?
+        GROUP BY job, submission HAVING NOT max(ends)"""
         with self._lock:
             return [row[0] for row in self._db.execute(query, (agent, prefix, f"{prefix}\x7f"))]
 

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 POLL_SEC = 0.2
 QUIET = (
     *("Progressed", "Noted", "TimerRequest", "TimerFired", "AttemptOpened", "Granted"),
+    *("AttemptStarted", "AttemptRenewed", "AttemptReopened", "Parked", "Answered", "NotWithdrawn"),
     *("Handling", "Duty", "Alarm", "Question", "RequestAnswered"),
     *("Compared", "Comparison", "ComparisonAnswered", "ActionEnded"),
     *("Titled", "RequestTitle", "RequestTitled", "KeyIssued"),

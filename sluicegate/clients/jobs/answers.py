@@ -47,7 +47,9 @@ class Answers:
         self._key = agent_id.encode()
         self._watchers: dict[str, weakref.WeakSet[Watcher]] = {}
         self._lock = threading.Lock()
-        self._requests: queue.SimpleQueue[tuple[str, int]] = queue.SimpleQueue()
+        self._requests: queue.SimpleQueue[tuple[dict[str, int], Callable[[], None]]] = queue.SimpleQueue()
+        self._catching_up: list[tuple[dict[tuple[str, int], int], Callable[[], None]]] = []
+        """For each rewind: where the log ended then, and whom to tell when that is reached."""
         self._gone: queue.SimpleQueue[str] = queue.SimpleQueue()
         """Jobs that lost a watcher. The garbage collector adds them, so this takes no lock."""
         self._ending = threading.Event()
@@ -72,10 +74,9 @@ class Answers:
         if self.failure is not None:
             watcher.fail(self.failure)
 
-    def rewind(self, decisions_from: int, results_from: int) -> None:
-        """Read again from these offsets; watchers may get the same event twice."""
-        self._requests.put((DECISIONS, decisions_from))
-        self._requests.put((RESULTS, results_from))
+    def rewind(self, decisions_from: int, results_from: int, caught_up: Callable[[], None]) -> None:
+        """Read again from these offsets, and call ``caught_up`` at the end; watchers may get the same event twice."""
+        self._requests.put(({DECISIONS: decisions_from, RESULTS: results_from}, caught_up))
 
     def _forget(self) -> None:
         while not self._gone.empty():
@@ -97,6 +98,7 @@ class Answers:
                 for record in self._tail.poll(POLL_SEC):
                     if record.key == self._key:
                         self._tell(record.value)
+                self._report_caught_up()
         except Exception as error:  # noqa: BLE001  # everyone who waits must get the error, whatever it is
             text = f"cannot read the answers of agent `{self._agent_id}` any more ({type(error).__name__}: {error})"
             self.failure = error if isinstance(error, SluicegateError) else Unavailable(f"{text}; call `resume`")
@@ -107,12 +109,27 @@ class Answers:
 
     def _rewind(self) -> None:
         wanted: dict[str, int] = {}
+        callbacks = []
         while not self._requests.empty():
-            topic, offset = self._requests.get()
-            wanted[topic] = min(offset, wanted.get(topic, offset))
-        for topic, partition in self._tail.positions() if wanted else ():
-            if topic in wanted:
+            offsets, caught_up = self._requests.get()
+            wanted = {topic: min(offset, wanted.get(topic, offset)) for topic, offset in offsets.items()}
+            callbacks.append(caught_up)
+        if callbacks:
+            # The reader began at the end of the log. Unless it is catching up already, it is still there.
+            ends = self._tail.positions()
+            for earlier_ends, _ in self._catching_up:
+                ends = {place: max(end, earlier_ends[place]) for place, end in ends.items()}
+            self._catching_up += [(ends, caught_up) for caught_up in callbacks]
+            for topic, partition in ends:
                 self._tail.rewind(topic, partition, wanted[topic])
+
+    def _report_caught_up(self) -> None:
+        while self._catching_up:
+            (ends, caught_up), positions = self._catching_up[0], self._tail.positions()
+            if any(positions[place] < end for place, end in ends.items()):
+                return
+            del self._catching_up[0]
+            caught_up()
 
     def _everyone(self) -> list[Watcher]:
         with self._lock:

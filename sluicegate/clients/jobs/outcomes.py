@@ -1,7 +1,7 @@
 """The decision and outcome of a job, from the events that an agent may read. Pure.
 
 Outcomes are values, not exceptions: denied, expired and withdrawn are three different ones. An event counts only if it
-is about this submission: a refusal must name the offset of the intent, a decision the job's hash. So nobody can make an
+is about this submission: the gate's answer must name the offset of the intent. So nobody can make an
 agent believe that its job was refused by writing invalid records under its job id.
 """
 
@@ -9,22 +9,24 @@ from __future__ import annotations
 
 import base64
 import json
-from typing import Any, Final
+from typing import Any, Final, Literal, TypeVar
 
 import msgspec
 
 from sluicegate.schemas.errors import BadInput, KeyErased
 from sluicegate.schemas.events import (
+    Answered,
     Cause,
     Closed,
+    Compared,
     Decision,
     DecisionWord,
     Event,
+    Grant,
     Granted,
     Held,
     JobOutcome,
-    Noted,
-    Quarantined,
+    NotWithdrawn,
     Questioned,
     RedactionDetail,
     Refused,
@@ -32,17 +34,19 @@ from sluicegate.schemas.events import (
     Result,
     SafetyWord,
     Sealed,
+    SubmissionEvent,
     Titled,
 )
+from sluicegate.schemas.ids import CLOSED_BY_REVIEW
 from sluicegate.schemas.sealing import Keyring, NoKeyring
+from sluicegate.streams.views.jobs import OUTCOMES, JobState, JobView, apply
 
 RESULTS: Final = "job.results"
 INTENTS: Final = "job.intents"
 UNKNOWN_PLACE: Final = -1
-ANSWERED: Final = "answer"
-"""The kind of the gate's note when it has passed on an answer; its detail is the question's id."""
 NOT_WITHDRAWN: Final = "not_withdrawn"
-"""The kind of the gate's note when a withdrawal came too late. After any other note the job ends."""
+"""The code of `NotCancelled` if the withdrawal came too late."""
+E = TypeVar("E", bound=SubmissionEvent)
 
 
 class Judged(msgspec.Struct, frozen=True, kw_only=True):
@@ -148,26 +152,66 @@ def _is(cause: Cause, topic: str, partition: int, offset: int) -> bool:
     return cause.topic == topic and cause.partition == partition and cause.offset == offset
 
 
+class Submission:
+    """One use of a job id: its view, and the events that hold what the view leaves out."""
+
+    def __init__(self) -> None:
+        self.view = JobView()
+        self.job_hash = ""
+        """That of the submitted content, even if a reviewer has edited it; empty until an event names it."""
+        self.decision: Decision | None = None
+        self.titled: Titled | None = None
+        self.closed: Closed | None = None
+        self.result: Result | None = None
+        self.granted_seq = 0
+        """That of the last grant. Questions before it are no longer open."""
+        self.questions: dict[str, Questioned] = {}
+        self.answered: set[str] = set()
+
+    def see(self, event: SubmissionEvent | Grant) -> None:
+        """Process one of its events."""
+        self.view = apply(self.view, event)
+        match event:
+            case Decision():
+                self.decision, self.job_hash = _later(self.decision, event), event.submitted_hash or event.job_hash
+            case Held() if event.cause.topic == INTENTS or not self.job_hash:
+                self.job_hash = event.job_hash
+            case Granted():
+                self.granted_seq = max(self.granted_seq, event.seq)
+            case Titled():
+                self.titled = _later(self.titled, event)
+            case Closed():
+                self.closed = _later(self.closed, event)
+            case Result():
+                self.result = _later(self.result, event)
+            case Questioned():
+                self.questions[event.question_id] = event
+            case Answered():
+                self.answered.add(event.question_id)
+            case _:
+                pass
+
+
+def _later(known: E | None, event: E) -> E:
+    return event if known is None or event.seq >= known.seq else known
+
+
 class JobFold:
-    """The state of one job. The order between topics does not matter, and an event that comes twice changes nothing."""
+    """What an agent knows of one job. The order of events does not matter, and one that comes twice changes nothing.
+
+    A handle with the offset of an intent means the submission that answers this intent. Any other means the latest.
+    """
 
     def __init__(self, handle: Handle, keys: Keyring | None = None) -> None:
         self.handle = handle
         self._keys: Keyring = NoKeyring() if keys is None else keys
         self._opened: tuple[Result, Any, str | None] | None = None
-        self._decision: Decision | None = None
-        self._titled: Titled | None = None
+        self._submissions: dict[int, Submission] = {}
+        self._own_seq: int | None = None
         self._repeated: Repeated | None = None
         self._refused: Refused | None = None
-        self._closed: Closed | None = None
-        self._result: Result | None = None
-        self._held: str | None = None
-        self._granted = self._quarantined = False
+        self._is_result_absent = False
         self._withdrawals: dict[tuple[int, int], NotCancelled | None] = {}
-        self._questions: dict[str, Questioned] = {}
-        self._answered: set[str] = set()
-        self._moved_seq = 0
-        """The last event that moved the job on: questions before it are no longer open."""
 
     def _mine(self, cause: Cause) -> bool:
         return _is(cause, INTENTS, self.handle.partition, self.handle.offset)
@@ -178,94 +222,50 @@ class JobFold:
 
     def see(self, event: Event) -> bool:
         """Process one event; returns whether it is news of this job."""
-        if getattr(event, "job_id", None) != self.handle.job_id or event.agent_id != self.handle.agent_id:  # type: ignore[attr-defined]
+        if not isinstance(event, (SubmissionEvent, Grant, Refused, NotWithdrawn)):
             return False
-        match event:
-            case Decision():
-                if self._is_ours(event):
-                    newer = self._decision is None or event.seq >= self._decision.seq
-                    self._decision, self._held = (event, None) if newer else (self._decision, self._held)
-            case Titled():
-                self._titled = event if self._titled is None or event.seq > self._titled.seq else self._titled
-                return False  # nobody waits for it
-            case Repeated() if self._mine(event.cause):
-                self._repeated = event
-            case Refused():
-                self._see_refusal(event)
-            case Noted():
-                self._see_note(event)
-            case Held() if self.handle.job_hash in ("", event.job_hash):
-                self._held = event.scope
-            case Granted() if self._is_ours(event):
-                self._granted, self._held = True, None
-                self._moved_seq = max(self._moved_seq, event.seq)
-            case Closed():
-                self._closed = event
-            case Questioned():
-                self._questions[event.question_id] = event
-            case Quarantined():
-                self._quarantined = True
-            case Result():
-                if self._result is None or event.seq >= self._result.seq:
-                    self._result = event
-            case _:
-                return False
+        if (event.agent_id, event.job_id) != (self.handle.agent_id, self.handle.job_id):
+            return False
+        if isinstance(event, Refused) and self._mine(event.cause):
+            self._refused = event
+        elif isinstance(event, Refused):
+            self._refuse_withdrawal(event.cause, event.code, event.message)
+        elif isinstance(event, NotWithdrawn):
+            self._refuse_withdrawal(event.cause, NOT_WITHDRAWN, event.reason)
+        else:
+            self._submissions.setdefault(event.submission_seq, Submission()).see(event)
+            if isinstance(event, (Decision, Held, Compared, Repeated)) and self._mine(event.cause):
+                self._own_seq = event.submission_seq
+                self._repeated = event if isinstance(event, Repeated) else self._repeated
         return True
 
-    def _is_ours(self, event: Decision | Granted) -> bool:
-        """Whether it is about this submission, even if a reviewer has edited it."""
-        return self.handle.job_hash in ("", event.submitted_hash or event.job_hash)
+    def _refuse_withdrawal(self, cause: Cause, code: str, reason: str) -> None:
+        place = (cause.partition, cause.offset)
+        if cause.topic == INTENTS and place in self._withdrawals:
+            self._withdrawals[place] = NotCancelled(job_id=self.handle.job_id, code=code, reason=reason)
 
-    def _see_refusal(self, event: Refused) -> None:
-        place = (event.cause.partition, event.cause.offset)
-        if self._mine(event.cause):
-            self._refused = event
-        elif event.cause.topic == INTENTS and place in self._withdrawals:
-            self._withdrawals[place] = NotCancelled(job_id=event.job_id, code=event.code, reason=event.message)
-
-    def _see_note(self, event: Noted) -> None:
-        if event.kind == ANSWERED and event.detail is not None:
-            self._answered.add(event.detail)
-        place = (event.cause.partition, event.cause.offset)
-        if event.cause.topic == INTENTS and place in self._withdrawals and event.kind == NOT_WITHDRAWN:
-            reason = event.detail or "the job can no longer be cancelled"
-            self._withdrawals[place] = NotCancelled(job_id=self.handle.job_id, code=event.kind, reason=reason)
-
-    def adopt_closed(self, closed: Closed) -> None:
-        """Take a `Closed` found further back in the log."""
-        self._closed = self._closed or closed
-
-    def adopt_result(self, result: Result) -> None:
-        """Take a `Result` found further back in the log."""
-        self._result = self._result or result
+    @property
+    def submission(self) -> Submission:
+        """The submission that the handle means; an empty one until the gate has accepted it with this content."""
+        seq = max(self._submissions, default=None) if self.handle.offset == UNKNOWN_PLACE else self._own_seq
+        if seq is None or self._refused is not None:
+            return Submission()
+        submission = self._submissions[seq]
+        is_other = (
+            self._repeated is None and self.handle.job_hash and submission.job_hash not in ("", self.handle.job_hash)
+        )
+        return Submission() if is_other else submission
 
     @property
     def title(self) -> Sealed | None:
-        """The encrypted title, but not that of an earlier job with the same id."""
-        titled, decision = self._titled, self._decision
-        if titled is None or not self.accepted:
-            return None
-        earlier = decision is not None and decision.seq > titled.seq and decision.job_hash != titled.job_hash
-        return None if earlier else titled.title
+        """The encrypted title, if the job has one."""
+        titled = self.submission.titled
+        return None if titled is None else titled.title
 
     @property
-    def accepted(self) -> bool:
-        """Whether the gate accepted this submission, and not one with other content, as the job of this id."""
-        return self._refused is None and any(each is not None for each in (self._decision, self._repeated, self._held))
-
-    @property
-    def state(self) -> str:
-        """Submitted, held, waiting for approval, granted, output held for review, or the outcome."""
-        ended = self.outcome
-        if ended is not None:
-            return ended.outcome
-        if self._held is not None:
-            return "held"
-        if self._quarantined:
-            return "output held for review"
-        if self._decision is None:
-            return "submitted"
-        return "granted" if self._granted else "waiting for approval" if self._decision.request_id else "decided"
+    def state(self) -> JobState | Literal["submitted"]:
+        """The state of the job; `submitted` until the gate has answered."""
+        return "denied" if self._refused is not None else self.submission.view.state or "submitted"
 
     @property
     def judged(self) -> Judged | None:
@@ -273,8 +273,7 @@ class JobFold:
         job_id = self.handle.job_id
         if self._refused is not None:
             return Judged(job_id=job_id, decision="DENY", reason=self._refused.message, code=self._refused.code)
-        if self._decision is not None:
-            found = self._decision
+        if (found := self.submission.decision) is not None:
             return Judged(
                 job_id=job_id,
                 decision=found.decision,
@@ -289,7 +288,7 @@ class JobFold:
                 permit_id=found.permit_id,
                 again=self._repeated is not None,
             )
-        if self._repeated is not None:
+        if self._repeated is not None and self._repeated.decision is not None:
             reason = "this job was submitted before; the first decision applies"
             return Judged(job_id=job_id, decision=self._repeated.decision, reason=reason, again=True)
         return None
@@ -297,11 +296,14 @@ class JobFold:
     @property
     def question(self) -> OpenQuestion | None:
         """The first unanswered question, or None."""
-        moved = self._moved_seq if self._decision is None else max(self._moved_seq, self._decision.seq)
+        submission = self.submission
+        since_seq = 0 if submission.decision is None else submission.decision.seq
         waiting = [
-            each for each in self._questions.values() if each.seq > moved and each.question_id not in self._answered
+            question
+            for question in submission.questions.values()
+            if question.seq > max(since_seq, submission.granted_seq) and question.question_id not in submission.answered
         ]
-        if not waiting or self._closed is not None:
+        if not waiting or submission.view.state != "waiting":
             return None
         first = min(waiting, key=lambda each: each.seq)
         return OpenQuestion(
@@ -310,7 +312,7 @@ class JobFold:
 
     def was_answered(self, question_id: str) -> bool:
         """Whether the gate accepted an answer to a question."""
-        return question_id in self._answered
+        return question_id in self.submission.answered
 
     @property
     def not_cancelled(self) -> NotCancelled | None:
@@ -320,25 +322,24 @@ class JobFold:
     @property
     def outcome(self) -> Outcome | None:
         """How the job ended, or None while that is unknown."""
-        job_id, closed, decision = self.handle.job_id, self._closed, self._decision
+        job_id, submission = self.handle.job_id, self.submission
         if self._refused is not None:
             return Outcome(
                 job_id=job_id, outcome="denied", reason=self._refused.message, by="gate", code=self._refused.code
             )
-        if not self.accepted:
+        if not submission.view.has_ended or self.wanted_result is not None or self.wants_closed:
             return None
-        if self._result is not None and (self._result.output is not None or closed is not None):
-            return self._with_result(self._result)
-        if closed is not None and self.wanted_result is None:
+        if submission.result is not None:
+            return self._with_result(submission.result, submission.closed)
+        if (closed := submission.closed) is not None:
             return Outcome(job_id=job_id, outcome=closed.outcome, reason=closed.reason, by=closed.by)
-        if decision is not None and decision.decision == "DENY":
-            return Outcome(job_id=job_id, outcome="denied", reason=decision.reason, by="policy")
-        return None
+        judged = self.judged  # only a denial by policy ends a job without `Closed`
+        return Outcome(job_id=job_id, outcome="denied", reason=None if judged is None else judged.reason, by="policy")
 
-    def _with_result(self, result: Result) -> Outcome:
+    def _with_result(self, result: Result, closed: Closed | None) -> Outcome:
         value, erased = self._value_of(result)
         failure = value.get("error") if isinstance(value, dict) and not result.succeeded else None
-        reason = self._closed.reason if self._closed is not None else None
+        reason = closed.reason if closed is not None and closed.outcome != "unknown" else None
         if reason is None and isinstance(failure, dict):
             reason = f"{failure.get('type')}: {failure.get('message')}"
         if erased is not None:
@@ -371,18 +372,23 @@ class JobFold:
     @property
     def wanted_result(self) -> Cause | None:
         """The offset of a result that a `Closed` event refers to and that was not read yet; else None."""
-        closed = self._closed
-        if closed is None or self._result is not None or closed.cause.topic != RESULTS:
+        submission = self.submission
+        if submission.closed is None or submission.result is not None or self._is_result_absent:
             return None
-        return closed.cause if closed.outcome in ("succeeded", "failed") else None
+        return submission.closed.cause if submission.closed.by == CLOSED_BY_REVIEW else None
 
     @property
     def wants_closed(self) -> bool:
-        """Whether an earlier submission has ended, and that event is before the point where reading began."""
-        ended = self._repeated is not None and self._repeated.outcome is not None
-        return ended and self._closed is None and self._result is None
+        """Whether a repeated job has ended, and its `Closed` event is before the point where reading began."""
+        repeated, submission = self._repeated, self.submission
+        if (
+            repeated is None
+            or repeated.state not in OUTCOMES
+            or (repeated.state, repeated.decision) == ("denied", "DENY")
+        ):
+            return False
+        return submission.closed is None and submission.result is None
 
     def result_absent(self) -> None:
         """There is no result at that offset: the `Closed` event alone is the answer."""
-        if self._closed is not None:
-            self._closed = msgspec.structs.replace(self._closed, cause=Cause(topic="", partition=0, offset=0))
+        self._is_result_absent = True

@@ -1,6 +1,6 @@
 """Jobs, their approval requests and their verdicts, as tables of the index.
 
-An agent may use a job id again two days after the job has ended. That is a new row; only one row of an id is open.
+Each submission has a row. Its state is that of `streams/views/jobs.py`; the web UI may not read `job.results`.
 The journals of gate and desk are read side by side, so each side brings the row up to date with the other (`_JOIN`).
 """
 
@@ -10,26 +10,34 @@ import sys
 from sqlite3 import Connection
 from typing import Final
 
+import msgspec
+
 from sluicegate.policies.rules.intents import CHARS_MAX
+from sluicegate.schemas.codec import decoder_of
 from sluicegate.schemas.events import (
+    AttemptLost,
     Closed,
     Compared,
     Decision,
     Granted,
     Held,
     Refused,
+    Reopened,
     RequestOpened,
     Resolved,
+    SubmissionEvent,
     VerdictAccepted,
 )
-from sluicegate.web.index.store import HOUR_MS, Area
+from sluicegate.streams.views.jobs import JobView, apply, outcome_of
+from sluicegate.web.index.store import Area
 
 MESSAGE_CHARS_MAX: Final = 500
 UNREADABLE: Final = sys.float_info.max
 """The `amount_rank` of a job that should have an amount but has none: it may be any. Other jobs have its negative."""
 _TABLES: Final = f"""
 CREATE TABLE jobs(
-    id INTEGER PRIMARY KEY, agent TEXT, job_id TEXT, at_ms INTEGER, outcome TEXT, topic TEXT DEFAULT '',
+    id INTEGER PRIMARY KEY, agent TEXT, job_id TEXT, submission_seq INTEGER, view BLOB,
+    at_ms INTEGER, outcome TEXT, topic TEXT DEFAULT '',
     decision TEXT DEFAULT '', reason TEXT DEFAULT '', pool TEXT DEFAULT '', run_id TEXT,
     way TEXT DEFAULT '',  -- what would let it run, by the latest decision
     basis TEXT DEFAULT '', request_id TEXT,  -- what let it run, at its first grant
@@ -37,8 +45,7 @@ CREATE TABLE jobs(
     quarantined INTEGER DEFAULT 0, reviewers TEXT, attempts INTEGER DEFAULT 0, held_ms INTEGER, held_by TEXT,
     decided_ms INTEGER, granted_ms INTEGER, ended_ms INTEGER, ended_by TEXT, ended_reason TEXT
 );
-CREATE UNIQUE INDEX jobs_open ON jobs(agent, job_id) WHERE ended_ms IS NULL;
-CREATE INDEX jobs_by_id ON jobs(job_id, agent);
+CREATE UNIQUE INDEX jobs_by_id ON jobs(job_id, agent, submission_seq);
 CREATE INDEX jobs_by_agent ON jobs(agent, at_ms);
 -- It has every column that a search asks for, so no search reads the table.
 CREATE INDEX jobs_by_time ON jobs(
@@ -47,7 +54,7 @@ CREATE INDEX jobs_by_time ON jobs(
 CREATE TABLE job_rules(rule TEXT, job INTEGER, PRIMARY KEY (rule, job)) WITHOUT ROWID;
 CREATE TABLE requests(
     request_id TEXT PRIMARY KEY, kind TEXT, agent TEXT, job_id TEXT, queue TEXT, opened_ms INTEGER,
-    outcome TEXT DEFAULT '', ended_ms INTEGER, ended_by TEXT, choice TEXT
+    outcome TEXT DEFAULT '', ended_ms INTEGER, ended_by TEXT, choice TEXT, submission_seq INTEGER
 );
 CREATE INDEX requests_by_job ON requests(job_id, agent);
 CREATE TABLE verdicts(request_id TEXT, person TEXT, at_ms INTEGER, verdict TEXT, reason TEXT, choice TEXT, edited TEXT);
@@ -55,11 +62,7 @@ CREATE INDEX verdicts_by_request ON verdicts(request_id);
 CREATE TABLE judgements(job INTEGER, at_ms INTEGER, decision TEXT, reason TEXT, rules TEXT, snapshot TEXT, would TEXT);
 CREATE INDEX judgements_by_job ON judgements(job);
 """
-MARGIN_MS: Final = 23 * HOUR_MS
-"""What happens this long before or after a job is about that job, and not about another use of its id."""
-ITS_REQUEST: Final = f"""
-    r.job_id = jobs.job_id AND r.agent = jobs.agent AND jobs.outcome != 'refused'
-    AND r.opened_ms BETWEEN jobs.at_ms - {MARGIN_MS} AND coalesce(jobs.ended_ms, r.opened_ms) + {MARGIN_MS}"""
+ITS_REQUEST: Final = "r.job_id = jobs.job_id AND r.agent = jobs.agent AND r.submission_seq = jobs.submission_seq"
 """Whether the request `r` is about a row of `jobs`."""
 _JOIN: Final = f"""
 UPDATE jobs SET
@@ -72,29 +75,34 @@ UPDATE jobs SET
         WHERE jobs.basis = 'request' AND r.request_id = jobs.request_id AND r.outcome = 'approved'), basis)
 WHERE agent = ? AND job_id = ?"""
 _DECIDED: Final = """
-INSERT INTO jobs(
-    agent, job_id, at_ms, decided_ms, outcome, topic, decision, reason, pool, run_id, way, request_id,
-    amount_usd, amount_rank, affected_users)
-VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
-ON CONFLICT DO UPDATE SET
-    decided_ms = coalesce(decided_ms, excluded.decided_ms), outcome = excluded.outcome, topic = excluded.topic,
-    decision = excluded.decision, reason = excluded.reason, pool = excluded.pool,
-    run_id = excluded.run_id, way = excluded.way, affected_users = excluded.affected_users,
-    request_id = iif(attempts, request_id, coalesce(excluded.request_id, request_id)),
+UPDATE jobs SET
+    decided_ms = coalesce(decided_ms, :at_ms), topic = :topic, decision = :decision, reason = :reason, pool = :pool,
+    run_id = :run_id, way = :way, affected_users = :affected_users,
+    request_id = iif(attempts, request_id, coalesce(:request_id, request_id)),
     -- What was permitted once may have run, so after a grant the amount only rises.
-    amount_usd = iif(attempts AND amount_rank > excluded.amount_rank, amount_usd, excluded.amount_usd),
-    amount_rank = iif(attempts, max(amount_rank, excluded.amount_rank), excluded.amount_rank)
-RETURNING id"""
+    amount_usd = iif(attempts AND amount_rank > :amount_rank, amount_usd, :amount_usd),
+    amount_rank = iif(attempts, max(amount_rank, :amount_rank), :amount_rank)
+WHERE id = :job"""
 _GRANTED: Final = """
-UPDATE jobs SET outcome = 'granted', attempts = :attempt, granted_ms = coalesce(granted_ms, :at_ms),
+UPDATE jobs SET attempts = :attempt, granted_ms = coalesce(granted_ms, :at_ms),
     request_id = iif(attempts, request_id, :request_id),
     basis = CASE WHEN attempts THEN basis WHEN :request_id IS NULL OR way IN ('permit', 'emergency') THEN way
         ELSE 'request' END
-WHERE agent = :agent AND job_id = :job_id AND ended_ms IS NULL"""
-# Not only an open row: a denial after a lost attempt is followed by the outcome `unknown`.
-_ENDED: Final = """
-UPDATE jobs SET outcome = ?, ended_ms = ?, ended_by = ?, ended_reason = ?
-WHERE id = (SELECT max(id) FROM jobs WHERE agent = ? AND job_id = ? AND outcome != 'refused')"""
+WHERE id = :job"""
+_ENDED: Final = "UPDATE jobs SET ended_ms = ?, ended_by = ?, ended_reason = ? WHERE id = ?"
+
+
+def apply_event(db: Connection, event: SubmissionEvent) -> int:
+    """Store the view and the state of a submission after an event. Returns the id of its row."""
+    key = (event.job_id, event.agent_id, event.submission_seq)
+    row = db.execute("SELECT id, view FROM jobs WHERE (job_id, agent, submission_seq) = (?, ?, ?)", key).fetchone()
+    view = apply(JobView() if row is None else decoder_of(JobView).decode(row[1]), event)
+    stored = (msgspec.msgpack.encode(view), view.state)
+    if row is not None:
+        db.execute("UPDATE jobs SET view = ?, outcome = ? WHERE id = ?", (*stored, row[0]))
+        return int(row[0])
+    insert = "INSERT INTO jobs(job_id, agent, submission_seq, view, outcome, at_ms) VALUES (?, ?, ?, ?, ?, ?)"
+    return db.execute(insert, (*key, *stored, event.at_ms)).lastrowid or 0
 
 
 def _join(db: Connection, agent: str, job_id: str) -> None:
@@ -113,43 +121,47 @@ def _way(event: Decision) -> str:
 def _decided(db: Connection, event: Decision) -> None:
     facts = {fact.name: fact.value for fact in event.facts}
     rank = facts.get("amount_usd", -UNREADABLE)
-    values = (
-        *(event.agent_id, event.job_id, event.at_ms, event.at_ms, "waiting" if event.request_id else "granted"),
-        *(event.topic, event.decision, event.reason, event.pool, event.run_id),
-        *(_way(event), event.request_id),
-        *(facts.get("amount_usd"), UNREADABLE if rank is None else rank, facts.get("affected_users")),
-    )
-    [(job,)] = db.execute(_DECIDED, values).fetchall()
+    job = apply_event(db, event)
+    values = {
+        **{name: getattr(event, name) for name in ("at_ms", "topic", "decision", "reason", "pool", "run_id")},
+        **{name: facts.get(name) for name in ("amount_usd", "affected_users")},
+        "job": job,
+        "way": _way(event),
+        "request_id": event.request_id,
+        "amount_rank": UNREADABLE if rank is None else rank,
+    }
+    db.execute(_DECIDED, values)
     would = event.observed
     rules = dict.fromkeys(f"{rule.layer}/{rule.id}" for rule in (*event.rules, *(would.rules if would else ())))
     db.executemany("INSERT OR IGNORE INTO job_rules VALUES (?, ?)", [(rule, job) for rule in rules])
     said = (event.decision, event.reason, "\n".join(rules), event.policy_snapshot, would.decision if would else None)
     db.execute("INSERT INTO judgements VALUES (?, ?, ?, ?, ?, ?, ?)", (job, event.at_ms, *said))
-    if event.decision == "DENY":  # no `Closed` follows
-        db.execute(_ENDED, ("denied", event.at_ms, "policy", event.reason, event.agent_id, event.job_id))
+    if outcome_of(event) is not None:
+        db.execute(_ENDED, (event.at_ms, "policy", event.reason, job))
     if event.request_id or event.decision == "DENY":
         _join(db, event.agent_id, event.job_id)
 
 
-def _held(db: Connection, event: Held | Compared) -> None:
-    why = (event.at_ms, event.scope) if isinstance(event, Held) else (None, None)
+def _held(db: Connection, event: Held) -> None:
+    job = apply_event(db, event)
     db.execute(
-        """INSERT INTO jobs(agent, job_id, at_ms, outcome, held_ms, held_by) VALUES (?, ?, ?, 'held', ?, ?)
-        ON CONFLICT DO UPDATE SET outcome = 'held',
-            held_ms = coalesce(held_ms, excluded.held_ms), held_by = coalesce(excluded.held_by, held_by)""",
-        (event.agent_id, event.job_id, event.at_ms, *why),
+        "UPDATE jobs SET held_ms = coalesce(held_ms, ?), held_by = ? WHERE id = ?", (event.at_ms, event.scope, job)
     )
 
 
 def _granted(db: Connection, event: Granted) -> None:
     terms = {"attempt": event.attempt, "at_ms": event.at_ms, "request_id": event.request_id}
-    db.execute(_GRANTED, {"agent": event.agent_id, "job_id": event.job_id, **terms})
+    db.execute(_GRANTED, {"job": apply_event(db, event), **terms})
     _join(db, event.agent_id, event.job_id)
 
 
 def _closed(db: Connection, event: Closed) -> None:
-    db.execute(_ENDED, (event.outcome, event.at_ms, event.by, event.reason, event.agent_id, event.job_id))
+    db.execute(_ENDED, (event.at_ms, event.by, event.reason, apply_event(db, event)))
     _join(db, event.agent_id, event.job_id)
+
+
+def _reopened(db: Connection, event: Reopened) -> None:
+    db.execute(_ENDED, (None, None, None, apply_event(db, event)))
 
 
 def _refused(db: Connection, event: Refused) -> None:
@@ -166,8 +178,9 @@ def _refused(db: Connection, event: Refused) -> None:
 
 def _opened(db: Connection, event: RequestOpened) -> None:
     db.execute(
-        "INSERT OR IGNORE INTO requests(request_id, kind, agent, job_id, queue, opened_ms) VALUES (?, ?, ?, ?, ?, ?)",
-        (event.request_id, event.kind, event.agent_id, event.job_id, event.queue, event.at_ms),
+        """INSERT OR IGNORE INTO requests(request_id, kind, agent, job_id, submission_seq, queue, opened_ms)
+        VALUES (?, ?, ?, ?, ?, ?, ?)""",
+        (event.request_id, event.kind, event.agent_id, event.job_id, event.submission_seq, event.queue, event.at_ms),
     )
     if event.kind == "output":
         db.execute(_JOIN, (event.agent_id, event.job_id))
@@ -193,7 +206,9 @@ AREA: Final = Area(
     {
         Decision: _decided,
         Held: _held,
-        Compared: _held,
+        Compared: apply_event,
+        AttemptLost: apply_event,
+        Reopened: _reopened,
         Granted: _granted,
         Closed: _closed,
         Refused: _refused,

@@ -49,6 +49,7 @@ class Job(msgspec.Struct, kw_only=True):
     id: int
     agent: str
     job_id: str
+    submission_seq: int | None = None
     topic: str
     title: Title | None = None
     at_ms: int

@@ -44,7 +44,7 @@ class Area(NamedTuple):
     """
 
     tables: str
-    folds: Mapping[type[Event], Callable[[sqlite3.Connection, Any], None]]
+    folds: Mapping[type[Event], Callable[[sqlite3.Connection, Any], object]]
     version: int = 1
 
 
@@ -68,7 +68,7 @@ class Index:
 
     def __init__(self, folder: Path, areas: Sequence[Area], clock: Callable[[], int]) -> None:
         self._areas, self._clock = areas, clock
-        self._folds: dict[type[Event], list[Callable[[sqlite3.Connection, Any], None]]] = {}
+        self._folds: dict[type[Event], list[Callable[[sqlite3.Connection, Any], object]]] = {}
         for area in areas:
             for kind, fold in area.folds.items():
                 self._folds.setdefault(kind, []).append(fold)

@@ -12,6 +12,7 @@ import msgspec
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Sealed, Titled
 from sluicegate.schemas.titles import UNCONFIRMED_SEC_MAX, Title, TitleReader
+from sluicegate.web.index.jobs import apply_event
 from sluicegate.web.index.search import Job, Marks
 from sluicegate.web.index.store import Area, Index
 
@@ -21,14 +22,8 @@ BATCH: Final = 1_000
 
 
 def _titled(db: Connection, event: Titled) -> None:
-    job = (event.agent_id, event.job_id)
-    # A title comes before all other events of its job.
-    db.execute("INSERT OR IGNORE INTO jobs(agent, job_id, at_ms, outcome) VALUES (?,?,?,'held')", (*job, event.at_ms))
     sealed = msgspec.structs.astuple(event.title) if event.title else (None,) * 4
-    db.execute(
-        "REPLACE INTO titles SELECT NULL, id, ?, ?, ?, ? FROM jobs WHERE agent = ? AND job_id = ? AND ended_ms IS NULL",
-        (*sealed, *job),
-    )
+    db.execute("REPLACE INTO titles VALUES (NULL, ?, ?, ?, ?, ?)", (apply_event(db, event), *sealed))
 
 
 AREA: Final = Area(

@@ -17,7 +17,6 @@ import msgspec
 from sluicegate.clients.auditor import checked_events
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.web.index.case import Case, Rows
-from sluicegate.web.index.jobs import MARGIN_MS
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.visits import Visit
 
@@ -69,15 +68,34 @@ def records_of(visit: Visit, job_id: str, agent: str, case: Case | None) -> Reco
 
 
 def _own(rows: Rows, agent: str, case: Case | None) -> Rows:
-    """Without other jobs of the same id. Verdicts name no agent, so they go with their request."""
-    begin = case.earlier_ms + MARGIN_MS if case and case.earlier_ms else 0
-    end = case.later_ms - MARGIN_MS if case and case.later_ms else float("inf")
+    """Without other jobs of the same id.
+
+    A record that names no submission goes with the event that it caused, its grant or its request. What is left is a
+    note or a refusal, and belongs to the submission that was the latest at its time.
+    """
+    begin = case.job.at_ms if case and case.earlier_ms else 0
+    end = case.later_ms if case and case.later_ms else float("inf")
+    is_own: dict[object, bool] = {}
+    for row in rows:
+        body = row["body"]
+        if "submission_seq" in body:
+            wanted_seq = case.job.submission_seq if case else None
+            matches = row["agent_id"] == agent and wanted_seq in (None, body["submission_seq"])
+            cause = body.get("cause", {})
+            links = (*_links(row), (cause.get("topic"), cause.get("partition"), cause.get("offset")))
+            is_own |= {link: matches or is_own.get(link, False) for link in links}
 
     def fits(row: dict[str, Any]) -> bool:
-        return bool(row["agent_id"] == agent and begin <= row["at_ms"] < end)
+        known = (is_own[link] for link in _links(row) if link in is_own)
+        return next(known, row["agent_id"] == agent and begin <= row["at_ms"] < end)
 
-    requests = {row["request_id"]: fits(row) for row in rows if row["type"] == "RequestOpened"}
-    return [row for row in rows if requests.get(row["request_id"], fits(row))]
+    return [row for row in rows if fits(row)]
+
+
+def _links(row: dict[str, Any]) -> list[object]:
+    """The place of a record, and the ids of its grant and its request."""
+    ids = (row["body"].get("grant_id"), row["request_id"])
+    return [(row["topic"], row["partition"], row["offset"]), *filter(None, ids)]
 
 
 def compared(case: Case, records: Records) -> Comparison:

@@ -26,6 +26,8 @@ CHOICES: Final[Mapping[str, Mapping[str, str]]] = {
         "waited": N_("Longest wait"),
     },
 }
+_OLD_STATES: Final = {"held": "paused", "granted": "queued"}
+"""Links of earlier versions name these states."""
 TEXTS: Final = ("words", "agent", "topic", "rule", "reviewer")
 NAMES: Final = (*TEXTS, *CHOICES, "amount_above", "day", "from", "to", "after")
 _AMOUNT: Final = re.compile(r"(-?(?:\d{1,15}|[1-9]\d{0,2}(?:[., ]\d{3}){1,4}))(?:[.,](\d{1,2}))?", re.ASCII)
@@ -35,6 +37,8 @@ _PLACE: Final = re.compile(r"(-?\d+(?:\.\d+)?(?:e[+-]\d+)?)_(\d{1,15})_(\d{1,15}
 
 def wanted_of(asked: Mapping[str, str]) -> Wanted:
     """What these parameters ask for; none is empty. A day is one of the reader's zone. Raises BadInput."""
+    if asked.get("outcome") in _OLD_STATES:
+        asked = {**asked, "outcome": _OLD_STATES[asked["outcome"]]}
     for name, text in asked.items():
         known = CHOICES.get(name, (text,))
         if name not in NAMES:  # a filter that is ignored would give a wrong answer

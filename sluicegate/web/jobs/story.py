@@ -27,9 +27,9 @@ _OBSERVED: Final = {
     "QUARANTINE": N_("Output passed on; once enforced, review would hold it"),
 }
 _TO_COME: Final = {
-    "held": N_("Waits for the gate"),
+    "paused": N_("Waits for the gate"),
     "waiting": N_("Waits for a person"),
-    "granted": N_("Waits for its result"),
+    "queued": N_("Waits for its result"),
 }
 
 

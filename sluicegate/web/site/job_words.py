@@ -10,9 +10,9 @@ from sluicegate.web.site.language import N_, _, ngettext
 from sluicegate.web.site.words import dollars
 
 OUTCOMES: Final = {
-    "held": N_("On hold"),
+    "paused": N_("On hold"),
     "waiting": N_("Waits for a person"),
-    "granted": N_("Under way"),
+    "queued": N_("Under way"),
     "succeeded": N_("Succeeded"),
     "failed": N_("Failed"),
     "denied": N_("Denied"),
@@ -23,8 +23,8 @@ OUTCOMES: Final = {
     "refused": N_("Not accepted"),
 }
 TONES: Final = {
-    "granted": "accent",
-    **dict.fromkeys(("held", "waiting", "REQUIRE_APPROVAL"), "wait"),
+    "queued": "accent",
+    **dict.fromkeys(("paused", "waiting", "REQUIRE_APPROVAL"), "wait"),
     **dict.fromkeys(("succeeded", "ALLOW", "ALLOW_WITH_CONSTRAINTS"), "good"),
     **dict.fromkeys(("failed", "denied", "unknown", "refused", "DENY"), "bad"),
 }

@@ -137,8 +137,9 @@ def test_other_content_under_a_used_id_is_an_incident(world: World) -> None:
     assert (refusal(world).code, refusal(world).incident, len(world.grants("j1"))) == ("id_reused", True, 1)
 
 
-def test_a_used_id_is_forgotten_only_after_twice_the_staleness_limit(world: World) -> None:
-    """48 hours after its end an id counts as new; a moment before it does not."""
+def test_a_used_id_is_forgotten_only_after_the_idempotency_window() -> None:
+    """Then an id counts as new; a moment before it does not."""
+    world = World(idempotency_window_sec=48 * 3600)
     world.submit("j1", "job.crm.read")
     grant = world.grants("j1")[0]
     world.start(grant)

@@ -13,6 +13,7 @@ from world import PEOPLE, TENANT, World, agent_key, policy_files
 
 from sluicegate.schemas.events import (
     Answer,
+    Answered,
     Ask,
     Closed,
     Decision,
@@ -79,8 +80,9 @@ def test_a_question_reaches_the_agent_and_its_answer_the_desk(world: World) -> N
     told = world.last("approval.requests", RequestAnswered)
     assert (told.question_id, told.request_id, told.desk) == (question.question_id, request_id, "desk")
     assert world.keys.open(told.answer)[0] == b'"it is a holiday"'
-    for journal in ("job.decisions", "approval.events"):
-        assert (world.last(journal, Noted).kind, world.last(journal, Noted).detail) == ("answer", question.question_id)
+    assert world.last("job.decisions", Answered).question_id == question.question_id
+    note = world.last("approval.events", Noted)
+    assert (note.kind, note.detail) == ("answer", question.question_id)
     world.decide("j1", "approve")
     assert len(world.grants("j1")) == 1
     assert world.verified().clean
@@ -215,7 +217,7 @@ def test_a_disagreement_about_a_job_long_gone_is_still_an_incident(world: World)
     """The gate has forgotten the job; the log has not."""
     request = world.request("j1")
     resolve(world, request, outcome="denied")
-    world.advance(49 * 3600)
+    world.advance(31 * 86_400)
     world.submit("x", "job.crm.read")
     second(world, "denied")
     assert notes(world)[-2:] == ["second_review", "incident"]

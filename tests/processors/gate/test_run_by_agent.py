@@ -70,7 +70,7 @@ def seen(world: World) -> Job:
 def test_the_first_claim_wins_and_the_second_is_no_incident(world: World, room: ReadingRoom) -> None:
     """Two doors may ask at once. Nothing ran under the second."""
     grant = granted(world)
-    assert seen(world).phase == "ready"
+    assert seen(world).state == "ready"
     world.start(grant, "first")
     world.start(grant, "second")
     refused = world.last("job.results", Refused)
@@ -125,7 +125,7 @@ def test_permissions_that_nobody_takes_are_withdrawn_after_an_hour(world: World)
     for job_id in (*map(str, range(33)), "j"):
         granted(world, job_id)
     for _ in range(12):
-        assert seen(world).phase == "ready"
+        assert seen(world).state == "ready"
         world.advance(300)
     assert outcomes(world) == ["withdrawn"] * 34
     assert world.events("agent.autonomy", LevelChanged) == []
@@ -145,23 +145,23 @@ def test_however_far_each_topic_is_read_the_door_says_nothing_false(world: World
             "deployer", "j", [each for read, n in zip(topics, lengths, strict=True) for each in read[:n]], world.keys
         )
         assert job.runner is None or (job.runner == "w1" and job.grant in (None, second)), lengths
-        assert job.phase != "ended" or (job.fold.outcome and job.fold.outcome.value == {"ok": True}), lengths
-    assert job.phase == "ended"
+        assert not job.has_ended or (job.fold.outcome and job.fold.outcome.value == {"ok": True}), lengths
+    assert job.has_ended
 
 
 def test_the_index_forgets_an_old_job_and_not_a_new_one_of_its_id(world: World, tmp_path: Path) -> None:
-    """The gate lets an id be used again after two days."""
-    index = JobIndex(tmp_path / "index", CODEC)
+    """The gate lets an id be used again after the idempotency window."""
+    index, kept_ms = JobIndex(tmp_path / "index", CODEC), 31 * 86_400_000
     world.start(grant := granted(world))
     world.finish(grant)
-    world.advance(49 * 3_600)
+    world.advance(30 * 86_400 + 3_600)
     world.submit("j", "job.own.pay")
-    index.add([("deployer", "j", each) for topic in TOPICS for each in entries(world, topic)], {})
+    index.add([("deployer", "j", each) for topic in TOPICS for each in entries(world, topic)], {}, kept_ms)
     job = Job("deployer", "j", index.entries("deployer", "j"), world.keys)
-    assert (job.phase, job.fold.outcome) == ("waiting", None)
+    assert (job.state, job.fold.outcome) == ("waiting", None)
     world.log.advance(24 * 3_600_000)
     granted(world, "later")
-    index.add([("deployer", "later", each) for each in entries(world, TOPICS[0], "later")], {})
+    index.add([("deployer", "later", each) for each in entries(world, TOPICS[0], "later")], {}, kept_ms)
     assert [type(each.event).__name__ for each in index.entries("deployer", "j")] == ["Decision"]
 
 

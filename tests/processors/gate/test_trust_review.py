@@ -13,7 +13,6 @@ from test_control_world import GLASS, say
 from test_control_world import files as with_roles
 from world import PEOPLE, World
 
-from sluicegate.processors.turn.turn import REMEMBERED_MS
 from sluicegate.schemas.events import ApprovalRequest, AuditDrawn, Closed, Finding, LevelChanged, Result
 
 ALL = AUDIT.replace("rate: 0.5", "rate: 1.0").replace("read: 0.5", "read: 1.0")
@@ -67,7 +66,7 @@ def test_a_job_id_that_comes_again_is_another_job() -> None:
     begin_epoch(world)
     run(world, "same", "job.x")
     old = asked(world, "same", "audit")
-    world.advance(REMEMBERED_MS // 1000 + 60)
+    world.advance(world.state().settings.idempotency_window_sec + 60)
     run(world, "other", "job.x")  # what is over is forgotten by turns that come
     run(world, "other-2", "job.x")
     world.submit("same", "job.x", b'{"n":2}')

@@ -15,7 +15,6 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.processors.reports.impact import Report
 from sluicegate.processors.reports.replay import ERASED, GONE, NEEDED, SEALED, impact_of_log
-from sluicegate.processors.turn.turn import REMEMBERED_MS
 from sluicegate.schemas.events import Ask, Command, Decision, Incident, Intent
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.contract.engine import Record
@@ -167,7 +166,7 @@ def test_an_id_that_is_forgotten_may_come_again_as_another_job() -> None:
     """Each time it is a job of its own, also when nobody wrote how the first ended: a denial is an end."""
     world = World(files(DENY))
     refund(world, "j1")
-    world.log.advance(REMEMBERED_MS + 1)
+    world.log.advance(world.state().settings.idempotency_window_sec * 1000 + 1)
     refund(world, "j1")
     assert len(world.events("job.decisions", Decision)) == 2
     assert impact(world, PASS).widened_count == 2

@@ -1,0 +1,155 @@
+"""The state of a job, from the events about it. Pure. Every reader of the log asks here, so all say the same.
+
+A job id can be used again after the idempotency window. Each use is a *submission*, named by `submission_seq`.
+
+Events may come twice and in any order. A reader of fewer topics gets a state that is right but coarser: without
+`job.results` and the grants, `queued` also stands for `ready`, `running` and `output_held`.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal, get_args
+
+import msgspec
+from msgspec.structs import replace
+
+from sluicegate.schemas.events import (
+    AttemptEnded,
+    AttemptLost,
+    AttemptRenewed,
+    AttemptReopened,
+    AttemptStarted,
+    Closed,
+    Compared,
+    Decision,
+    Event,
+    Grant,
+    Granted,
+    Held,
+    JobOutcome,
+    JobState,
+    Quarantined,
+    Reopened,
+    Repeated,
+    Result,
+    SubmissionEvent,
+)
+from sluicegate.schemas.ids import AGENT_POOL
+
+__all__ = ["OUTCOMES", "JobState", "JobView", "apply", "outcome_of"]
+
+OUTCOMES: Final[frozenset[str]] = frozenset(get_args(get_args(JobOutcome)[0]))
+"""The states of a job that has ended."""
+_AttemptState = Literal["queued", "running", "output_held", "succeeded", "failed"]
+
+
+class JobView(msgspec.Struct, frozen=True, array_like=True):
+    """What is known of one submission. The gate and output review each have a journal, so each has its own fields.
+
+    Attributes:
+        submission_seq: The `seq` of the submission's first event in the gate's journal.
+        gate_seq: The `seq` of the gate's last event that was applied.
+        gate_state: The state after that event.
+        attempt: The attempt that the gate has granted; 0 before that, and while the job waits again.
+        ready_attempt: The last attempt whose grant the agent can take, to run the job itself.
+        review_seq: The `seq` of the last event of output review that was applied.
+        review_attempt: The attempt that this event is about.
+        review_state: The state of that attempt; `queued` if it has ended without an output.
+        started_by: The worker that started that attempt, if one did.
+    """
+
+    submission_seq: int = 0
+    gate_seq: int = 0
+    gate_state: JobState | None = None
+    attempt: int = 0
+    ready_attempt: int = 0
+    review_seq: int = 0
+    review_attempt: int = 0
+    review_state: _AttemptState | None = None
+    started_by: str | None = None
+
+    @property
+    def state(self) -> JobState | None:
+        """The state of the job; None until an event of the gate was applied."""
+        if self.gate_state is None or self.gate_state in ("succeeded", "failed"):
+            return self.gate_state
+        if self.review_state in ("output_held", "succeeded", "failed"):
+            return self.review_state  # no attempt follows an output, and a late one corrects `unknown`
+        if self.gate_state != "queued" or not self.attempt or self.review_attempt > self.attempt:
+            return self.gate_state
+        if self.review_attempt == self.attempt:
+            return self.review_state
+        return "ready" if self.ready_attempt == self.attempt else "queued"
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the state is an outcome. Only `unknown` can still change, by a late report."""
+        return self.state in OUTCOMES
+
+    @property
+    def worker_id(self) -> str | None:
+        """Who has started the granted attempt; None if nobody has."""
+        return self.started_by if self.review_attempt == self.attempt else None
+
+
+def apply(view: JobView, event: Event) -> JobView:
+    """Apply one event about the view's agent and job id.
+
+    Args:
+        view: What was known before; `JobView()` at first.
+        event: An event of a later submission begins a new view. One of an earlier submission changes nothing.
+
+    Returns:
+        The view after the event.
+    """
+    if not isinstance(event, (SubmissionEvent, Grant)) or event.submission_seq < view.submission_seq:
+        return view
+    if event.submission_seq > view.submission_seq:
+        view = JobView(event.submission_seq)
+    if isinstance(event, Grant):
+        return replace(view, ready_attempt=max(view.ready_attempt, event.attempt)) if event.pool == AGENT_POOL else view
+    if isinstance(event, (AttemptStarted, AttemptRenewed, AttemptReopened, AttemptEnded, Quarantined, Result)):
+        return _apply_review(view, event) if event.seq > view.review_seq else view
+    state = _gate_state(event)
+    if state is None or event.seq <= view.gate_seq:
+        return view
+    return replace(view, gate_seq=event.seq, gate_state=state, attempt=getattr(event, "attempt", 0))
+
+
+def outcome_of(event: Event) -> JobOutcome | None:
+    """The outcome with which the gate ends a job in this event; None for any other event."""
+    if isinstance(event, Decision) and event.decision == "DENY" and not event.after_lost_attempt:
+        return "denied"
+    return event.outcome if isinstance(event, Closed) else None
+
+
+def _gate_state(event: SubmissionEvent) -> JobState | None:
+    """The state after an event of the gate; None if the event does not change it."""
+    match event:
+        case Held() | Compared():
+            return "paused"
+        case Decision() if event.decision != "DENY":
+            return "waiting" if event.request_id else "queued"
+        case AttemptLost():
+            return "waiting"
+        case Granted() | Reopened():
+            return "queued"
+        case Repeated():
+            return event.state
+        case _:
+            return outcome_of(event)
+
+
+def _apply_review(
+    view: JobView, event: AttemptStarted | AttemptRenewed | AttemptReopened | AttemptEnded | Quarantined | Result
+) -> JobView:
+    state: _AttemptState = "running"
+    started_by = event.worker_id
+    if isinstance(event, AttemptEnded):
+        state = "queued"  # the gate says what follows
+        started_by = started_by if event.has_started else None
+    elif isinstance(event, Result) and event.output is not None:
+        state = "succeeded" if event.succeeded else "failed"
+    elif isinstance(event, (Quarantined, Result)):
+        state = "output_held"  # a job whose output is never released ends with the gate's `Closed`
+    return replace(view, review_seq=event.seq, review_attempt=event.attempt, review_state=state, started_by=started_by)

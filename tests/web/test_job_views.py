@@ -1,0 +1,69 @@
+"""Clients, the agent API and the web UI say the same about a job."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+from world import CODEC, World
+
+from sluicegate.api.jobs.backend import TOPICS as API_TOPICS
+from sluicegate.api.jobs.job import Entry, Job
+from sluicegate.api.status import status_of
+from sluicegate.clients.jobs.outcomes import Handle, JobFold
+from sluicegate.schemas.events import Event
+from sluicegate.web.index.areas import AREAS, TOPICS
+from sluicegate.web.index.case import case_of, uses_of
+from sluicegate.web.index.store import Index
+
+MONTH_SEC = 31 * 86_400
+
+
+def states(world: World, folder: Path) -> list[str]:
+    """The state of job `j` for a client, the agent API and the web UI."""
+    entries = [Entry(record, CODEC.decode(record.value)) for topic in API_TOPICS for record in world.log.records(topic)]
+    client = JobFold(Handle.of_job("deployer", "j"), world.keys)
+    for _, event in entries:
+        client.see(event)
+    job = Job("deployer", "j", entries, world.keys)
+    with closing(Index(folder, AREAS, int)) as index:
+        index.see(event for topic in TOPICS for event in world.events(topic, Event))
+        return [client.state, status_of(job, job.fold.outcome).state, uses_of(index, "j")[0].outcome]
+
+
+def started(world: World) -> None:
+    world.submit("j", "job.deploy.prod")
+    world.decide("j", "approve")
+    world.start(world.grants("j")[-1])
+
+
+def submitted_again() -> World:
+    world = World()
+    started(world)
+    world.finish(world.grants("j")[-1])
+    world.advance(MONTH_SEC)
+    world.submit("j", "job.deploy.prod")
+    return world
+
+
+def test_a_job_whose_worker_is_lost_waits_for_a_person(tmp_path: Path) -> None:
+    """It is no longer granted."""
+    started(world := World())
+    world.advance(30)
+    assert world.request("j").kind == "lost_attempt"
+    assert states(world, tmp_path) == ["waiting"] * 3
+
+
+def test_a_new_job_under_an_old_id_waits(tmp_path: Path) -> None:
+    """The result of the old one is not its result."""
+    assert states(submitted_again(), tmp_path) == ["waiting"] * 3
+
+
+def test_a_new_job_under_an_old_id_is_denied(tmp_path: Path) -> None:
+    """Although the old one succeeded. Each has its own request."""
+    world = submitted_again()
+    world.decide("j", "deny")
+    assert states(world, tmp_path) == ["denied"] * 3
+    with closing(Index(tmp_path, AREAS, int)) as index:
+        requests = [[row["outcome"] for row in case_of(index, job).requests] for job in uses_of(index, "j")]
+    assert requests == [["denied"], ["approved"]]
