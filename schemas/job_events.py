@@ -54,6 +54,7 @@ from sluicegate.schemas.records import (
     SubmittedHash,
     Succeeded,
     Tenant,
+    TrustScore,
     WorkerId,
 )
 
@@ -67,6 +68,7 @@ Detail = Annotated[str, "more, for people; never payload or output"]
 Interrupted = Annotated[bool, "whether the call was cancelled, refused or deferred: no success, and no failure either"]
 MarkContexts = Annotated[list[int], "short hashes of the text around redaction marks; negative if not made by review"]
 ReviewRule = Annotated[str, "the output review rule that determined it"]
+Scores = Annotated[list[TrustScore], "the agent's score in each domain in which it has changed"]
 
 
 class Intent(Event, kw_only=True):
@@ -211,7 +213,7 @@ class Closed(SubmissionEvent, kw_only=True):
     attempt: Attempt = 0
     reason: Reason | None = None
     by: Annotated[str | None, "who or what decided"] = None
-    counts_as: Annotated[str | None, "in the agent's trust: `succeeded`, `failed`, or null for neither"] = None
+    scores: Scores = []
     request_id: RequestId | None = None
     run_id: RunId | None = None
 
@@ -240,6 +242,29 @@ class NotWithdrawn(Journal, kw_only=True):
     job_id: JobId
     agent_id: AgentId
     reason: Reason
+
+
+class ScoreChanged(Journal, kw_only=True):
+    """An agent's score changed by something else than the end of a job, such as a finding or a sign-off."""
+
+    agent_id: AgentId
+    scores: Scores = []
+
+
+class IncidentRecorded(Journal, kw_only=True):
+    """The gate holds an incident against an agent: a report, a harmful job, or a second reviewer who disagrees."""
+
+    job_id: JobId | None = None
+    agent_id: AgentId
+    detail: Detail
+
+
+class BreachRecorded(Journal, kw_only=True):
+    """The gate holds it against an agent that an attempt broke a constraint, or tried to."""
+
+    job_id: JobId
+    agent_id: AgentId
+    detail: Detail
 
 
 class Noted(Journal, kw_only=True):

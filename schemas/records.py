@@ -269,6 +269,28 @@ class RedactionDetail(msgspec.Struct, kw_only=True):
     action: Annotated[str, "`replaced with [REDACTED]`, `field removed`, or `held` if a person decides"]
 
 
+class ScoreSlice(msgspec.Struct, kw_only=True):
+    """The finished jobs of one part of the review period."""
+
+    start_us: Annotated[int, "when it begins, microseconds since the epoch"]
+    successes: Annotated[int, "successes in it"]
+    errors: Annotated[int, "errors in it"]
+
+
+class TrustScore(msgspec.Struct, kw_only=True):
+    """An agent's score in one domain, as the gate has it after this event."""
+
+    domain: Annotated[str, "the domain of topics; empty for topics of none"]
+    successes: Annotated[int, "successes in the review period"]
+    errors: Annotated[int, "errors in the review period"]
+    labelled_correct: Annotated[int, "jobs at this level that people found correct"]
+    labelled_wrong: Annotated[int, "errors at this level"]
+    drift: Annotated[int, "sum of the test for drift, in millionths of a nat"]
+    level_asked_for: Annotated[int | None, "the level that waits for a sign-off"] = None
+    request_id: Annotated[str | None, "the request for that sign-off"] = None
+    changed_slices: Annotated[list[ScoreSlice], "the slices that changed; one that no longer counts has zeros"] = []
+
+
 class DoorReview(msgspec.Struct, kw_only=True):
     """The door's review of an output whose text is too large for the log."""
 

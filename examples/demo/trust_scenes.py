@@ -14,8 +14,8 @@ from sluicegate.schemas.events import (
     Decision,
     Finding,
     Incident,
+    IncidentRecorded,
     LevelChanged,
-    Noted,
     Result,
     Started,
 )
@@ -97,7 +97,7 @@ def demotion(stage: Stage) -> str:
         _submit(stage, "article-next")
     stage.expect(Incident, incident_id=incident_id)
     stage.expect(LevelChanged, change="demoted", agent_id=WHO)
-    noted = stage.find(Noted, kind="incident", agent_id=WHO)
+    noted = stage.find(IncidentRecorded, agent_id=WHO)
     job_id = "article-next"
     for number in range(2):  # written to two topics at once: only the gate's own log says which came first
         decision = stage.expect(Decision, job_id=job_id)

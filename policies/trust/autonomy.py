@@ -242,7 +242,7 @@ class AutonomyTerms:
         ``grain`` is how much time one slice covers, in µs: 1 is exact. Larger slices keep the score small, and count
         until all of their time has left the review period.
         """
-        self._forget(score, event.at, grain)
+        self.forget(score, event.at, grain)
         job = Job() if job is None else job
         changes: list[Change] = []
         word = event.word
@@ -295,7 +295,7 @@ class AutonomyTerms:
         if self.drift is not None:
             score.drift = self.drift[0].next(score.drift, wrong=wrong)
 
-    def _forget(self, score: Score, at: int, grain: int) -> None:
+    def forget(self, score: Score, at: int, grain: int) -> None:
         """Drop slices that are older than the review period. Without criteria there is no period."""
         if self.period is None:
             return

@@ -27,6 +27,7 @@ from sluicegate.schemas.events import (
     AuditDrawn,
     Finding,
     FindingWord,
+    IncidentRecorded,
     Intent,
     JobOutcome,
     Resolution,
@@ -162,7 +163,7 @@ def on_finding(turn: Turn, event: Resolution) -> None:
     turn.note("finding", f"{word} by {by}", event.job_id, turn.key)
     if word == "harmful":  # recorded as an incident; it lowers the level as an error does
         said = f"found harmful: {event.error_class}, {event.severity}"
-        turn.note("incident", said, event.job_id, turn.key)
+        turn.journal(IncidentRecorded, job_id=event.job_id, agent_id=turn.key, detail=said)
     turn.card.audits += 1
     finding = Finding(
         **turn.stamp(),

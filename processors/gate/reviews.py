@@ -8,7 +8,7 @@ from sluicegate.processors.gate import audits
 from sluicegate.processors.gate.permits import end
 from sluicegate.processors.gate.state import Job, entry_name, job_of
 from sluicegate.processors.turn.turn import Turn, approvers
-from sluicegate.schemas.events import Resolution
+from sluicegate.schemas.events import IncidentRecorded, Resolution
 
 
 def on_review(turn: Turn, event: Resolution) -> None:
@@ -48,7 +48,7 @@ def on_second_review(turn: Turn, event: Resolution) -> None:
     if event.outcome == "denied":
         said = event.verdicts[-1].reason if event.verdicts else None
         detail = f"a second reviewer disagrees with the approval{f': {said}' if said else ''}"
-        turn.note("incident", detail, event.job_id, event.agent_id)
+        turn.journal(IncidentRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=detail)
         end(turn, event.of_request_id)
         if known is not None:
             known.found_wrong, known.labelled = True, False

@@ -336,15 +336,7 @@ def hold(turn: Turn, intent: Intent, job: Job, scope: str) -> None:
     save(turn, intent, job)
 
 
-def close(
-    turn: Turn,
-    intent: Intent,
-    job: Job,
-    outcome: JobOutcome,
-    reason: str | None,
-    by: str | None,
-    counts_as: str | None = None,
-) -> None:
+def close(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome, reason: str | None, by: str | None) -> None:
     """Close the job and tell its agent. The entry stays for the idempotency window, so that the id is not used again.
 
     If an attempt was lost, the job may have taken effect, so its outcome is then `unknown`.
@@ -359,7 +351,6 @@ def close(
         attempt=job.attempt,
         reason=reason,
         by=by,
-        counts_as=counts_as,
         request_id=job.request_id or job.permit_id,
         run_id=intent.run_id,
     )

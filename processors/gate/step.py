@@ -42,9 +42,11 @@ from sluicegate.schemas.events import (
     AttemptEnded,
     AttemptLost,
     AttemptReopened,
+    BreachRecorded,
     ComparisonAnswered,
     Event,
     Incident,
+    IncidentRecorded,
     Intent,
     JobOutcome,
     Noted,
@@ -253,30 +255,29 @@ def on_result(turn: Turn, event: Result) -> None:
     learn(past_of(turn), event.topic, job, clean=event.output_safety_decision in CLEAN, succeeded=event.succeeded)
     remember_marks(past_of(turn), event.mark_contexts)
     turn.card.reports += job.by_agent
-    counts_as = _score(turn, event, job)
+    _score(turn, event, job)
     intent = intent_of(turn, job)
     outcome: JobOutcome = "succeeded" if event.succeeded else "failed"
     audits.finished(turn, intent, job, outcome, event)
-    close(turn, intent, job, outcome, None, CLOSED_BY_REVIEW, counts_as)
+    close(turn, intent, job, outcome, None, CLOSED_BY_REVIEW)
 
 
-def _score(turn: Turn, event: Result, job: Job) -> str | None:
-    """Count a finished job in its agent's trust. Returns how: `succeeded`, `failed`, or None for neither.
+def _score(turn: Turn, event: Result, job: Job) -> None:
+    """Count a finished job in its agent's trust: as a success, an error, or neither.
 
     A destroyed output is always an error. A late job earns nothing, because it may have overrun its time.
     """
     is_destroyed = event.choice == DESTROY
     if job.violated or ((event.interrupted or job.overdue) and not is_destroyed):
-        return None
+        return
     if is_destroyed or (job.failures_count and not event.succeeded):
         trust.happened(turn, "failed", job.scored, job.domain, event.job_id)
-        return "failed"
+        return
     if not event.succeeded or event.output is None:
-        return None
+        return
     if job.labelled:  # a person approved it: that counts before the success does
         trust.happened(turn, "found_correct", job.scored, job.domain, event.job_id)
     trust.happened(turn, "succeeded", job.scored, job.domain, event.job_id)
-    return "succeeded"
 
 
 def on_late_report(turn: Turn, event: AttemptReopened) -> None:
@@ -298,7 +299,7 @@ def on_breach(turn: Turn, event: Quarantined) -> None:
     if job is None or job.phase != "granted" or job.grant_id != event.grant_id:
         turn.note("breach", "not the current attempt", event.job_id, event.agent_id)
         return
-    turn.note("breach", event.reason, event.job_id, event.agent_id)
+    turn.journal(BreachRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=event.reason)
     _violates(turn, event.job_id, job)
     turn.put(entry_name(event.job_id), job)
 
@@ -385,7 +386,7 @@ def on_incident(turn: Turn, event: Incident) -> None:
     forget_at_ms = turn.at_ms + REMEMBERED_MS  # a replay after that is stale
     turn.put(f"incident/{event.incident_id}", Job(phase="closed", job_hash="", forget_at_ms=forget_at_ms))
     turn.retire(f"incident/{event.incident_id}", forget_at_ms)
-    turn.note("incident", f"{event.kind}: {event.note}", event.job_id, event.agent_id)
+    turn.journal(IncidentRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=f"{event.kind}: {event.note}")
     by = None if checked.principal is None else checked.principal.key_id
     trust.lowered(turn, "safety_incident", event.job_id, by)
 
@@ -436,6 +437,12 @@ def unprocessable(turn: Turn, event: Event | None, code: str, message: str) -> N
     )
 
 
+def finish(turn: Turn) -> None:
+    """End a turn: say how the agent's score has changed, and tell a workflow run about its job."""
+    trust.journal_scores(turn)
+    tell_run(turn)
+
+
 HANDLERS: Final[Handlers] = {
     ("job.intents", Intent): on_intent,
     ("job.intents", Withdrawal): on_withdrawal,
@@ -457,6 +464,6 @@ PROCESSOR: Final = Processor(
     GateCard,
     HANDLERS,
     addressed=addressed,
-    finish=tell_run,
+    finish=finish,
     unprocessable=unprocessable,
 )

@@ -18,12 +18,16 @@ from sluicegate.policies.trust.autonomy import Change, Happened, Job, Score, Wor
 from sluicegate.processors.turn.requests import request_by, send_request, withdraw
 from sluicegate.processors.turn.turn import Turn, said_by
 from sluicegate.schemas.events import (
+    Closed,
     Finding,
     FindingWord,
     LevelChanged,
     LevelWord,
     Resolution,
     RuleRef,
+    ScoreChanged,
+    ScoreSlice,
+    TrustScore,
 )
 from sluicegate.schemas.ids import derived_id
 from sluicegate.schemas.payload import SALT_BYTES, job_hash, seal
@@ -151,6 +155,43 @@ def on_finding(turn: Turn, domain: str | None, finding: Finding, job: Job, stood
         _weigh(turn, trust, domain, _FOUND[finding.finding], job, finding.job_id, finding.by)
     else:
         turn.put(_entry(domain), trust)
+
+
+def journal_scores(turn: Turn) -> None:
+    """Write the scores that this turn has changed into its `Closed` event, or else into an event of their own."""
+    terms = turn.control.policy.autonomy
+    scores = []
+    for domain in () if terms is None else terms.domains:
+        before, after = turn.change_of(_entry(domain), Trust)
+        before = before or Trust()
+        if after is not None and (score := _score_since(before, after, domain)) != _score_since(before, before, domain):
+            scores.append(score)
+    if not scores:
+        return
+    closed = next((event for _, _, event, _ in turn.outs if isinstance(event, Closed)), None)
+    if closed is None:
+        turn.journal(ScoreChanged, agent_id=turn.key, scores=scores)
+    else:  # most changes: they cost no record of their own
+        closed.scores = scores
+
+
+def _score_since(before: Trust, after: Trust, domain: str) -> TrustScore:
+    """A score as the journal has it: all sums, but only the slices that have changed."""
+    old, new = set(before.slices), set(after.slices)
+    counts = {start: (0, 0) for start, _, _ in old - new} | {start: (good, bad) for start, good, bad in new - old}
+    return TrustScore(
+        domain=domain,
+        successes=after.successes,
+        errors=after.errors,
+        labelled_correct=after.right,
+        labelled_wrong=after.wrong,
+        drift=after.drift,
+        level_asked_for=after.asked,
+        request_id=after.request_id,
+        changed_slices=[
+            ScoreSlice(start_us=start, successes=good, errors=bad) for start, (good, bad) in sorted(counts.items())
+        ],
+    )
 
 
 def violated(rules: list[RuleRef]) -> bool:

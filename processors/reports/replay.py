@@ -34,9 +34,9 @@ from sluicegate.schemas.events import (
     Decision,
     Fact,
     Held,
+    IncidentRecorded,
     Intent,
     LevelChanged,
-    Noted,
     Resolution,
     Result,
 )
@@ -179,7 +179,7 @@ class _Log:
                 self._inputs[record.topic, record.partition, record.offset] = record
             elif record.topic == "job.decisions":
                 event = self._codec.decode_or_none(record.value)
-                if isinstance(event, (Decision, Held, Compared, Closed, Noted)):
+                if isinstance(event, (Decision, Held, Compared, Closed, IncidentRecorded)):
                     journals[record.key].append(event)
             elif record.topic == "approval.resolutions":
                 event = self._codec.decode_or_none(record.value)
@@ -249,7 +249,7 @@ class _Journal:
                 self._decision(event)
             elif isinstance(event, Closed):
                 self._closed(event)
-            elif event.kind == "incident" and event.job_id in self._entries:
+            elif event.job_id in self._entries:
                 self._entries[event.job_id].incident = True
         return self._found
 

@@ -53,6 +53,9 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "{output_safety_decision} by rule {rule}{reason:, @}",
     # trust
     ev.Incident: "incident {kind} of {agent_id}{job_id: in job @}{note:: @}",
+    ev.IncidentRecorded: "the gate records an incident of {agent_id}{job_id: in job @}: {detail}",
+    ev.BreachRecorded: f"the gate records a breach by {JOB}: {{detail}}",
+    ev.ScoreChanged: "the score of {agent_id} has changed",
     ev.LevelChanged: "autonomy level of {agent_id}{domain: in domain @}: {change}, {level_before} to {level}{by:, by @}"
     "{reason:, @}",
     ev.Finding: f"{{by}} finds {JOB} {{finding}}{{error_class: (@)}}{{severity: of severity @}}{{note:: @}}",

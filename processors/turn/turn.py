@@ -98,6 +98,10 @@ class Overlay:
     def delete(self, name: str) -> None:
         self._writes[name] = None
 
+    def change_of(self, name: str) -> tuple[bytes | None, bytes | None]:
+        """The value before and after this turn's writes; twice None if there is none."""
+        return (self._store.get(name), self._writes[name]) if name in self._writes else (None, None)
+
     def flush(self) -> None:
         """Write everything to the store, or nothing. Raises RecordTooLarge."""
         for name, value in self._writes.items():
@@ -143,6 +147,11 @@ class Turn:
         """The entry of this name, or None."""
         raw = self._store.get(name)
         return None if raw is None else decoder_of(cls).decode(raw)
+
+    def change_of(self, name: str, cls: type[S]) -> tuple[S | None, S | None]:
+        """An entry as it was before this turn, and as it is now; twice None if this turn has not written it."""
+        before, after = (None if raw is None else decoder_of(cls).decode(raw) for raw in self._store.change_of(name))
+        return before, after
 
     def put(self, name: str, entry: msgspec.Struct) -> None:
         """Write an entry."""

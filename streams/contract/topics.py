@@ -108,7 +108,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "gate",
         "agent door outputs workflows reviewer web",
         "Decision Granted Repeated Refused Held Closed Questioned Compared Titled Noted Acknowledged "
-        "AttemptLost Reopened Answered NotWithdrawn",
+        "AttemptLost Reopened Answered NotWithdrawn ScoreChanged IncidentRecorded BreachRecorded",
     ),
     _spec("job.grants", "job", "gate", "worker door", "Grant", retention_ms=7 * DAY_MS, per="pool"),
     _spec(

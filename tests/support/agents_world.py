@@ -7,7 +7,7 @@ from typing import Any
 from web_world import NUMBERS, Page, journal
 
 from bench.page.history import DAY_MS, History, tenant
-from sluicegate.schemas.events import Command, LevelChanged, Noted
+from sluicegate.schemas.events import Command, IncidentRecorded, LevelChanged
 
 
 def command(page: Page, kind: Any, scope: str, reason: str, ago_ms: int = 0, **more: Any) -> None:
@@ -31,7 +31,7 @@ def month(page: Page, jobs: int = 200) -> None:
     page.desk.see(*tenant(jobs, now_ms=now_ms, history=history))
     said = "privacy: an article named a customer"
     page.desk.see(
-        Noted(**journal(now_ms - DAY_MS), agent_id="apprentice", kind="incident", detail=said),
+        IncidentRecorded(**journal(now_ms - DAY_MS), agent_id="apprentice", detail=said),
         level_changed(now_ms - DAY_MS, "demoted", 0, "safety incident", by="monitor/scanner"),
         level_changed(now_ms - DAY_MS // 8, "promoted", 1, "signed off", by="person/ken"),
     )

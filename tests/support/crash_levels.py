@@ -23,6 +23,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import (
     AttemptEnded,
+    BreachRecorded,
     Closed,
     Decision,
     Finding,
@@ -49,7 +50,7 @@ class _Book:
 
     def __init__(self, records: Iterable[Record]) -> None:
         codec = Codec(registry_for(""))
-        self.journal: dict[str, list[Decision | Closed | Noted]] = defaultdict(list)
+        self.journal: dict[str, list[Decision | Closed | Noted | BreachRecorded]] = defaultdict(list)
         self.inputs: dict[Place, Any] = {}
         self.findings: dict[Place, Finding] = {}
         self.changes: dict[str, list[LevelChanged]] = defaultdict(list)
@@ -58,7 +59,7 @@ class _Book:
                 event: Any = codec.decode(record.value)
             except Undecodable:
                 continue
-            if record.topic == "job.decisions" and isinstance(event, (Decision, Closed, Noted)):
+            if record.topic == "job.decisions" and isinstance(event, (Decision, Closed, Noted, BreachRecorded)):
                 self.journal[record.key.decode()].append(event)
             elif isinstance(event, (Result, AttemptEnded, Quarantined, Resolution)):
                 self.inputs[record.topic, record.partition, record.offset] = event
@@ -100,14 +101,14 @@ class _Replay:
             asked = change.change == "requested" and number <= len(self._said)
             self._open = self._said[number - 1].request_id if asked else None
 
-    def _words(self, event: Decision | Closed | Noted) -> Iterator[tuple[Word, str | None]]:
+    def _words(self, event: Decision | Closed | Noted | BreachRecorded) -> Iterator[tuple[Word, str | None]]:
         """What an event of the journal says of the agent: by what caused it, not by what the gate made of that."""
         cause = self._book.inputs.get(_place(event.cause))
         if isinstance(event, Closed) and isinstance(cause, Result):
             yield from self._result(cause)
         elif isinstance(event, Closed) and isinstance(cause, AttemptEnded) and cause.outcome in BEYOND:
             yield "policy_violation", event.job_id
-        elif isinstance(event, Noted) and isinstance(cause, Quarantined) and event.kind == "breach":
+        elif isinstance(event, BreachRecorded) and isinstance(cause, Quarantined):
             self._violated.add(cause.job_id)
             yield "policy_violation", cause.job_id
         elif isinstance(event, Noted) and event.kind == "finding" and isinstance(cause, Resolution):

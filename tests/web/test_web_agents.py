@@ -26,7 +26,7 @@ from world import CODEC, OPERATOR, World
 
 from bench.page.history import DAY_MS, History
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.events import Command, Noted, Refused
+from sluicegate.schemas.events import Command, IncidentRecorded, Refused
 from sluicegate.streams.control.accepted import telling
 from sluicegate.streams.control.state import COMMANDS, ControlState
 from sluicegate.streams.keys.identity import Ed25519Signer
@@ -211,7 +211,7 @@ def test_a_second_reviewer_learns_nothing_of_the_first_verdict(page: Page) -> No
     """Not from a chart, its list or the agent's page. An auditor, who decides nothing, sees it."""
     page.desk.see(*History().job("secret-job", fate="waiting"))
     page.desk.look_again("r-supporter-secret-job", "second", "ken", "fine")
-    page.desk.see(Noted(**journal(page.world.clock()), kind="incident", agent_id="supporter", job_id="secret-job"))
+    page.desk.see(IncidentRecorded(**journal(page.world.clock()), detail="", agent_id="supporter", job_id="secret-job"))
     lists = ("new", "decided", "reviewed&of=ken", "ended&of=approved")
     paths = ["/board", "/agents/supporter", *(f"/board/jobs?to={10**13 - 1}&which={each}" for each in lists)]
     for browser, told in ((page.browser("mei"), False), (page.browser("ada"), True)):

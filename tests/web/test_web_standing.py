@@ -59,7 +59,7 @@ class Follower:
         (state,) = world.log.group(APPLICATIONS["gate"]).state.values()
         for name in (name for name in state if name.startswith("trust")):
             real, shown = decoder_of(Trust).decode(state[name]), self.score(world, name.partition("/")[2])
-            terms._forget(real, world.log.clock_ms * 1000, terms.grain)
+            terms.forget(real, world.log.clock_ms * 1000, terms.grain)
             assert (counts(shown), shown.drift, shown.asked) == (counts(real), real.drift, real.asked)
 
 

@@ -23,6 +23,7 @@ POLL_SEC = 0.2
 QUIET = (
     *("Progressed", "Noted", "TimerRequest", "TimerFired", "AttemptOpened", "Granted"),
     *("AttemptStarted", "AttemptRenewed", "AttemptReopened", "Parked", "Answered", "NotWithdrawn"),
+    *("ScoreChanged", "IncidentRecorded", "BreachRecorded"),
     *("Handling", "Duty", "Alarm", "Question", "RequestAnswered"),
     *("Compared", "Comparison", "ComparisonAnswered", "ActionEnded"),
     *("Titled", "RequestTitle", "RequestTitled", "KeyIssued"),

@@ -1,4 +1,4 @@
-"""An agent's levels, its score as the gate counts it, and its error rate as the audit report estimates it.
+"""An agent's levels, its score as the gate has written it, and its error rate as the audit report estimates it.
 
 Every function raises Unavailable if the index cannot be read. `tests/web/test_web_standing.py` holds the figures
 against the real gate and the real report.
@@ -13,7 +13,7 @@ from decimal import Decimal
 from fractions import Fraction
 from functools import lru_cache
 from itertools import groupby
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -24,30 +24,11 @@ from sluicegate.web.index.store import HOUR_MS, Index
 
 CONFIDENCE: Final = Fraction(95, 100)
 TOPICS_MAX: Final = 2_000
-DRIFT_JOBS_MAX: Final = 5_000
-"""How many of the last successes and errors the test for drift is repeated on."""
 SAMPLES_MAX: Final = 500
 """How many random samples an estimate takes: the time for exact bounds grows with the square of their number."""
 
 _MOVES: Final = """SELECT *, max(number) FROM agent_levels
 WHERE agent IN (SELECT value FROM json_each(?)) AND change != 'requested' GROUP BY agent, domain"""
-_SCORED: Final = """WITH ended AS (SELECT *, outcome = 'succeeded' AS succeeded,
-    outcome = 'failed' AND (wrong_seq IS NULL OR ended_seq < wrong_seq) AS failed
-    FROM agent_scores WHERE agent = :agent AND topic IN (SELECT value FROM json_each(:topics))
-    AND (ended_ms >= :read_from_ms OR wrong_ms >= :read_from_ms) AND (by_audit AND ended_seq <= :anew) IS NOT TRUE),
-scored AS NOT MATERIALIZED (SELECT *, iif(failed, ended_seq, wrong_seq) AS erred_seq,
-    iif(failed, ended_ms, wrong_ms) AS erred_ms FROM ended)"""
-"""`outcome` is how the gate counted the job (`Closed.counts_as`). An audit of an earlier version is nothing."""
-_COUNTS: Final = f"""{_SCORED} SELECT
-count(*) FILTER (WHERE ended_seq > :begun AND ended_ms >= :from_ms AND wrong_seq IS NULL AND succeeded),
-count(*) FILTER (WHERE erred_seq > :begun AND erred_ms >= :from_ms),
-count(*) FILTER (WHERE :evidence AND erred_seq IS NULL AND (correct AND ended_seq >= :sampled OR succeeded
-    AND ended_seq > :moved AND (SELECT basis FROM jobs WHERE id = job) = 'person')),
-count(*) FILTER (WHERE :evidence AND erred_seq > :moved) FROM scored"""
-_LAST: Final = f"""{_SCORED} SELECT ended_seq AS seq, 0 FROM scored
-WHERE ended_seq > :begun AND succeeded AND (wrong_seq IS NULL OR wrong_seq > ended_seq)
-UNION ALL SELECT erred_seq, 1 FROM scored WHERE erred_seq > :begun
-ORDER BY seq DESC LIMIT {DRIFT_JOBS_MAX}"""
 
 
 class Level(msgspec.Struct, frozen=True):
@@ -60,7 +41,7 @@ class Level(msgspec.Struct, frozen=True):
 
 
 class Standing(msgspec.Struct, frozen=True):
-    """The score in one domain. Labels are only counted if the policy asks for evidence."""
+    """The score in one domain."""
 
     score: Score
     request_id: str | None
@@ -90,48 +71,25 @@ def levels(index: Index, policy: CompiledPolicy, agent_ids: Sequence[str]) -> di
 
 def standing(index: Index, terms: AutonomyTerms, agent_id: str, domain: str, level: int, now_ms: int) -> Standing:
     """The score that the gate would weigh the agent's next job with."""
-    sql = """SELECT l.*, max(number), coalesce(r.outcome, '') AS outcome, r.ended_ms
-    FROM agent_levels AS l LEFT JOIN requests AS r USING (request_id) WHERE l.agent = ? AND domain = ?
-    GROUP BY change, r.outcome ORDER BY number DESC"""
-    changes = index.rows(sql, (agent_id, domain))
-    move = next((row for row in changes if row["change"] != "requested"), None)
-    refusal = next((row for row in changes if row["outcome"] in ("denied", "expired")), None)
-    asked = changes[0] if changes and changes[0] is not move and not changes[0]["outcome"] else None
-    moved = begun = _seq(index, move)
-    if refusal is not None and (move is None or refusal["number"] > move["number"]):
-        sql = "SELECT seq FROM agent_turns WHERE agent = ? AND at_ms >= ? AND seq > ? AND not_signed_off"
-        after = (agent_id, refusal["ended_ms"], _seq(index, refusal))
-        begun = next((row[0] for row in index.rows(f"{sql} ORDER BY at_ms, seq LIMIT 1", after)), moved)
-    topics = [row["topic"] for row in topics_of(index, agent_id)]
-    from_ms = 0 if terms.period is None else (now_ms * 1_000 - terms.period) // terms.grain * terms.grain / 1_000
-    values: dict[str, Any] = {
-        "agent": agent_id,
-        "topics": json.dumps([each for each in topics if terms.counts(each) and terms.domain(each) == domain]),
-        "anew": _seq(index, next((row for row in changes if row["change"] == "anew"), None)),
-        "moved": moved,
-        # A job is sampled after the change that it has caused itself.
-        "sampled": moved + (move is not None and move["change"] in ("set", "anew")),
-        "begun": begun,
-        "from_ms": from_ms,
-        "read_from_ms": 0 if terms.evidence or terms.drift else from_ms,
-        "evidence": terms.evidence is not None,
-    }
-    score = Score(level, None if asked is None else asked["level"])
-    score.successes, score.errors, score.right, score.wrong = index.rows(_COUNTS, values)[0]
-    if terms.drift is not None:
-        for _, wrong in reversed(index.rows(_LAST, values)):
-            score.drift = terms.drift[0].next(score.drift, wrong=wrong)
-    return Standing(score, None if asked is None else asked["request_id"])
-
-
-def _seq(index: Index, change: sqlite3.Row | None) -> int:
-    """The last event of the gate's journal that counted before a change. Many may share its millisecond."""
-    if change is None:
-        return 0
-    sql = """SELECT seq FROM agent_turns WHERE agent = :agent AND at_ms <= :at_ms
-    AND (:change NOT IN ('set', 'anew') OR control_offset < :control_offset)
-    ORDER BY at_ms DESC, cause = :cause DESC, seq DESC LIMIT 1"""
-    return next((row[0] for row in index.rows(sql, dict(change))), 0)
+    # One query, so that sums and slices are of the same moment.
+    sql = """SELECT *, (SELECT json_group_array(json_array(start_us, successes, errors)) FROM agent_slices
+    WHERE agent = :agent AND domain = :domain) AS slices FROM agent_scores WHERE agent = :agent AND domain = :domain"""
+    rows = index.rows(sql, {"agent": agent_id, "domain": domain})
+    if not rows:
+        return Standing(Score(level), None)
+    row = rows[0]
+    score = Score(
+        level=level,
+        asked=row["level_asked_for"],
+        slices=sorted(map(tuple, json.loads(row["slices"]))),
+        successes=row["successes"],
+        errors=row["errors"],
+        right=row["labelled_correct"],
+        wrong=row["labelled_wrong"],
+        drift=row["drift"],
+    )
+    terms.forget(score, now_ms * 1_000, terms.grain)  # the gate does that only at the agent's next input
+    return Standing(score, row["request_id"])
 
 
 def error_rate(index: Index, agent_id: str, from_ms: int) -> tuple[Estimate | None, int]:

@@ -123,7 +123,7 @@ class History:
         outcome = "failed" if fate == "failed" else "succeeded"
         return [
             *found,
-            self._event(e.Closed, at_ms, job, outcome=outcome, by="outputs", reason=None, counts_as=outcome),
+            self._event(e.Closed, at_ms, job, outcome=outcome, by="outputs", reason=None),
         ]
 
     def _request(self, job: dict[str, Any], at_ms: int, waited_ms: int, fate: str, person: str) -> Iterator[e.Event]:
