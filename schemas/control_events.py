@@ -29,6 +29,9 @@ class TimerRequest(Event, kw_only=True):
     key: TimerKey
     timer_id: TimerId
     fire_at_ms: Annotated[int, "when, ms since the epoch"]
+    after_control_offset: Annotated[int | None, "and only after a command beyond this offset that may end a pause"] = (
+        None
+    )
 
 
 class TimerFired(Event, kw_only=True):

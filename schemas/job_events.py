@@ -68,7 +68,6 @@ Detail = Annotated[str, "more, for people; never payload or output"]
 Interrupted = Annotated[bool, "whether the call was cancelled, refused or deferred: no success, and no failure either"]
 MarkContexts = Annotated[list[int], "short hashes of the text around redaction marks; negative if not made by review"]
 ReviewRule = Annotated[str, "the output review rule that determined it"]
-Scores = Annotated[list[TrustScore], "the agent's score in each domain in which it has changed"]
 
 
 class Intent(Event, kw_only=True):
@@ -199,11 +198,11 @@ class Refused(Journal, kw_only=True):
 
 
 class Held(SubmissionEvent, kw_only=True):
-    """A job waits because its scope is paused; the gate decides again when its timer fires."""
+    """A job waits because its scope is paused, or its agent has too many open requests."""
 
     scope: Annotated[str, "the paused scope"]
     job_hash: JobHash
-    until_ms: Annotated[int, "when the gate decides again, ms since the epoch"]
+    until_ms: Annotated[int, "the earliest time at which the gate decides again, ms since the epoch"]
 
 
 class Closed(SubmissionEvent, kw_only=True):
@@ -213,7 +212,7 @@ class Closed(SubmissionEvent, kw_only=True):
     attempt: Attempt = 0
     reason: Reason | None = None
     by: Annotated[str | None, "who or what decided"] = None
-    scores: Scores = []
+    score: Annotated[TrustScore | None, "the agent's score, if the job has changed it"] = None
     request_id: RequestId | None = None
     run_id: RunId | None = None
 
@@ -248,7 +247,7 @@ class ScoreChanged(Journal, kw_only=True):
     """An agent's score changed by something else than the end of a job, such as a finding or a sign-off."""
 
     agent_id: AgentId
-    scores: Scores = []
+    score: TrustScore
 
 
 class IncidentRecorded(Journal, kw_only=True):

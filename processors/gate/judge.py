@@ -19,6 +19,7 @@ from sluicegate.processors.gate.others import compare
 from sluicegate.processors.gate.permits import use
 from sluicegate.processors.gate.requests import ASK, ask_people, ask_review
 from sluicegate.processors.gate.state import (
+    NO_ROOM,
     Job,
     canonical,
     close,
@@ -36,8 +37,6 @@ from sluicegate.schemas.events import Decision, Intent, Observed, RuleRef
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.streams.control.scopes import BreakGlass
 
-NO_ROOM: Final = "open_requests_max"
-"""The scope of a job that is held because its agent has too many open requests."""
 ASKED_BY_AGENT: Final = "The agent asked for a person's approval"
 UNPARSED: Final = object()
 """Stands for a payload that is not parsed yet."""

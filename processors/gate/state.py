@@ -34,6 +34,10 @@ from sluicegate.schemas.ids import AGENT_POOL, derived_id
 OVERDUE_KEPT_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
 """How long a job without a report is kept: longer than `outputs` accepts one."""
 _OPEN_STATES: Final[dict[str, JobState]] = {"held": "paused", "asked": "waiting", "granted": "queued"}
+NO_ROOM: Final = "open_requests_max"
+"""The scope of a job that is held because its agent has too many open requests."""
+WAKE_MS_MIN: Final = 1_000
+"""How long a paused job sleeps at least."""
 NO_CONSTRAINTS: Final = "{}"
 LOST_SAID: Final = "; an earlier attempt was lost, so its effect is unknown"
 
@@ -318,10 +322,16 @@ def _start_by_ms(turn: Turn, job: Job) -> int:
 
 
 def hold(turn: Turn, intent: Intent, job: Job, scope: str) -> None:
-    """Hold the job. A timer brings it back, because a resume command is not an input of this key."""
+    """Hold the job. A timer brings it back, because a resume command is not an input of this key.
+
+    The timer of a paused job waits for such a command, so nothing is written meanwhile. If the timer service has read
+    the command before this gate, the job is held once more, and is woken again `WAKE_MS_MIN` later.
+    """
     settings = turn.control.settings
-    job.hold_sec = min(settings.hold_max_sec, job.hold_sec * 2) if job.hold_sec else settings.hold_first_sec
-    job.hold_until_ms = turn.at_ms + job.hold_sec * 1000
+    job.hold_until_ms = turn.at_ms + WAKE_MS_MIN
+    if scope == NO_ROOM:
+        job.hold_sec = min(settings.hold_max_sec, job.hold_sec * 2) if job.hold_sec else settings.hold_first_sec
+        job.hold_until_ms = turn.at_ms + job.hold_sec * 1000
     job.others = None  # other agents go on meanwhile, so the desk is asked again
     count(turn, job)
     job.phase = "held"
@@ -332,7 +342,7 @@ def hold(turn: Turn, intent: Intent, job: Job, scope: str) -> None:
         job_hash=intent.job_hash,
         until_ms=job.hold_until_ms,
     )
-    turn.arm(timer_name(intent.job_id), job.hold_until_ms)
+    turn.arm(timer_name(intent.job_id), job.hold_until_ms, after_command=scope != NO_ROOM)
     save(turn, intent, job)
 
 

@@ -158,21 +158,21 @@ def on_finding(turn: Turn, domain: str | None, finding: Finding, job: Job, stood
 
 
 def journal_scores(turn: Turn) -> None:
-    """Write the scores that this turn has changed into its `Closed` event, or else into an event of their own."""
+    """Write each score that this turn has changed into its `Closed` event, or else into an event of their own."""
     terms = turn.control.policy.autonomy
-    scores = []
     for domain in () if terms is None else terms.domains:
         before, after = turn.change_of(_entry(domain), Trust)
+        if after is None:
+            continue
         before = before or Trust()
-        if after is not None and (score := _score_since(before, after, domain)) != _score_since(before, before, domain):
-            scores.append(score)
-    if not scores:
-        return
-    closed = next((event for _, _, event, _ in turn.outs if isinstance(event, Closed)), None)
-    if closed is None:
-        turn.journal(ScoreChanged, agent_id=turn.key, scores=scores)
-    else:  # most changes: they cost no record of their own
-        closed.scores = scores
+        score = _score_since(before, after, domain)
+        if score == _score_since(before, before, domain):
+            continue
+        closed = next((event for _, _, event, _ in turn.outs if isinstance(event, Closed) and not event.score), None)
+        if closed is None:
+            turn.journal(ScoreChanged, agent_id=turn.key, score=score)
+        else:  # most changes: they cost no record of their own
+            closed.score = score
 
 
 def _score_since(before: Trust, after: Trust, domain: str) -> TrustScore:

@@ -29,7 +29,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "it must start by {start_by_ms}",
     ev.Titled: f"{JOB} gets its title{{edited:, as edited}}",
     ev.Repeated: f"{JOB} was submitted again; it is {{state}}{{decision:, and the decision @ still applies}}",
-    ev.Held: f"{JOB} is held, because {{scope}} is paused; it is judged again at {{until_ms}}",
+    ev.Held: f"{JOB} is held, because {{scope}} is paused",
     ev.Closed: f"{JOB} ended: {{outcome}}{{by: by @}}{{reason:, @}}",
     ev.AttemptLost: f"the worker of {JOB} was lost; request {{request_id}} asks whether to try again",
     ev.Reopened: f"{JOB} is open again, because its report has come",

@@ -28,6 +28,7 @@ import faust
 import msgspec
 from faust.types import EventT
 
+from sluicegate.processors.timers.commands import CommandReader
 from sluicegate.processors.timers.schedule import TURN_TIMERS_MAX, Timer, TimerBook
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable, Undecodable
@@ -85,12 +86,15 @@ class Watch:
 
     name = "watch"
 
-    def __init__(self, app: faust.App, table: ChangelogTable, codec: Codec, tenant: str) -> None:
+    def __init__(
+        self, app: faust.App, table: ChangelogTable, codec: Codec, tenant: str, wake_offset: Callable[[], int]
+    ) -> None:
         self.app = app
         self.table = table
         self.ready = asyncio.Event()
         self._codec = codec
         self._tenant = tenant
+        self._wake_offset = wake_offset
         self._fired = {
             owner: app.topic(physical(tenant, f"timer.fired.{owner}"), key_serializer="raw", value_serializer="raw")
             for owner in TIMER_OWNERS
@@ -220,6 +224,7 @@ class Watch:
             fire_at_ms=request.fire_at_ms,
             partition=message.partition,
             offset=message.offset,
+            after_control_offset=request.after_control_offset,
         )
 
     def _refuse(self, message: Any, why: str) -> None:
@@ -229,6 +234,8 @@ class Watch:
 
     async def _fire(self) -> bool:
         now_ms = _now_ms()
+        for book in self._books.values():
+            book.wake(self._wake_offset())
         due = {partition: book.due(now_ms, TURN_TIMERS_MAX) for partition, book in self._books.items()}
         sends = [(timer, await self._send(timer)) for timers in due.values() for timer in timers]
         fired: dict[int, list[Timer]] = {}
@@ -240,8 +247,9 @@ class Watch:
                 self._books[timer.partition].again(timer, _now_ms() - late_ms)
                 continue
             self._counts["fired_total"] += 1
-            self._counts["late_ms_last"] = late_ms
-            self._counts["late_ms_max"] = max(late_ms, self._counts["late_ms_max"])
+            if timer.after_control_offset is None:  # a long pause is no delay of ours
+                self._counts["late_ms_last"] = late_ms
+                self._counts["late_ms_max"] = max(late_ms, self._counts["late_ms_max"])
             fired.setdefault(timer.partition, []).append(timer)
         for partition, timers in fired.items():
             await self.table.write(partition, self._books[partition].settle(timers))
@@ -264,11 +272,11 @@ class Watch:
             pass
 
 
-def make_watch(config: FaustConfig, codec: Codec) -> Watch:
-    """A watch that is not started yet. Needs a running event loop."""
+def make_watch(config: FaustConfig, codec: Codec, wake_offset: Callable[[], int]) -> Watch:
+    """A watch that is not started yet. Needs a running event loop. ``wake_offset`` is that of `CommandReader`."""
     app = make_app(config)
     table = changelog_table(app, "timers", physical(config.tenant, WATCH_CHANGELOG))
-    return Watch(app, table, codec, config.tenant)
+    return Watch(app, table, codec, config.tenant, wake_offset)
 
 
 def main(settings: Settings, instance: str, on_start: Callable[[Watch], object] | None = None) -> None:
@@ -286,4 +294,5 @@ def main(settings: Settings, instance: str, on_start: Callable[[Watch], object] 
         tenant=settings.tenant,
     )
     codec = Codec(registry_for(settings.registry_url))
-    asyncio.run(serve(lambda: make_watch(config, codec), on_start))
+    with contextlib.closing(CommandReader(settings, codec)) as commands:
+        asyncio.run(serve(lambda: make_watch(config, codec, lambda: commands.wake_offset), on_start))

@@ -16,6 +16,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.errors import InvariantBroken
+from sluicegate.schemas.events import Command, Event
 
 TURN_TIMERS_MAX: Final = 500
 """How many timers one turn of the watch fires at most."""
@@ -31,6 +32,19 @@ Write = tuple[bytes, bytes | None]
 """One entry to be stored (key, value), or deleted (key, None). They are stored in the order given."""
 
 
+def may_end_pause(event: Event | None) -> bool:
+    """Whether a record of `control.commands` can let a paused job go on, or end it; None is one that cannot be read.
+
+    A new policy counts, because it may take away the tag by which a job is paused.
+    """
+    return event is None or (isinstance(event, Command) and event.kind in ("resume", "revoke", "activate", "sign_off"))
+
+
+def is_asleep(after_control_offset: int | None, wake_offset: int) -> bool:
+    """Whether a timer still waits for a command. ``wake_offset`` is that of the last one that may end a pause."""
+    return after_control_offset is not None and after_control_offset >= wake_offset
+
+
 class Timer(msgspec.Struct, frozen=True, array_like=True):
     """One open timer. ``record_key`` is the key of the request's record, under which the firing is written."""
 
@@ -41,6 +55,7 @@ class Timer(msgspec.Struct, frozen=True, array_like=True):
     fire_at_ms: int
     partition: int
     offset: int
+    after_control_offset: int | None = None
 
     @property
     def name(self) -> TimerName:
@@ -61,6 +76,7 @@ class TimerBook:
         self.folded = -1
         """The highest offset folded here."""
         self._stored_mark = -1
+        self._wake_offset = -1
         self._open: dict[TimerName, Timer] = {}
         self._heap: list[tuple[int, int, TimerName]] = []
 
@@ -108,6 +124,17 @@ class TimerBook:
                 leftovers.append((replaced.entry, None))
         return leftovers
 
+    def wake(self, wake_offset: int) -> None:
+        """Let the timers come due that wait for the command at this offset of `control.commands`, or an earlier one."""
+        if wake_offset > self._wake_offset:
+            asleep = [timer for timer in self._open.values() if not self._is_awake(timer)]
+            self._wake_offset = wake_offset
+            for timer in filter(self._is_awake, asleep):
+                heapq.heappush(self._heap, (timer.fire_at_ms, timer.offset, timer.name))
+
+    def _is_awake(self, timer: Timer) -> bool:
+        return not is_asleep(timer.after_control_offset, self._wake_offset)
+
     def due(self, now_ms: int, limit: int = TURN_TIMERS_MAX) -> list[Timer]:
         """The timers whose time has come, earliest first. They stay open until `settle`."""
         found: list[Timer] = []
@@ -143,8 +170,10 @@ class TimerBook:
     def _put(self, timer: Timer) -> Timer | None:
         replaced = self._open.get(timer.name)
         self._open[timer.name] = timer
-        heapq.heappush(self._heap, (timer.fire_at_ms, timer.offset, timer.name))
+        if self._is_awake(timer):
+            heapq.heappush(self._heap, (timer.fire_at_ms, timer.offset, timer.name))
         if len(self._heap) > 2 * len(self._open) + _HEAP_SLACK:
-            self._heap = [(other.fire_at_ms, other.offset, name) for name, other in self._open.items()]
+            awake = filter(self._is_awake, self._open.values())
+            self._heap = [(other.fire_at_ms, other.offset, other.name) for other in awake]
             heapq.heapify(self._heap)
         return replaced

@@ -227,10 +227,14 @@ class Turn:
         known: dict[str, Any] = {"job_id": "", "agent_id": "", "incident": False, "authenticated": False}
         return self.journal(Refused, **{**known, **fields})
 
-    def arm(self, timer_id: str, fire_at_ms: int) -> None:
-        """Ask `watch` to wake this key at a time. The same timer id again replaces the timer."""
+    def arm(self, timer_id: str, fire_at_ms: int, *, after_command: bool = False) -> None:
+        """Ask `watch` to wake this key at a time. The same timer id again replaces the timer.
+
+        With ``after_command`` it also waits for a command that may end a pause and that this turn does not know.
+        """
         owner = self.processor.name
         timer = TimerRequest(owner=owner, key=self.key, timer_id=timer_id, fire_at_ms=fire_at_ms)
+        timer.after_control_offset = self.control.offset if after_command else None
         self.send("timer.requests", self.key, timer, f"{owner}/{self.key}/{timer_id}/{fire_at_ms}")
 
     def checked(self) -> Checked:

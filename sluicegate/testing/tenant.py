@@ -16,6 +16,7 @@ from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_docume
 from sluicegate.processors.desk import step as desk
 from sluicegate.processors.gate import step as gate
 from sluicegate.processors.outputs import step as outputs
+from sluicegate.processors.timers.schedule import is_asleep, may_end_pause
 from sluicegate.processors.turn.control import Control, snapshot_terms
 from sluicegate.processors.turn.turn import SIGNED_BY
 from sluicegate.processors.workflows import step as workflows
@@ -217,11 +218,20 @@ class Tenant:
         fired = TimerFired(owner=timer.owner, key=timer.key, timer_id=timer.timer_id, fire_at_ms=timer.fire_at_ms)
         self.plain(f"timer.fired.{timer.owner}", timer.key, fired)
 
+    def awake(self, timers: list[TimerRequest]) -> list[TimerRequest]:
+        """Those of these timers that do not wait for a command."""
+        if all(timer.after_control_offset is None for timer in timers):
+            return timers
+        records = reversed(self.log.records(COMMANDS))
+        offsets = (record.offset for record in records if may_end_pause(CODEC.decode_or_none(record.value)))
+        wake_offset = next(offsets, -1)
+        return [timer for timer in timers if not is_asleep(timer.after_control_offset, wake_offset)]
+
     def _next_timer(self, until_ms: int) -> TimerRequest | None:
         requests = [event for _, event in self.placed(TimerRequest)]
         self._timers += requests[self._timers_read :]
         self._timers_read = len(requests)
-        due = min(self._timers, key=lambda timer: timer.fire_at_ms, default=None)
+        due = min(self.awake(self._timers), key=lambda timer: timer.fire_at_ms, default=None)
         if due is None or due.fire_at_ms > until_ms:
             return None
         self._timers = [timer for timer in self._timers if timer != due]

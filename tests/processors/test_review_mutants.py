@@ -18,6 +18,7 @@ from sluicegate.schemas.events import (
     Grant,
     Incident,
     Noted,
+    NotWithdrawn,
     Progressed,
     Refused,
     Repeated,
@@ -155,8 +156,7 @@ def test_a_repetition_of_a_held_job_says_so(world: World) -> None:
     intent = world.submit("j1", "job.crm.read")
     world.signed(agent_key("deployer"), "job.intents", "deployer", intent)
     world.run()
-    assert world.last("job.decisions", Noted).kind == "repeated"
-    assert world.events("job.decisions", Repeated) == []
+    assert [(event.state, event.decision) for event in world.events("job.decisions", Repeated)] == [("paused", None)]
 
 
 def test_a_repetition_of_a_job_held_after_its_decision_gets_it(world: World) -> None:
@@ -177,7 +177,7 @@ def test_what_cannot_be_withdrawn_is_told(world: World, when: str) -> None:
         if when == "closed":
             world.finish(grant)
     world.withdraw("j1")
-    assert world.last("job.decisions", Noted).kind == "not_withdrawn"
+    assert len(world.events("job.decisions", NotWithdrawn)) == 1
     assert [event.outcome for event in world.events("job.decisions", Closed)] == (
         ["succeeded"] if when == "closed" else []
     )

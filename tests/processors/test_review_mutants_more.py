@@ -414,7 +414,7 @@ def test_a_wait_that_is_over_to_the_millisecond_is_over(world: World) -> None:
     for _ in range(2):
         timer = world.last("timer.requests", TimerRequest)
         world.log.clock_ms = timer.fire_at_ms - 1
-        fields = {name: getattr(timer, name) for name in timer.__struct_fields__}
+        fields = {name: getattr(timer, name) for name in TimerFired.__struct_fields__}
         world.plain("timer.fired.outputs", "deployer", TimerFired(**fields))
         world.run()
     assert [event.code for event in world.events("job.results", Refused)] == ["no_grant"]

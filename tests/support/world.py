@@ -207,7 +207,7 @@ class World(Tenant):
     def advance(self, sec: float) -> None:
         """Let time pass, and the watch fire what is due."""
         self.log.advance(int(sec * 1000))
-        for timer in self.events("timer.requests", TimerRequest):
+        for timer in self.awake(self.events("timer.requests", TimerRequest)):
             identity = (timer.owner, timer.key, timer.timer_id, timer.fire_at_ms)
             if timer.fire_at_ms <= self.log.clock_ms and identity not in self._fired:
                 self._fired.add(identity)

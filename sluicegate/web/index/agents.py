@@ -39,19 +39,18 @@ _Recorded = IncidentRecorded | BreachRecorded
 
 
 def _scored(db: sqlite3.Connection, event: Closed | ScoreChanged) -> None:
-    for score in event.scores:
-        key = (event.agent_id, score.domain)
-        counts = (score.successes, score.errors, score.labelled_correct, score.labelled_wrong, score.drift)
-        db.execute(
-            "REPLACE INTO agent_scores VALUES (?,?,?,?,?,?,?,?,?)",
-            (*key, *counts, score.level_asked_for, score.request_id),
-        )
-        for part in score.changed_slices:
-            place = (*key, part.start_us)
-            if part.successes or part.errors:
-                db.execute("REPLACE INTO agent_slices VALUES (?,?,?,?,?)", (*place, part.successes, part.errors))
-            else:
-                db.execute("DELETE FROM agent_slices WHERE (agent, domain, start_us) = (?,?,?)", place)
+    if (score := event.score) is None:
+        return
+    key = (event.agent_id, score.domain)
+    counts = (score.successes, score.errors, score.labelled_correct, score.labelled_wrong, score.drift)
+    sign_off = (score.level_asked_for, score.request_id)
+    db.execute("REPLACE INTO agent_scores VALUES (?,?,?,?,?,?,?,?,?)", (*key, *counts, *sign_off))
+    for part in score.changed_slices:
+        place = (*key, part.start_us)
+        if part.successes or part.errors:
+            db.execute("REPLACE INTO agent_slices VALUES (?,?,?,?,?)", (*place, part.successes, part.errors))
+        else:
+            db.execute("DELETE FROM agent_slices WHERE (agent, domain, start_us) = (?,?,?)", place)
 
 
 def _trouble(db: sqlite3.Connection, event: _Recorded | Refused | Held, kind: str, code: str, text: str = "") -> None:

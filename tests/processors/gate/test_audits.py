@@ -16,8 +16,8 @@ from sluicegate.schemas.events import (
     AuditDrawn,
     Decision,
     Finding,
+    IncidentRecorded,
     LevelChanged,
-    Noted,
     Refused,
     RequestEscalated,
     RequestOpened,
@@ -276,8 +276,8 @@ def test_a_sample_outlives_the_memory_of_its_job(world: World) -> None:
     run(world, "later", "job.x")
     find(world, job, "harmful")
     assert world.last("agent.audits", Finding).finding == "harmful"
-    note = world.last("job.decisions", Noted)
-    assert (note.kind, note.job_id, note.detail) == ("incident", job, "found harmful: wrong-customer, high")
+    incident = world.last("job.decisions", IncidentRecorded)
+    assert (incident.job_id, incident.detail) == (job, "found harmful: wrong-customer, high")
     assert world.verified().clean
 
 

@@ -17,7 +17,7 @@ from sluicegate.schemas.events import (
     Granted,
     Held,
     Incident,
-    Noted,
+    IncidentRecorded,
     Refused,
     Repeated,
     Result,
@@ -265,14 +265,12 @@ def test_each_limit_refuses_by_its_name(limit: str, jobs: int) -> None:
 
 
 def test_a_paused_scope_holds_and_a_timer_brings_it_back(world: World) -> None:
-    """Held jobs wait with a timer that doubles; after the resume the next firing judges them."""
+    """Held jobs wait with a timer that fires after the resume, and then they are judged."""
     world.command("pause", "agent:deployer")
     world.submit("j1", "job.crm.read")
     assert world.grants("j1") == []
-    for wait in (5, 10, 20, 40, 60, 60):
-        held = world.events("job.decisions", Held)[-1]
-        assert held.until_ms - held.at_ms == wait * 1000
-        world.advance(wait)
+    world.advance(600)
+    assert len(world.events("job.decisions", Held)) == 1
     world.command("resume", "agent:deployer")
     world.advance(60)
     assert len(world.grants("j1")) == 1
@@ -426,7 +424,7 @@ def test_incidents_need_a_monitor_or_an_operator(world: World) -> None:
     world.run()
     codes = [event.code for event in world.events("job.decisions", Refused)]
     assert codes == ["wrong_signer", "repeated", "unknown_key"]
-    assert world.last("job.decisions", Noted).kind == "incident"
+    assert len(world.events("job.decisions", IncidentRecorded)) == 1
 
 
 def test_the_hash_is_over_the_exact_bytes() -> None:

@@ -17,7 +17,9 @@ from sluicegate.schemas.events import (
     Ask,
     Closed,
     Decision,
+    Event,
     Handling,
+    IncidentRecorded,
     LevelChanged,
     Noted,
     Permit,
@@ -153,7 +155,8 @@ def second(world: World, outcome: str, job_id: str = "j1") -> None:
 
 
 def notes(world: World) -> list[str]:
-    return [each.kind for each in world.events("job.decisions", Noted)]
+    events = [event for event in world.events("job.decisions", Event) if isinstance(event, (Noted, IncidentRecorded))]
+    return [event.kind if isinstance(event, Noted) else "incident" for event in events]
 
 
 def test_who_agrees_is_noted(world: World) -> None:

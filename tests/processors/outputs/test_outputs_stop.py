@@ -11,6 +11,7 @@ from world import World, ids
 from sluicegate.processors.outputs.state import entry_name
 from sluicegate.schemas.events import (
     AttemptEnded,
+    AttemptStarted,
     Closed,
     Ended,
     Grant,
@@ -199,7 +200,7 @@ def test_a_start_counts_from_when_it_was_appended(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(outputs_, "_readable", one_topic_first)
     world.engines = [gate_, outputs_, *others]
     world.run()
-    assert [event.kind for event in world.events("job.results", Noted)].count("started") == 2
+    assert len(world.events("job.results", AttemptStarted)) == 2
     assert world.events("job.results", Refused) == []
     assert world.verified().clean
 
@@ -217,7 +218,7 @@ def test_what_an_earlier_version_granted_is_not_accused_for_what_it_did_not_keep
                 del kept[name]
             entries[entry_name("j1")] = msgspec.msgpack.encode(kept)
     world.start(grant_of(world))
-    assert world.last("job.results", Noted).kind == "started"
+    assert len(world.events("job.results", AttemptStarted)) == 1
     assert world.events("job.results", Refused) == []
 
 

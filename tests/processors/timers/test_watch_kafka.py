@@ -31,7 +31,7 @@ from waiting import until
 
 from sluicegate.infra.admin import admin_client
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import TimerFired, TimerRequest
+from sluicegate.schemas.events import Command, TimerFired, TimerRequest
 from sluicegate.streams.contract.changelog import WATCH_CHANGELOG
 from sluicegate.streams.contract.partitioner import partition_for
 from sluicegate.streams.contract.registry import registry_for
@@ -121,12 +121,13 @@ class Desk:
         self._consumer = Consumer(kafka_config(settings, "auditor") | {"group.id": login_of(settings, "auditor")})
         self._consumer.assign([TopicPartition(fired, p, OFFSET_BEGINNING) for p in range(settings.partitions)])
 
-    def ask(self, timers: Iterable[tuple[bytes, str, int]], *, abort: bool = False) -> None:
+    def ask(self, timers: Iterable[tuple[bytes, str, int]], *, abort: bool = False, after: int | None = None) -> None:
         """Write requests (record key, timer id, fire at) in one transaction."""
         self._producer.begin_transaction()
         for key, timer_id, fire_at_ms in timers:
             text = key.decode("utf-8", "backslashreplace")
             request = TimerRequest(owner="desk", key=text, timer_id=timer_id, fire_at_ms=fire_at_ms)
+            request.after_control_offset = after
             self._producer.produce(self.requests, CODEC.encode(request), key)
         self._producer.flush(WAIT_SEC_MAX)  # an aborted record must be in the log, not only in this client
         self._producer.abort_transaction() if abort else self._producer.commit_transaction()
@@ -379,3 +380,24 @@ def test_ten_thousand_open_timers_delay_none(settings: Settings, desk: Desk, tmp
     assert len(wanted) > 9_000
     assert check_firings(alone, few) == check_firings(found, wanted) == 0
     assert statistics.median(map(late_ms, found)) <= 3 * statistics.median(map(late_ms, alone))
+
+
+def test_the_timer_of_a_paused_job_fires_after_a_resume(tenant: TenantFactory, tmp_path: Path) -> None:
+    """Not before, although its time is long past."""
+    settings = tenant(services=("watch", "desk", "auditor", "operator"))
+    desk, operator = Desk(settings), Producer(kafka_config(settings, "operator"))
+
+    def command(kind: Any) -> None:
+        event = Command(command_id=kind, kind=kind, scope="everything", by="operator/olga")
+        operator.produce(physical(settings.tenant, "control.commands"), CODEC.encode(event), b"everything")
+        operator.flush(WAIT_SEC_MAX)
+
+    command("resume")
+    command("pause")
+    with watching(settings, tmp_path) as watch:
+        desk.ask([(b"k", "paused", now_ms() - HOUR_MS)], after=1)
+        desk.ask([(b"k", "plain", now_ms())])
+        assert [event_of(message).timer_id for message in desk.read_until(1)] == ["plain"]
+        command("resume")
+        assert [event_of(message).timer_id for message in desk.read_until(1)] == ["paused"]
+        assert watch.terminate() == 0

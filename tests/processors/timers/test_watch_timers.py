@@ -23,6 +23,21 @@ def store(entries: dict[bytes, bytes], writes: list[Write]) -> None:
             entries[name] = value
 
 
+def test_the_timer_of_a_paused_job_needs_its_time_and_a_later_command() -> None:
+    """Also after a restart, and however often other timers are replaced meanwhile."""
+    entries: dict[bytes, bytes] = {}
+    store(entries, TimerBook(0).fold(paused := Timer("gate", b"a", "a", "hold/j", 1_000, 0, 0, after_control_offset=7)))
+    book = TimerBook(0)
+    book.restore(entries)
+    for offset in range(1, 100):
+        book.fold(request(offset, 9_000))
+    book.wake(7)
+    assert book.due(5_000) == []
+    book.wake(8)
+    book.wake(9)
+    assert (book.due(999), book.due(1_000)) == ([], [paused])
+
+
 def test_a_timer_is_due_from_its_time_on() -> None:
     """Not one millisecond early, and at its time it is."""
     book = TimerBook(0)
