@@ -18,6 +18,7 @@ from sluicegate.schemas.records import (
     JobHash,
     JobId,
     JobOutcome,
+    JobTitle,
     JobTopic,
     Journal,
     JudgedTags,
@@ -74,6 +75,7 @@ class ApprovalRequest(Event, kw_only=True):
     agent_version: AgentVersion
     topic: JobTopic
     risk_tags: JudgedTags = []
+    title: JobTitle | None = None
     payload: Payload
     context: Context | None = None
     job_hash: JobHash
@@ -164,6 +166,7 @@ class RequestOpened(Journal, kw_only=True):
     agent_id: AgentId
     submission_seq: SubmissionSeq = 0
     topic: JobTopic
+    title: JobTitle | None = None
     reason: Annotated[str, "why a person is asked"]
     expires_at_ms: Annotated[int, "when it expires, ms since the epoch"]
     tier: TierWord | None = None

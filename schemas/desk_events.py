@@ -12,6 +12,7 @@ from sluicegate.schemas.records import (
     HandlingWord,
     JobId,
     JobOutcome,
+    JobTitle,
     Journal,
     NoticeWord,
     Probability,
@@ -39,8 +40,6 @@ Shares = Annotated[list[Share], "what the job adds to sums over the jobs of many
 StandIn = Annotated[str, "the person who stands in"]
 Target = Annotated[int, "longest acceptable time, in seconds"]
 Text = Annotated[str, "the question"]
-SealedTitle = Annotated[Sealed, "the title, encrypted"]
-TitleEdited = Annotated[bool, "whether it is the title after the edit that was approved in this request"]
 
 
 class Handling(Event, kw_only=True):
@@ -183,19 +182,17 @@ class RequestAnswered(Event, kw_only=True):
 
 
 class RequestTitle(Event, kw_only=True):
-    """The gate tells the desk the title of the job that a request is about."""
+    """The gate tells the desk the title of a job after the edit that was approved in a request."""
 
     request_id: RequestId
-    title: SealedTitle
-    edited: TitleEdited = False
+    title: JobTitle
 
 
 class RequestTitled(Journal, kw_only=True):
-    """The title of the job that a request is about; it may come before the request."""
+    """The title of a job after the edit that was approved in a request."""
 
     request_id: RequestId
-    title: SealedTitle
-    edited: TitleEdited = False
+    title: JobTitle
 
 
 class Compared(SubmissionEvent, kw_only=True):
@@ -203,6 +200,7 @@ class Compared(SubmissionEvent, kw_only=True):
 
     action: Action | None = None
     shares: Shares = []
+    title: JobTitle | None = None
 
 
 class Comparison(Event, kw_only=True):

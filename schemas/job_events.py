@@ -24,6 +24,7 @@ from sluicegate.schemas.records import (
     JobId,
     JobOutcome,
     JobState,
+    JobTitle,
     JobTopic,
     Journal,
     JudgedTags,
@@ -104,14 +105,6 @@ class Withdrawal(Event, kw_only=True):
     context: Context | None = None
 
 
-class Titled(SubmissionEvent, kw_only=True):
-    """What a job does, in one line for people; the latest one counts."""
-
-    job_hash: JobHash
-    title: Annotated[Sealed | None, "the title, encrypted; null if the job has none any more"] = None
-    edited: Annotated[bool, "whether a reviewer has edited the payload"] = False
-
-
 class Decision(SubmissionEvent, kw_only=True):
     """What policy says about one intent, with everything the decision used."""
 
@@ -148,6 +141,7 @@ class Decision(SubmissionEvent, kw_only=True):
     submitted_hash: SubmittedHash | None = None
     permit_id: Annotated[str | None, "the earlier approval request whose permit covered this job"] = None
     after_lost_attempt: Annotated[bool, "whether a worker was lost before; then `Closed` follows a denial"] = False
+    title: JobTitle | None = None
 
 
 class Granted(SubmissionEvent, kw_only=True):
@@ -169,6 +163,7 @@ class Granted(SubmissionEvent, kw_only=True):
     submitted_hash: SubmittedHash | None = None
     began_by: BeganBy | None = None
     judged_tags: JudgedTags = []
+    title: JobTitle | None = None
 
 
 class Repeated(SubmissionEvent, kw_only=True):
@@ -203,6 +198,7 @@ class Held(SubmissionEvent, kw_only=True):
     scope: Annotated[str, "the paused scope"]
     job_hash: JobHash
     until_ms: Annotated[int, "the earliest time at which the gate decides again, ms since the epoch"]
+    title: JobTitle | None = None
 
 
 class Closed(SubmissionEvent, kw_only=True):

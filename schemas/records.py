@@ -157,6 +157,7 @@ class Sealed(msgspec.Struct, kw_only=True):
 
 
 Payload = Annotated[Sealed, "arguments of the call as JSON, encrypted"]
+JobTitle = Annotated[Sealed, "what the job does, in one line for people, encrypted; null if its action has no title"]
 Context = Annotated[Sealed, "what the agent tells reviewers, encrypted; a claim"]
 
 

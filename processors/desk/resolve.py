@@ -148,6 +148,7 @@ def put_on_desk(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
         agent_id=request.agent_id,
         submission_seq=request.submission_seq,
         topic=request.topic,
+        title=request.title,
         reason=request.reason,
         expires_at_ms=entry.expires_at_ms,
         tier=request.tier,

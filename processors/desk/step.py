@@ -124,8 +124,8 @@ def on_answered(turn: Turn, event: RequestAnswered) -> None:
 
 
 def on_title(turn: Turn, event: RequestTitle) -> None:
-    """Pass a title on to those who read the journal. Notify may read nothing else."""
-    turn.journal(RequestTitled, request_id=event.request_id, title=event.title, edited=event.edited)
+    """Pass the title of an edited job on to those who read the journal."""
+    turn.journal(RequestTitled, request_id=event.request_id, title=event.title)
 
 
 # --- time

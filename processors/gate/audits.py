@@ -20,7 +20,6 @@ from sluicegate.processors.gate import trust
 from sluicegate.processors.gate.facts import Computed
 from sluicegate.processors.gate.requests import request_of
 from sluicegate.processors.gate.state import Job, entry_name, job_of
-from sluicegate.processors.gate.titles import send_title
 from sluicegate.processors.turn.requests import send_request
 from sluicegate.processors.turn.turn import Turn, said_by
 from sluicegate.schemas.events import (
@@ -148,7 +147,6 @@ def _ask(turn: Turn, intent: Intent, job: Job, drawn_as: AuditDrawn, result: Res
         request.redaction_details, request.output_hash = result.redaction_details, result.output_hash
     if fits:
         request.output = output
-    send_title(turn, job, request.request_id)
     send_request(turn, request)
 
 

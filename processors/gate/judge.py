@@ -196,6 +196,7 @@ def _decide(
         submitted_hash=submitted_hash(intent, job),
         permit_id=job.permit_id if by_permit else None,
         after_lost_attempt=job.lost,
+        title=job.title,
     )
 
 

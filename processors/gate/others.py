@@ -40,7 +40,7 @@ def compare(turn: Turn, intent: Intent, job: Job, payload: Any, again_after: str
     }
     if action != job.action:
         end_action(turn, intent, job, "withdrawn")  # a person has edited the job, so it does something else now
-    job.compared_seq = turn.journal(Compared, **said, submission_seq=job.submission_seq).seq
+    job.compared_seq = turn.journal(Compared, **said, submission_seq=job.submission_seq, title=job.title).seq
     job.action, job.again_after = action or "", again_after
     job.phase, job.hold_until_ms = "held", 0
     count(turn, job)

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, Final
 from sluicegate.policies.people.requests import Asked, RequestTerms, RuleSaid, said_in
 from sluicegate.processors.gate import trust
 from sluicegate.processors.gate.state import Job, discount
-from sluicegate.processors.gate.titles import send_title
 from sluicegate.processors.turn.replies import beginners
 from sluicegate.processors.turn.requests import request_by, send_request
 from sluicegate.processors.turn.turn import Turn
@@ -57,7 +56,6 @@ def ask_people(
     job.request_id = request.request_id
     job.phase = "asked"
     job.questions = []
-    send_title(turn, job, request.request_id)
     send_request(turn, request)
     return request.request_id
 
@@ -97,7 +95,6 @@ def ask_review(
     request = request_of(turn, intent, job, "break_glass", rules, reason, job.constraints, facts, REVIEW_SEC)
     request.excluded = [*request.excluded, glass.by.removeprefix("person/")]
     job.review_id = request.request_id
-    send_title(turn, job, request.request_id)
     send_request(turn, request)
 
 
@@ -142,6 +139,7 @@ def request_of(
         agent_version=intent.agent_version,
         topic=intent.topic,
         risk_tags=job.tags,
+        title=job.title,
         payload=intent.payload,
         context=intent.context,
         job_hash=intent.job_hash,

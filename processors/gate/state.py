@@ -194,7 +194,7 @@ class Job(Attempted, kw_only=True, omit_defaults=True):
     """The entry of one job.
 
     Its fields are grouped in base classes, each with one subject. The stored entry is still one flat map, so this costs
-    nothing, and the state of an earlier build can still be read.
+    nothing.
     """
 
     phase: Literal["held", "asked", "granted", "closed"]
@@ -204,7 +204,7 @@ class Job(Attempted, kw_only=True, omit_defaults=True):
     intent: bytes = b""
     """The intent, exactly as it came, until the job is closed."""
     title: Sealed | None = None
-    """For requests about the job, until it is closed."""
+    """For events and requests about the job, until it is closed."""
     since: int = -1
     """The control offset when it came. A later revocation ends what was permitted."""
     scored: Scored = msgspec.field(default_factory=Scored)
@@ -301,7 +301,7 @@ def grant(turn: Turn, intent: Intent, job: Job) -> None:
         "submitted_hash": submitted_hash(intent, job),
         "judged_tags": job.tags,
     }
-    granted = turn.journal(Granted, **terms, retry_safe=action.retry_safe, began_by=intent.began_by)
+    granted = turn.journal(Granted, **terms, retry_safe=action.retry_safe, began_by=intent.began_by, title=job.title)
     record = Grant(
         **terms,
         tenant=intent.tenant,
@@ -341,6 +341,7 @@ def hold(turn: Turn, intent: Intent, job: Job, scope: str) -> None:
         scope=scope,
         job_hash=intent.job_hash,
         until_ms=job.hold_until_ms,
+        title=job.title,
     )
     turn.arm(timer_name(intent.job_id), job.hold_until_ms, after_command=scope != NO_ROOM)
     save(turn, intent, job)

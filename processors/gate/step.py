@@ -31,10 +31,10 @@ from sluicegate.processors.gate.state import (
     submission_of,
     timer_name,
 )
-from sluicegate.processors.gate.titles import give_title, on_title_wanted, send_title
+from sluicegate.processors.gate.titles import give_title, send_edited_title
 from sluicegate.processors.outputs.state import BREACH, DESTROY
 from sluicegate.processors.turn.replies import tell_run
-from sluicegate.processors.turn.requests import TITLE_WANTED, withdraw
+from sluicegate.processors.turn.requests import withdraw
 from sluicegate.processors.turn.turn import REMEMBERED_MS, Handlers, Processor, Turn, approvers, said_by
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import (
@@ -49,7 +49,6 @@ from sluicegate.schemas.events import (
     IncidentRecorded,
     Intent,
     JobOutcome,
-    Noted,
     NotWithdrawn,
     Quarantined,
     Question,
@@ -70,11 +69,9 @@ CLEAN: Final = ("ALLOW", "REDACT")
 
 
 def addressed(topic: str, event: Event) -> bool:
-    """Of resolutions the gate reads its own, of results those that end an attempt, break a limit or want a title."""
+    """Of resolutions the gate reads its own, of results those that end or reopen an attempt, or break a limit."""
     if topic == "approval.resolutions":
         return getattr(event, "origin", "gate") == "gate"
-    if topic == "job.results" and isinstance(event, Noted):
-        return event.kind == TITLE_WANTED
     if topic == "job.results":
         is_breach = isinstance(event, Quarantined) and event.rule == BREACH
         return is_breach or isinstance(event, (Result, AttemptEnded, AttemptReopened))
@@ -242,8 +239,9 @@ def _permit_as_edited(turn: Turn, intent: Intent, job: Job, event: Resolution) -
     if now is not intent:
         job.edited_hash, job.intent, job.digest = now.job_hash, turn.codec.encode(now), ""
         give_title(turn, now, job)
-        send_title(turn, job, event.request_id, edited=True)
     permit(turn, now, job)
+    if now is not intent:
+        send_edited_title(turn, event.request_id)
 
 
 def on_result(turn: Turn, event: Result) -> None:
@@ -453,7 +451,6 @@ HANDLERS: Final[Handlers] = {
     ("job.results", Result): on_result,
     ("job.results", AttemptEnded): on_attempt_ended,
     ("job.results", Quarantined): on_breach,
-    ("job.results", Noted): on_title_wanted,
     ("job.results", AttemptReopened): on_late_report,
     ("agent.incidents", Incident): on_incident,
     ("timer.fired.gate", TimerFired): on_timer,

@@ -20,7 +20,6 @@ from sluicegate.schemas.events import (
     Handled,
     RequestEscalated,
     RequestOpened,
-    RequestTitled,
     Resolved,
     Sealed,
     SecondReviewDrawn,
@@ -99,7 +98,6 @@ class Newsroom:
     def __init__(self, web_url: str = "") -> None:
         self._web_url = web_url.rstrip("/")
         self._opened: OrderedDict[str, RequestOpened] = OrderedDict()
-        self._titles: OrderedDict[str, Sealed] = OrderedDict()
 
     def see(self, event: Event) -> None:
         """Remember a request."""
@@ -108,22 +106,14 @@ class Newsroom:
             self._opened.move_to_end(event.request_id)
             while len(self._opened) > REQUESTS_KEPT_MAX:
                 self._opened.popitem(last=False)
-        elif isinstance(event, RequestTitled) and not event.edited:
-            self._titles[event.request_id] = event.title
-            while len(self._titles) > REQUESTS_KEPT_MAX:
-                self._titles.popitem(last=False)
-        elif isinstance(event, VerdictAccepted) and event.edited:
+        elif isinstance(event, VerdictAccepted) and event.edited and event.request_id in self._opened:
             # The old title was not approved, and the new one would tell a second reviewer what the first one changed.
-            self._titles.pop(event.request_id, None)
-
-    def opened_at_ms(self, news: News) -> int:
-        """When the request of a notification was opened, in ms since the epoch; 0 if that is not known."""
-        opened = self._opened.get(news.request_id or "")
-        return 0 if opened is None else opened.at_ms
+            self._opened[event.request_id] = msgspec.structs.replace(self._opened[event.request_id], title=None)
 
     def sealed_title(self, news: News) -> Sealed | None:
         """The encrypted title for a notification, if that names its job."""
-        return self._titles.get(news.request_id or "") if news.topic else None
+        opened = self._opened.get(news.request_id or "")
+        return opened.title if opened is not None and news.topic else None
 
     def news(self, event: Event, cause: Cause) -> News | None:
         """The notification for an event; None for most events. ``cause`` is the offset of the event."""

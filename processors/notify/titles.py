@@ -17,9 +17,6 @@ log = logging.getLogger(__name__)
 
 REST_SEC: Final = 10.0
 """After the key service has failed, messages go without titles for so long, so that not each one waits for it."""
-LATE_SEC_MAX: Final = 2.0
-"""The title for a held output comes from the gate, a moment after the request. Its message waits so long for it."""
-_POLL_SEC: Final = 0.05
 
 
 class NewsTitles:
@@ -31,11 +28,7 @@ class NewsTitles:
 
     async def added(self, news: News) -> News:
         """The notification with its job's title; unchanged if there is none, or the key service is away."""
-        # Counted from the request, so that waits do not add up behind each other.
-        left_sec = min(LATE_SEC_MAX, self._newsroom.opened_at_ms(news) / 1000 + LATE_SEC_MAX - time.time())
-        until = time.monotonic() + (left_sec if news.kind == "output" else 0.0)
-        while (sealed := self._newsroom.sealed_title(news)) is None and time.monotonic() < until:  # noqa: ASYNC110  # the newsroom is pure
-            await asyncio.sleep(_POLL_SEC)
+        sealed = self._newsroom.sealed_title(news)
         if sealed is None or time.monotonic() < self._again_at:
             return news
         try:

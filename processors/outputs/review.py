@@ -21,7 +21,7 @@ from sluicegate.processors.outputs.reviewed import (
 )
 from sluicegate.processors.outputs.state import DESTROY, Attempt, entry_name, ids_of, over, refuse, runs_no_more
 from sluicegate.processors.turn.replies import beginners
-from sluicegate.processors.turn.requests import TITLE_WANTED, request_by, send_request
+from sluicegate.processors.turn.requests import request_by, send_request
 from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED, Turn, said_by
 from sluicegate.schemas.errors import InvariantBroken, KeyErased
 from sluicegate.schemas.events import (
@@ -159,8 +159,6 @@ def _hold(turn: Turn, event: Output, attempt: Attempt, found: Reviewed) -> None:
     request = _request(turn, event, attempt, kept, found.raw, found.shown)
     request.choices = [RELEASE, DESTROY] if found.redacted is None else [RELEASE, RELEASE_REDACTED, DESTROY]
     send_request(turn, request)
-    if turn.control.policy.action(attempt.topic).title is not None:
-        turn.note(TITLE_WANTED, request.request_id, job_id, event.agent_id)
 
 
 def _request(turn: Turn, event: Output, attempt: Attempt, kept: Kept, raw: Sealed, shown: Sealed) -> ApprovalRequest:
@@ -184,6 +182,7 @@ def _request(turn: Turn, event: Output, attempt: Attempt, kept: Kept, raw: Seale
         agent_version=turn.control.version(event.agent_id),
         topic=attempt.topic,
         risk_tags=sorted(action.risk_tags),
+        title=attempt.title,
         payload=shown,
         job_hash=attempt.job_hash,
         rules=[

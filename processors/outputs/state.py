@@ -16,6 +16,7 @@ from sluicegate.schemas.events import (
     Lapsed,
     Output,
     Progressed,
+    Sealed,
     Started,
     StopAnswered,
 )
@@ -53,8 +54,9 @@ class Attempt(msgspec.Struct, kw_only=True):
     job_hash: str
     topic: str
     submission_seq: int = 0
-    pool: str = ""
-    """Empty if an earlier build wrote the entry."""
+    pool: str
+    title: Sealed | None = None
+    """For the request about a held output, until the attempt has ended."""
     worker_id: str | None = None
     lease_until_ms: int = 0
     report_within_ms: int = 0
@@ -62,7 +64,7 @@ class Attempt(msgspec.Struct, kw_only=True):
     run_id: str | None = None
     correlation_id: str | None = None
     began_by: str | None = None
-    start_by_ms: int = 0
+    start_by_ms: int
     granted_under: int = 0
     """The control offset of the grant. A later revocation ends it."""
     judged_tags: list[str] = []
@@ -113,6 +115,7 @@ def over(turn: Turn, job_id: str, attempt: Attempt) -> None:
     """End the attempt. Later events about it are late."""
     runs_no_more(turn, job_id)
     attempt.phase = "ended"
+    attempt.title = attempt.title if attempt.overdue else None
     attempt.forget_at_ms = turn.at_ms + (LATE_REPORT_MS_MAX if attempt.overdue else REMEMBERED_MS)
     turn.put(entry_name(job_id), attempt)
     turn.retire(entry_name(job_id), attempt.forget_at_ms)

@@ -96,7 +96,7 @@ class ParkedEvents(msgspec.Struct, kw_only=True):
     again: bool = True
     events: list[bytes] = []
     appended_ms: list[int] = []
-    """When each was appended. Events that an earlier build parked have no time; they come first."""
+    """When each was appended."""
     pools: dict[int, str] = {}
     """The pool of each enrolled host that signed one, by its place in ``events``."""
 
@@ -128,6 +128,7 @@ def on_granted(turn: Turn, event: Granted) -> None:
         topic=event.topic,
         submission_seq=event.submission_seq,
         pool=event.pool,
+        title=event.title,
         run_id=event.run_id,
         correlation_id=event.correlation_id,
         began_by=event.began_by,
@@ -153,8 +154,7 @@ def _unpark(turn: Turn, job_id: str, attempt: Attempt) -> None:
         return
     turn.drop(name)
     turn.card.parked -= len(parked.events)
-    unknown = [0] * (len(parked.events) - len(parked.appended_ms))
-    for at, (raw, appended_ms) in enumerate(zip(parked.events, [*unknown, *parked.appended_ms], strict=True)):
+    for at, (raw, appended_ms) in enumerate(zip(parked.events, parked.appended_ms, strict=True)):
         event = turn.codec.decode(raw)
         if not isinstance(event, WORKER_EVENTS):
             raise InvariantBroken("a parked event is not a worker's; run `sluicegate verify`")
@@ -174,7 +174,7 @@ def on_worker_event(turn: Turn, event: WorkerEvent, appended_ms: int, pool: str)
     """Match a worker's event with the current attempt. Park it if it is early; refuse it if it has no grant.
 
     ``pool`` is that of the enrolled host that signed it. It is empty for a key of the run folder, which may report for
-    any pool, so that older logs are replayed as they were judged.
+    any pool.
     """
     if turn.key != event.agent_id:
         refuse(turn, event, "misrouted", f"written under key `{turn.key}`; use the agent's id as key")
@@ -208,7 +208,7 @@ def on_worker_event(turn: Turn, event: WorkerEvent, appended_ms: int, pool: str)
         refuse(turn, event, code, f"attempt {attempt.attempt} is the current one; this one is over", incident=False)
     elif event.grant_id != attempt.grant_id:
         refuse(turn, event, "no_grant", f"`{event.grant_id}` is not the grant of this attempt")
-    elif pool and attempt.pool not in ("", pool):
+    elif pool and attempt.pool != pool:
         refuse(turn, event, "wrong_signer", f"signed for pool `{pool}`, but the grant is for pool `{attempt.pool}`")
     else:
         _meet(turn, event, attempt, appended_ms)
@@ -336,8 +336,6 @@ def _unpermitted(turn: Turn, event: Started, attempt: Attempt, appended_ms: int)
 
     The append time of the start counts, because outputs may read it much later.
     """
-    if not attempt.start_by_ms:
-        return  # granted by an earlier build, which did not keep this time
     job = (event.agent_id, attempt.topic, attempt.judged_tags, event.job_id)
     found = turn.control.state.revoked(attempt.granted_under, *job)
     if found is not None and appended_ms > found.appended_at_ms + UNDER_WAY_MS_MAX:

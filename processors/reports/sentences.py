@@ -27,7 +27,6 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "{observed.decision:; only observed, otherwise @}{break_glass:; under emergency access @}",
     ev.Granted: f"the gate grants {JOB}, attempt {{attempt}}, to pool {{pool}}{{constraints: within @}}; "
     "it must start by {start_by_ms}",
-    ev.Titled: f"{JOB} gets its title{{edited:, as edited}}",
     ev.Repeated: f"{JOB} was submitted again; it is {{state}}{{decision:, and the decision @ still applies}}",
     ev.Held: f"{JOB} is held, because {{scope}} is paused",
     ev.Closed: f"{JOB} ended: {{outcome}}{{by: by @}}{{reason:, @}}",
@@ -77,7 +76,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Answer: "{agent_id} answers question {question_id} about job {job_id}",
     ev.RequestAnswered: "the desk receives the answer of {agent_id} about job {job_id}",
     ev.RequestTitle: "the desk receives the title for request {request_id}",
-    ev.RequestTitled: "request {request_id} gets its title{edited:, as edited}",
+    ev.RequestTitled: "request {request_id} gets the title of the edited job",
     ev.Compared: f"the gate compares {JOB} with the jobs of other agents",
     ev.Comparison: f"the desk is asked what other agents did, for {JOB}",
     ev.ComparisonAnswered: f"what other agents did, for {JOB}{{same.word:: the same action is @}}"

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 from sluicegate.processors.turn.turn import DEFAULT_DESK, Turn
 from sluicegate.schemas.events import ApprovalRequest, RequestWithdrawn
 from sluicegate.schemas.ids import AGENT_POOL, RUN_BY_AGENT, derived_id
-
-TITLE_WANTED: Final = "title"
-"""The kind of the note with which `outputs` asks the gate for a title. Its detail is the id of the request."""
 
 
 def request_by(turn: Turn, timeout_sec: int, **fields: Any) -> ApprovalRequest:

@@ -17,11 +17,11 @@ from sluicegate.schemas.events import (
     Command,
     Decision,
     Event,
+    Held,
     LoginChecked,
     MemberEnrolled,
     SnapshotPublished,
     TimerRequest,
-    Titled,
     VerdictAccepted,
 )
 from sluicegate.schemas.titles import Title, TitleReader
@@ -81,6 +81,7 @@ class JobEvidence(msgspec.Struct, frozen=True):
     pieces: list[Piece]
     snapshots: dict[str, SnapshotPublished]
     title: Title | None = None
+    is_title_edited: bool = False
     """Set by `with_title`."""
 
     def of(self, *kinds: str) -> list[Piece]:
@@ -136,11 +137,12 @@ def evidence_of(
 
 def with_title(case: JobEvidence, reader: TitleReader) -> JobEvidence:
     """The evidence with the job's latest title, unless it has none or is erased. Raises Unavailable."""
-    events = [piece.event for piece in case.of("Titled", "Decision", "Held")]
-    titles = {event.job_hash: event.title for event in events if isinstance(event, Titled)}
-    # By hash, because the id may have been used again for a job without a title.
-    sealed = titles.get(getattr(events[-1], "job_hash", "")) if events else None
-    return case if sealed is None else msgspec.structs.replace(case, title=reader.open([sealed])[0])
+    events = [piece.event for piece in case.pieces if isinstance(piece.event, (Decision, Held))]
+    if not events or (last := events[-1]).title is None:
+        return case
+    first = next(event for event in events if event.submission_seq == last.submission_seq)
+    is_edited = last.job_hash != first.job_hash
+    return msgspec.structs.replace(case, title=reader.open([last.title])[0], is_title_edited=is_edited)
 
 
 Found = Iterator[tuple[Position, tuple[Record, Event]]]

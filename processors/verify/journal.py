@@ -19,11 +19,11 @@ from sluicegate.processors.verify.checkpoint import Checkpoint, KeyFolded, Offse
 from sluicegate.processors.verify.control import CLOCKS_APART_MS, ControlHistory
 from sluicegate.processors.verify.draws import Draws
 from sluicegate.processors.verify.payloads import Group, KeyState, Replayer, Turned
-from sluicegate.processors.verify.report import AS_RECORDED, RECOMPUTED, Report, counted, differing
+from sluicegate.processors.verify.report import RECOMPUTED, Report, counted, differing
 from sluicegate.processors.verify.times import JournalTimes
 from sluicegate.schemas.codec import decoder_of
 from sluicegate.schemas.errors import KeysUnavailable, Undecodable
-from sluicegate.schemas.events import EVENT_TYPES, Acknowledged, Event, Titled
+from sluicegate.schemas.events import EVENT_TYPES, Acknowledged, Event
 from sluicegate.streams.contract.engine import Out, Position, Record, position_of
 from sluicegate.streams.contract.partitioner import partition_for
 from sluicegate.streams.contract.topics import APPLICATIONS
@@ -214,8 +214,7 @@ class _Replay:
                 self._written.append(out.topic, (out.key, out.value, how, fresh, first_record.timestamp_ms))
                 self._result.topics.add(out.topic)
         for out, recorded in zip_longest(journal, group):
-            erased_title = turned.erased and recorded is not None and isinstance(recorded[1], Titled)
-            self._compare(out, recorded, where, AS_RECORDED if erased_title else turned.how)
+            self._compare(out, recorded, where, turned.how)
 
     def _check_erased(self, turned: Turned, record: Record) -> None:
         """Check that the log says who erased a key, and that nothing used its content afterwards."""

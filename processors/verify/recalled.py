@@ -160,7 +160,8 @@ class Recalled:
         try:
             return titles.sealed_title(turn, intent, None if payload is GONE else payload)
         except KeyErased:
-            return next((_under(event.title, intent.payload.key_id) for event in self._all(ev.Titled)), None)
+            titled = (event for event in self._events if isinstance(event, ev.TITLED_EVENTS))
+            return next((_under(event.title, intent.payload.key_id) for event in titled), None)
 
     def _weigh(self, turn: Turn, intent: ev.Intent, job: Job, payload: Any) -> tuple[facts.Computed, Judgement]:
         level = trust.level(turn, intent.topic)

@@ -107,7 +107,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "agent",
         "gate",
         "agent door outputs workflows reviewer web",
-        "Decision Granted Repeated Refused Held Closed Questioned Compared Titled Noted Acknowledged "
+        "Decision Granted Repeated Refused Held Closed Questioned Compared Noted Acknowledged "
         "AttemptLost Reopened Answered NotWithdrawn ScoreChanged IncidentRecorded BreachRecorded",
     ),
     _spec("job.grants", "job", "gate", "worker door", "Grant", retention_ms=7 * DAY_MS, per="pool"),

@@ -39,7 +39,14 @@ from sluicegate.processors.notify.news import Newsroom
 from sluicegate.processors.notify.titles import NewsTitles
 from sluicegate.processors.verify.evidence import evidence_of, with_title
 from sluicegate.schemas.errors import SealingError, Unavailable
-from sluicegate.schemas.events import ApprovalRequest, Cause, RequestTitled, SecondReviewDrawn, Titled
+from sluicegate.schemas.events import (
+    ApprovalRequest,
+    Cause,
+    Decision,
+    RequestOpened,
+    RequestTitled,
+    SecondReviewDrawn,
+)
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.safe_text import BLANK
 from sluicegate.schemas.sealing import open_with
@@ -135,7 +142,7 @@ class Office:
         return line_of(found.title)
 
     def of_jobs(self) -> list[str | None]:
-        sealed = [event.title for event in self.world.events("job.decisions", Titled) if event.title]
+        sealed = [event.title for event in self.world.events("job.decisions", Decision) if event.title]
         return list(map(line_of, self.reader.open(sealed)))
 
     def headings(self) -> list[str]:
@@ -201,8 +208,8 @@ def test_verify_recomputes_titles_and_survives_their_erasure(office: Office) -> 
     pay(world)
     office.edit()
     finish(world, {})
-    first = world.events("job.decisions", Titled)[0].title
-    swapped = changed(world, Titled, lambda event: msgspec.structs.replace(event, title=first))
+    first = world.events("job.decisions", Decision)[0].title
+    swapped = changed(world, Decision, lambda event: msgspec.structs.replace(event, title=first))
     assert [fault.kind for fault in swapped.faults] == ["differs"]
     world.erase("j1")
     assert world.verified().faults == []
@@ -287,7 +294,7 @@ def test_audits_emergencies_and_lost_attempts_have_titles() -> None:
     world.advance(31)
     world.advance(600)
     broken(world)
-    titled = {event.request_id for event in world.events("approval.events", RequestTitled)}
+    titled = {event.request_id for event in world.events("approval.events", RequestOpened) if event.title}
     kinds = {each.kind for each in world.events("approval.requests", ApprovalRequest) if each.request_id in titled}
     assert kinds >= {"audit", "lost_attempt", "break_glass"}
 
@@ -297,7 +304,7 @@ def test_an_edit_under_a_policy_without_titles_ends_the_title(office: Office) ->
     pay(office.world)
     office.world.activate(policy_files())
     office.edit()
-    assert office.world.last("job.decisions", Titled).title is None
+    assert office.world.last("job.decisions", Decision).title is None
 
 
 def test_an_id_that_is_used_again_does_not_keep_its_title(office: Office) -> None:

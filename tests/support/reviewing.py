@@ -7,9 +7,9 @@ import struct
 import zlib
 from typing import Any
 
-from web_world import Page, journal
+from web_world import Page
 
-from sluicegate.schemas.events import Fact, RequestTitled
+from sluicegate.schemas.events import Fact
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import Piece, Title, seal_title
 
@@ -34,10 +34,10 @@ def refund(page: Page, number: int, payload: Any = None, *, customer: str = "Acm
         "topic": "job.support.refund",
         "reason": "A refund above 500 US dollars needs a person",
         "tier": "medium",
+        "title": seal_title(title, NoKeyring(), ""),
         "left_sec": 1200 + 300 * number,
         "facts": [Fact(name="amount_usd", value=amount, source="payload")],
     }
-    page.desk.see(RequestTitled(**journal(0), request_id=f"r{number}", title=seal_title(title, NoKeyring(), "")))
     return page.desk.ask(f"r{number}", payload or {"order": f"A-{number}", "total_usd": amount}, **{**usual, **more})
 
 

@@ -131,7 +131,7 @@ class FoldedDesk:
             **journal(asked.created_at_ms),
             **{
                 name: getattr(asked, name)
-                for name in "request_id kind queue job_id agent_id topic reason expires_at_ms tier".split()
+                for name in "request_id kind queue job_id agent_id topic title reason expires_at_ms tier".split()
             },
         )
         self.see(asked, opened)

@@ -26,7 +26,7 @@ QUIET = (
     *("ScoreChanged", "IncidentRecorded", "BreachRecorded"),
     *("Handling", "Duty", "Alarm", "Question", "RequestAnswered"),
     *("Compared", "Comparison", "ComparisonAnswered", "ActionEnded"),
-    *("Titled", "RequestTitle", "RequestTitled", "KeyIssued"),
+    *("RequestTitle", "RequestTitled", "KeyIssued"),
 )
 """Events that are hidden without --all: housekeeping, and what another event says as well."""
 REQUESTS_MAX = 100_000

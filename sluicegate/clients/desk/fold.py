@@ -68,6 +68,7 @@ class DeskFold:
                 self._asked(event)
             case RequestOpened():
                 self._entry(event.request_id).see(event)
+                self._titled(event)
                 self._sort(event.request_id)
             case RequestTitled():
                 self._titled(event)
@@ -88,9 +89,11 @@ class DeskFold:
                 pass
         self._answer(event)
 
-    def _titled(self, event: RequestTitled) -> None:
+    def _titled(self, event: RequestOpened | RequestTitled) -> None:
+        if event.title is None:
+            return
         entry, kept = self._entry(event.request_id), KeptTitle(event.title)
-        if event.edited:
+        if isinstance(event, RequestTitled):
             entry.edited_title = kept
         else:
             entry.title = kept

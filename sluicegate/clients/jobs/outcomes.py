@@ -15,6 +15,7 @@ import msgspec
 
 from sluicegate.schemas.errors import BadInput, KeyErased
 from sluicegate.schemas.events import (
+    TITLED_EVENTS,
     Answered,
     Cause,
     Closed,
@@ -35,7 +36,6 @@ from sluicegate.schemas.events import (
     SafetyWord,
     Sealed,
     SubmissionEvent,
-    Titled,
 )
 from sluicegate.schemas.ids import CLOSED_BY_REVIEW
 from sluicegate.schemas.sealing import Keyring, NoKeyring
@@ -160,7 +160,7 @@ class Submission:
         self.job_hash = ""
         """That of the submitted content, even if a reviewer has edited it; empty until an event names it."""
         self.decision: Decision | None = None
-        self.titled: Titled | None = None
+        self.titled: Decision | Held | Compared | None = None
         self.closed: Closed | None = None
         self.result: Result | None = None
         self.granted_seq = 0
@@ -171,6 +171,8 @@ class Submission:
     def see(self, event: SubmissionEvent | Grant) -> None:
         """Process one of its events."""
         self.view = apply(self.view, event)
+        if isinstance(event, TITLED_EVENTS):
+            self.titled = _later(self.titled, event)
         match event:
             case Decision():
                 self.decision, self.job_hash = _later(self.decision, event), event.submitted_hash or event.job_hash
@@ -178,8 +180,6 @@ class Submission:
                 self.job_hash = event.job_hash
             case Granted():
                 self.granted_seq = max(self.granted_seq, event.seq)
-            case Titled():
-                self.titled = _later(self.titled, event)
             case Closed():
                 self.closed = _later(self.closed, event)
             case Result():

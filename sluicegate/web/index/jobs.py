@@ -92,7 +92,7 @@ WHERE id = :job"""
 _ENDED: Final = "UPDATE jobs SET ended_ms = ?, ended_by = ?, ended_reason = ? WHERE id = ?"
 
 
-def apply_event(db: Connection, event: SubmissionEvent) -> int:
+def _apply(db: Connection, event: SubmissionEvent) -> int:
     """Store the view and the state of a submission after an event. Returns the id of its row."""
     key = (event.job_id, event.agent_id, event.submission_seq)
     row = db.execute("SELECT id, view FROM jobs WHERE (job_id, agent, submission_seq) = (?, ?, ?)", key).fetchone()
@@ -121,7 +121,7 @@ def _way(event: Decision) -> str:
 def _decided(db: Connection, event: Decision) -> None:
     facts = {fact.name: fact.value for fact in event.facts}
     rank = facts.get("amount_usd", -UNREADABLE)
-    job = apply_event(db, event)
+    job = _apply(db, event)
     values = {
         **{name: getattr(event, name) for name in ("at_ms", "topic", "decision", "reason", "pool", "run_id")},
         **{name: facts.get(name) for name in ("amount_usd", "affected_users")},
@@ -143,7 +143,7 @@ def _decided(db: Connection, event: Decision) -> None:
 
 
 def _held(db: Connection, event: Held) -> None:
-    job = apply_event(db, event)
+    job = _apply(db, event)
     db.execute(
         "UPDATE jobs SET held_ms = coalesce(held_ms, ?), held_by = ? WHERE id = ?", (event.at_ms, event.scope, job)
     )
@@ -151,17 +151,17 @@ def _held(db: Connection, event: Held) -> None:
 
 def _granted(db: Connection, event: Granted) -> None:
     terms = {"attempt": event.attempt, "at_ms": event.at_ms, "request_id": event.request_id}
-    db.execute(_GRANTED, {"job": apply_event(db, event), **terms})
+    db.execute(_GRANTED, {"job": _apply(db, event), **terms})
     _join(db, event.agent_id, event.job_id)
 
 
 def _closed(db: Connection, event: Closed) -> None:
-    db.execute(_ENDED, (event.at_ms, event.by, event.reason, apply_event(db, event)))
+    db.execute(_ENDED, (event.at_ms, event.by, event.reason, _apply(db, event)))
     _join(db, event.agent_id, event.job_id)
 
 
 def _reopened(db: Connection, event: Reopened) -> None:
-    db.execute(_ENDED, (None, None, None, apply_event(db, event)))
+    db.execute(_ENDED, (None, None, None, _apply(db, event)))
 
 
 def _refused(db: Connection, event: Refused) -> None:
@@ -206,8 +206,8 @@ AREA: Final = Area(
     {
         Decision: _decided,
         Held: _held,
-        Compared: apply_event,
-        AttemptLost: apply_event,
+        Compared: _apply,
+        AttemptLost: _apply,
         Reopened: _reopened,
         Granted: _granted,
         Closed: _closed,

@@ -10,9 +10,8 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.events import Sealed, Titled
+from sluicegate.schemas.events import TITLED_EVENTS, Compared, Decision, Held, Sealed
 from sluicegate.schemas.titles import UNCONFIRMED_SEC_MAX, Title, TitleReader
-from sluicegate.web.index.jobs import apply_event
 from sluicegate.web.index.search import Job, Marks
 from sluicegate.web.index.store import Area, Index
 
@@ -21,16 +20,21 @@ SEARCHED_MAX: Final = 250_000
 BATCH: Final = 1_000
 
 
-def _titled(db: Connection, event: Titled) -> None:
+def _titled(db: Connection, event: Decision | Held | Compared) -> None:
+    """Store a title that is new, or that a job has none any more. The new number tells `Titles` to read it."""
     sealed = msgspec.structs.astuple(event.title) if event.title else (None,) * 4
-    db.execute("REPLACE INTO titles VALUES (NULL, ?, ?, ?, ?, ?)", (apply_event(db, event), *sealed))
+    db.execute(
+        """REPLACE INTO titles SELECT NULL, id, ?, ?, ?, ? FROM jobs WHERE (job_id, agent, submission_seq) = (?, ?, ?)
+        AND (SELECT content FROM titles WHERE job = id) IS NOT ?""",
+        (*sealed, event.job_id, event.agent_id, event.submission_seq, sealed[-1]),
+    )
 
 
 AREA: Final = Area(
     """CREATE TABLE titles(
         number INTEGER PRIMARY KEY AUTOINCREMENT, job INTEGER UNIQUE, algorithm TEXT, key_id TEXT, nonce BLOB,
         content BLOB)""",
-    {Titled: _titled},
+    dict.fromkeys(TITLED_EVENTS, _titled),
 )
 
 

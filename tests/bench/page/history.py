@@ -101,11 +101,10 @@ class History:
         if fate == "refused":
             why = {"subject": "intent", "code": "rate_limited", "message": "too many intents a minute; slow down"}
             return [self._event(e.Refused, at_ms, job, **why, incident=False, authenticated=True)]
-        found = [self._event(e.Decision, at_ms, job, decision=word, mode="enforce")]
         if title:
             pieces = tuple(Piece(text, quoted=bool(at % 2)) for at, text in enumerate(title.split("|")) if text)
             job.update(title=seal_title(Title(pieces), NoKeyring(), ""))
-            found.insert(0, self._event(e.Titled, at_ms, job, edited=False))
+        found = [self._event(e.Decision, at_ms, job, decision=word, mode="enforce")]
         if fate in ASKED:
             found += self._request({**job, "kind": "intent"}, at_ms, waited_ms, fate, person)
             at_ms += waited_ms
@@ -131,8 +130,6 @@ class History:
         payload = seal(json.dumps({"id": job["job_id"]}).encode(), b"s" * 16)
         sender = {"origin": "gate", "reply_key": job["agent_id"], "desk": "desk"}
         yield self._event(e.ApprovalRequest, at_ms, job, **sender, payload=payload, created_at_ms=at_ms)
-        if "title" in job:
-            yield self._event(e.RequestTitled, at_ms, job)
         yield self._event(e.RequestOpened, at_ms, job)
         at_ms += waited_ms
         if fate in ("approved", "rejected"):

@@ -18,7 +18,7 @@ from sluicegate.processors.notify.channels import Answer, Channel, MailChannel, 
 from sluicegate.processors.notify.news import News, Newsroom
 from sluicegate.processors.notify.slack import message
 from sluicegate.processors.notify.titles import NewsTitles
-from sluicegate.schemas.events import Cause, Handled, RequestTitled, SecondReviewDrawn
+from sluicegate.schemas.events import Cause, Handled, SecondReviewDrawn
 from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitles, Piece, Title, seal_title
@@ -202,15 +202,9 @@ def test_a_title_is_only_text_in_slack_and_mail(outside: World) -> None:
     assert said["blocks"][1]["text"] == {"type": "plain_text", "text": line, "emoji": False}
 
 
-def test_the_message_about_a_held_output_waits_for_its_title() -> None:
-    """That title comes after the request."""
+def test_the_message_about_a_held_output_has_its_title() -> None:
+    """It comes with the request."""
     room, sealed = Newsroom(), seal_title(Title((Piece("List all"),)), NoKeyring(), "")
-    event = opened("r1", kind="output")
-    told = room.news(msgspec.structs.replace(event, at_ms=event.expires_at_ms), CAUSE)
+    told = room.news(opened("r1", kind="output", title=sealed), CAUSE)
     assert told is not None
-
-    async def late() -> News:
-        asyncio.get_running_loop().call_soon(room.see, RequestTitled(**journal(CAUSE), request_id="r1", title=sealed))
-        return await NewsTitles(room, KeyringTitles(NoKeyring())).added(told)
-
-    assert asyncio.run(late()).job_title == "List all"
+    assert asyncio.run(NewsTitles(room, KeyringTitles(NoKeyring())).added(told)).job_title == "List all"

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
 import pytest
 from world import World, ids
 
-from sluicegate.processors.outputs.state import entry_name
 from sluicegate.schemas.events import (
     AttemptEnded,
     AttemptStarted,
@@ -22,7 +20,6 @@ from sluicegate.schemas.events import (
     Result,
     StopAnswered,
 )
-from sluicegate.streams.contract.topics import APPLICATIONS
 
 
 @pytest.fixture
@@ -203,23 +200,6 @@ def test_a_start_counts_from_when_it_was_appended(monkeypatch: pytest.MonkeyPatc
     assert len(world.events("job.results", AttemptStarted)) == 2
     assert world.events("job.results", Refused) == []
     assert world.verified().clean
-
-
-def test_what_an_earlier_version_granted_is_not_accused_for_what_it_did_not_keep() -> None:
-    """Its attempts know neither until when they may start nor what was revoked before them."""
-    world = World()
-    world.command("revoke", "agent:deployer")
-    world.log.advance(600_000)
-    world.submit("j1", "job.crm.list")
-    for entries in world.log.group(APPLICATIONS["outputs"]).state.values():
-        if entry_name("j1") in entries:
-            kept = msgspec.msgpack.decode(entries[entry_name("j1")])
-            for name in ("began_by", "start_by_ms", "granted_under"):
-                del kept[name]
-            entries[entry_name("j1")] = msgspec.msgpack.encode(kept)
-    world.start(grant_of(world))
-    assert len(world.events("job.results", AttemptStarted)) == 1
-    assert world.events("job.results", Refused) == []
 
 
 @pytest.mark.parametrize(
