@@ -134,7 +134,7 @@ class Journal(Event, kw_only=True):
     at_ms: Annotated[int, "time used: the later of the key's last time and the input's append time, ms since the epoch"]
     seq: Annotated[int, "number of this event among those of its key in this journal, from 1, without gaps"]
     control_offset: ControlOffset
-    judge: Annotated[int, "version of the logic that decided"]
+    logic_version: Annotated[int, "version of the logic that decided"]
 
 
 class SubmissionEvent(Journal, kw_only=True):

@@ -33,7 +33,7 @@ class TrustJournal(Event, kw_only=True):
     at_ms: Annotated[int, "time used: the later of the key's last time and the input's append time, ms since the epoch"]
     number: Annotated[int, "number among the agent's changes of level, or among its audits, from 1, without gaps"]
     control_offset: ControlOffset
-    judge: Annotated[int, "version of the logic that decided"]
+    logic_version: Annotated[int, "version of the logic that decided"]
 
 
 class LevelChanged(TrustJournal, kw_only=True):

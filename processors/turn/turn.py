@@ -29,7 +29,7 @@ from sluicegate.streams.keys.identity import RECORD_ID, STALE_AFTER_MS, Checked,
 
 JUDGE: Final = 17
 """The version of the steps' behaviour. Raise it with every change after which `verify` would recompute an event
-differently, its texts included. `verify` reports events of another version as `judge` faults."""
+differently, its texts included. `verify` reports events of another version as `logic_version` faults."""
 PAYLOAD_ERASED: Final = "payload_erased"
 """The code of what ends because the key of its payload was erased: an outcome, not an incident."""
 ERASED: Final = "the key of its payload was erased, so nobody can read it any more"
@@ -52,7 +52,7 @@ class Card(msgspec.Struct, kw_only=True):
 
     seq: int = 0
     at_ms: int = 0
-    judge: int = 0
+    logic_version: int = 0
     """`JUDGE` of the last turn. An older step would drop the fields that it does not know, and misread others."""
     retired_from: int = 0
     retired_to: int = 0
@@ -131,12 +131,12 @@ class Turn:
         self._store = store
         raw = store.get(CARD)
         self.card: Any = processor.card() if raw is None else decoder_of(processor.card).decode(raw)
-        if self.card.judge > JUDGE:
+        if self.card.logic_version > JUDGE:
             raise NewerVersion(
-                f"version {self.card.judge} of the steps wrote this state, and this `{processor.name}` has version "
+                f"version {self.card.logic_version} of the steps wrote this state, and this `{processor.name}` has version "
                 f"{JUDGE}; upgrade it"
             )
-        self.card.judge = JUDGE
+        self.card.logic_version = JUDGE
         self.at_ms = max(self.card.at_ms, record.timestamp_ms)
         self.card.at_ms = self.at_ms
         self.cause = Cause(topic=record.topic, partition=record.partition, offset=record.offset)
@@ -204,7 +204,7 @@ class Turn:
 
     def stamp(self) -> dict[str, Any]:
         """The fields that every event of a journal has besides its number."""
-        return {"cause": self.cause, "at_ms": self.at_ms, "control_offset": self.control.offset, "judge": JUDGE}
+        return {"cause": self.cause, "at_ms": self.at_ms, "control_offset": self.control.offset, "logic_version": JUDGE}
 
     def journal(self, cls: Callable[..., E], **fields: Any) -> E:
         """Write the next event of this key's journal."""

@@ -57,7 +57,7 @@ class Checkpoint(msgspec.Struct):
 
     tenant: str
     partitions: int
-    judge: int = JUDGE
+    logic_version: int = JUDGE
     records: int = 0
     ends: dict[Partition, int] = {}
     chains: dict[Partition, Chain] = {}
@@ -110,7 +110,7 @@ def opened(content: bytes, master: bytes) -> Checkpoint:
         found = msgspec.msgpack.decode(zlib.decompress(content[MAC_BYTES:]), type=Checkpoint)
     except msgspec.DecodeError:
         found = None
-    if found is None or found.judge != JUDGE:
+    if found is None or found.logic_version != JUDGE:
         raise BadInput("the checkpoint was written by another build; delete it and verify the whole log")
     return found
 

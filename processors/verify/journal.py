@@ -181,11 +181,11 @@ class _Replay:
         step, log = self._step, self._log
         first_record, first = group[0]
         where = position_of(first_record)
-        if any(event.judge != JUDGE for _, event in group):
+        if any(event.logic_version != JUDGE for _, event in group):
             self._report.fault(
-                "judge",
+                "logic_version",
                 where,
-                f"written by version {first.judge} of the steps; this build can only verify version {JUDGE}",
+                f"written by version {first.logic_version} of the steps; this build can only verify version {JUDGE}",
             )
         source = log.records.at(cause) if log.is_new(cause) else self._waiting.get(cause)
         if source is None:

@@ -216,7 +216,7 @@ def test_only_the_live_grants_end_counts(world: World) -> None:
     other = started(world, "j2")
     false = msgspec.structs.replace(result, job_id="j2", grant_id="grant-none")
     world.plain("job.results", "deployer", false)
-    fields = {name: getattr(false, name) for name in ("cause", "at_ms", "seq", "control_offset", "judge")}
+    fields = {name: getattr(false, name) for name in ("cause", "at_ms", "seq", "control_offset", "logic_version")}
     end = AttemptEnded(**fields, **{**ids(other), "grant_id": "grant-none"}, outcome="lost")
     world.plain("job.results", "deployer", end)
     world.run()

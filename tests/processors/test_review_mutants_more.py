@@ -295,7 +295,7 @@ def test_verify_names_what_is_wrong(world: World) -> None:
     world.log.advance(30_000)
     world.submit("j1", "job.crm.read")
     assert "seq" in replaced(world, ("job.decisions", 1), seq=7)
-    assert "judge" in replaced(world, ("job.decisions", 0), judge=JUDGE + 1)
+    assert "logic_version" in replaced(world, ("job.decisions", 0), logic_version=JUDGE + 1)
     assert "control_offset" in replaced(world, ("job.decisions", 1), control_offset=0)
     assert "control_offset" in replaced(world, ("job.decisions", 0), control_offset=99)
 

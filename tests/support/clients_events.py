@@ -34,7 +34,7 @@ def place(topic: str = "job.intents", offset: int = 7, partition: int = 0) -> Ca
 
 
 def journal(cause: Cause | None = None, seq: int = 1) -> dict[str, Any]:
-    return {"cause": cause or place(), "at_ms": 1_000, "seq": seq, "control_offset": 0, "judge": 1}
+    return {"cause": cause or place(), "at_ms": 1_000, "seq": seq, "control_offset": 0, "logic_version": 1}
 
 
 def intent(payload: Any = None, job_id: str = "j1", topic: str = "job.read", **more: Any) -> Intent:

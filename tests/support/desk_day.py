@@ -78,7 +78,7 @@ class Day:
         topic = "approval.requests" if place is None else "approval.verdicts"
         cause = Cause(topic=topic, partition=0, offset=len(self.events) if place is None else place)
         seq = len(self.events) + 1
-        event = cls(cause=cause, at_ms=self.now_ms, seq=seq, control_offset=0, judge=1, **fields)
+        event = cls(cause=cause, at_ms=self.now_ms, seq=seq, control_offset=0, logic_version=1, **fields)
         self.events.append(event)
         self.levels.see(event)
 

@@ -323,7 +323,7 @@ def on_grants(world: World) -> None:
 
 def _journal(number: int) -> dict[str, Any]:
     cause = Cause(topic="job.intents", partition=0, offset=1_000_000 + number)
-    return {"cause": cause, "at_ms": now_ms(), "seq": 1, "control_offset": 0, "judge": 1}
+    return {"cause": cause, "at_ms": now_ms(), "seq": 1, "control_offset": 0, "logic_version": 1}
 
 
 def on_journals(world: World) -> None:

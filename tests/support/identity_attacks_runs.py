@@ -58,6 +58,13 @@ def _on_replies(world: World) -> None:
 
     cause = result.cause
     ended = RunEnded(
-        cause=cause, at_ms=1, seq=1, control_offset=0, judge=1, run_id="run-35", workflow="refund", outcome="completed"
+        cause=cause,
+        at_ms=1,
+        seq=1,
+        control_offset=0,
+        logic_version=1,
+        run_id="run-35",
+        workflow="refund",
+        outcome="completed",
     )
     world.attack("admin", "workflow.runs", "forged", "an end", world.plain("run-35", ended), VERIFY)

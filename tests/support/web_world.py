@@ -74,7 +74,7 @@ def journal(at_ms: int) -> dict[str, Any]:
     """What every event of the desk's journal begins with."""
     seq = next(NUMBERS)
     cause = Cause(topic="approval.verdicts", partition=0, offset=seq)
-    return {"cause": cause, "at_ms": at_ms, "seq": seq, "control_offset": 0, "judge": 1}
+    return {"cause": cause, "at_ms": at_ms, "seq": seq, "control_offset": 0, "logic_version": 1}
 
 
 class FoldedDesk:

@@ -58,7 +58,7 @@ class History:
     def _event(self, made: type[e.Event], at_ms: int, job: dict[str, Any], **more: Any) -> e.Event:
         seq = next(self._numbers)
         cause = e.Cause(topic="job.intents", partition=0, offset=seq)
-        known = {**job, "cause": cause, "at_ms": at_ms, "seq": seq, "control_offset": 0, "judge": 1, **more}
+        known = {**job, "cause": cause, "at_ms": at_ms, "seq": seq, "control_offset": 0, "logic_version": 1, **more}
         return made(**{name: known[name] for name in made.__struct_fields__ if name in known})
 
     def job(

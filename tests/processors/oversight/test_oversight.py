@@ -191,7 +191,7 @@ def test_the_mix_is_read_from_the_log(tenant: TenantFactory) -> None:
         at_ms=1,
         number=1,
         control_offset=0,
-        judge=5,
+        logic_version=5,
         agent_id="deployer",
         agent_version="1",
         job_id="j",

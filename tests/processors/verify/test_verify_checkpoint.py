@@ -201,4 +201,4 @@ def test_a_changed_checkpoint_is_refused() -> None:
         with pytest.raises(BadInput, match="was changed or made with other keys"):
             opened(changed, MASTER)
     with pytest.raises(BadInput, match="by another build"):
-        opened(sealed(Checkpoint(TENANT, 3, judge=0), MASTER), MASTER)
+        opened(sealed(Checkpoint(TENANT, 3, logic_version=0), MASTER), MASTER)

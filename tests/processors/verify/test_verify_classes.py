@@ -24,7 +24,7 @@ from sluicegate.streams.contract.engine import Position, Record, position_of
 from sluicegate.streams.contract.topics import TOPICS
 
 CLASSES: Final = sorted({name for spec in TOPICS if spec.name in WRITTEN_BY_STEPS for name in spec.types})
-JOURNALS_OWN: Final = ("cause", "at_ms", "seq", "control_offset", "judge")
+JOURNALS_OWN: Final = ("cause", "at_ms", "seq", "control_offset", "logic_version")
 """What every journal event has; of these each is altered in `test_verify`."""
 SECOND_LOOK: Final = "approval_queue_policy: {}\nfatigue_controls: { sampled_second_review_rate: 1.0 }\n"
 
