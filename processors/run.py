@@ -324,7 +324,7 @@ def _run_step(
 ) -> None:
     from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
 
-    processor: Processor = import_module(f"sluicegate.processors.{name}.step").PROCESSOR
+    processor: Processor[Any] = import_module(f"sluicegate.processors.{name}.step").PROCESSOR
     config = EngineConfig(
         application=APPLICATIONS[name],
         instance=instance,

@@ -4,7 +4,7 @@ The text in an `Annotated` type describes the field in the Avro schema (see `avr
 has that of its type. Times are milliseconds since the epoch.
 """
 
-from typing import Annotated, Literal
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -127,14 +127,20 @@ class Event(msgspec.Struct, kw_only=True):
     """Anything that may be written to a topic. Each event class inherits this one; `events.py` finds them by that."""
 
 
+_STAMPED: Final[Any] = msgspec.NODEFAULT
+"""Marks a required field that `Turn.journal` fills in, so that the type checker asks a step only for the others."""
+
+
 class Journal(Event, kw_only=True):
     """What every event in a journal begins with: enough to decide the same again."""
 
-    cause: Cause
-    at_ms: Annotated[int, "time used: the later of the key's last time and the input's append time, ms since the epoch"]
-    seq: Annotated[int, "number of this event among those of its key in this journal, from 1, without gaps"]
-    control_offset: ControlOffset
-    logic_version: Annotated[int, "version of the logic that decided"]
+    cause: Cause = _STAMPED
+    at_ms: Annotated[
+        int, "time used: the later of the key's last time and the input's append time, ms since the epoch"
+    ] = _STAMPED
+    seq: Annotated[int, "number of this event among those of its key in this journal, from 1, without gaps"] = _STAMPED
+    control_offset: ControlOffset = _STAMPED
+    logic_version: Annotated[int, "version of the logic that decided"] = _STAMPED
 
 
 class SubmissionEvent(Journal, kw_only=True):

@@ -6,8 +6,7 @@ from typing import Final
 
 from sluicegate.processors.desk.resolve import refuse, spoken
 from sluicegate.processors.desk.rights import Fault
-from sluicegate.processors.desk.state import Acting, OnDuty, duty_of, save_duty
-from sluicegate.processors.turn.turn import Turn
+from sluicegate.processors.desk.state import Acting, DeskTurn, OnDuty, duty_of, save_duty
 from sluicegate.schemas.events import Duty, DutyChanged
 
 LASTS_MS_MAX: Final = 30 * 24 * 3600 * 1000
@@ -16,7 +15,7 @@ ACTS_FOR_MAX: Final = 20
 """For how many people one person may act."""
 
 
-def on_duty(turn: Turn, event: Duty) -> None:
+def on_duty(turn: DeskTurn, event: Duty) -> None:
     """Change a person's duty, as they say themselves or a lead says."""
     said = spoken(turn, event, "duty change", event.duty_id, None)
     if said is None:
@@ -40,7 +39,7 @@ def on_duty(turn: Turn, event: Duty) -> None:
     )
 
 
-def _fault(turn: Turn, event: Duty, said: str) -> Fault | None:
+def _fault(turn: DeskTurn, event: Duty, said: str) -> Fault | None:
     terms = turn.control.desk
     known = {person.id for person in terms.people}
     if event.person not in known:
@@ -57,7 +56,7 @@ def _fault(turn: Turn, event: Duty, said: str) -> Fault | None:
     return ("unknown_queue", f"there is no queue `{unknown[0]}` in reviewers.yaml") if unknown else None
 
 
-def _change(turn: Turn, event: Duty) -> Fault | None:
+def _change(turn: DeskTurn, event: Duty) -> Fault | None:
     """Write the change. Nobody can end a rest that `reviewers.yaml` requires."""
     person = event.to if event.word in ("delegate", "undelegate") and event.to else event.person
     duty = duty_of(turn, person)

@@ -9,8 +9,7 @@ import msgspec
 from sluicegate.policies.people.terms import LADDER_MAX
 from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.processors.desk.rights import somebody_could_answer
-from sluicegate.processors.desk.state import Open, depends_much
-from sluicegate.processors.turn.turn import Turn
+from sluicegate.processors.desk.state import DeskTurn, Open, depends_much
 from sluicegate.schemas.events import ApprovalRequest, Verdict, VerdictWord
 
 EVIDENCE_ATTRIBUTES: Final = {"decision_ts": "decision_ts_ms"}
@@ -29,14 +28,14 @@ ERRORS: Final = ("wrong", "harmful")
 ERROR_CLASS_CHARS_MAX: Final = 64
 
 
-def missing_evidence(turn: Turn, verdict: Verdict) -> list[str]:
+def missing_evidence(turn: DeskTurn, verdict: Verdict) -> list[str]:
     """The fields of the evidence contract that a verdict lacks. One may deny what one has not seen."""
     names = [name for name in turn.control.desk.evidence_fields if name != "shown_whole" or verdict.verdict != "deny"]
     return [name for name in names if getattr(verdict, EVIDENCE_ATTRIBUTES.get(name, name)) in (None, "", 0)]
 
 
 def fault(
-    turn: Turn, verdict: Verdict, person: str, entry: Open | None, request: ApprovalRequest | None
+    turn: DeskTurn, verdict: Verdict, person: str, entry: Open | None, request: ApprovalRequest | None
 ) -> tuple[str | None, str]:
     """Why a signed verdict does not count, whoever gave it: (code, message), or (None, "")."""
     missing = missing_evidence(turn, verdict)
@@ -75,7 +74,7 @@ def fault(
     return said or _constraint_fault(turn, verdict, request)
 
 
-def above(turn: Turn, entry: Open, request: ApprovalRequest) -> str | None:
+def above(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> str | None:
     """The queue that a request escalates to at its deadline; None if it ends then.
 
     The number of escalations is limited, because a request can also be moved down again.
@@ -86,7 +85,7 @@ def above(turn: Turn, entry: Open, request: ApprovalRequest) -> str | None:
     return turn.control.desk.above(entry.queue) if climbs else None
 
 
-def silence_approves(turn: Turn, entry: Open, request: ApprovalRequest) -> bool:
+def silence_approves(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> bool:
     """Whether a request is approved because nobody answered before its deadline.
 
     That needs somebody in its first queue who could have answered: an agent may name its only reviewer as the person it
@@ -165,7 +164,7 @@ def _permit_fault(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str]
     return ("beyond_permit", f"the rules allow {', '.join(over)}; ask for that or less") if over else None
 
 
-def _constraint_fault(turn: Turn, verdict: Verdict, request: ApprovalRequest) -> tuple[str | None, str]:
+def _constraint_fault(turn: DeskTurn, verdict: Verdict, request: ApprovalRequest) -> tuple[str | None, str]:
     try:
         wanted = msgspec.json.decode(verdict.constraints, type=dict[str, Any])
         looser = turn.control.policy.is_tighter_or_equal(wanted, msgspec.json.decode(request.constraints))

@@ -15,6 +15,7 @@ from sluicegate.processors.desk.resolve import escalate, refuse, signed
 from sluicegate.processors.desk.rights import Fault, place_of, room_fault, somebody_may
 from sluicegate.processors.desk.state import (
     LEASE_MS,
+    DeskTurn,
     Open,
     depends_much,
     duty_of,
@@ -26,7 +27,6 @@ from sluicegate.processors.desk.state import (
     timer_name,
 )
 from sluicegate.processors.desk.verdicts import places
-from sluicegate.processors.turn.turn import Turn
 from sluicegate.schemas.events import ApprovalRequest, Handled, Handling, HandlingWord, Question
 from sluicegate.schemas.ids import derived_id
 
@@ -44,7 +44,7 @@ class Done(msgspec.Struct, frozen=True):
 class Doing(msgspec.Struct, frozen=True):
     """One action on an open request: who does what."""
 
-    turn: Turn
+    turn: DeskTurn
     event: Handling
     entry: Open
     request: ApprovalRequest
@@ -53,7 +53,7 @@ class Doing(msgspec.Struct, frozen=True):
     key_id: str
 
 
-def on_handling(turn: Turn, event: Handling) -> None:
+def on_handling(turn: DeskTurn, event: Handling) -> None:
     """Carry out an action on a request, or refuse it with the reason."""
     entry = entry_of(turn, event.request_id)
     kind = _SAID_BY.get(event.word, "person")
@@ -84,7 +84,7 @@ def on_handling(turn: Turn, event: Handling) -> None:
     )
 
 
-def _do(turn: Turn, event: Handling, entry: Open | None, who: str, key_id: str) -> Done | Fault:
+def _do(turn: DeskTurn, event: Handling, entry: Open | None, who: str, key_id: str) -> Done | Fault:
     if len(event.note or "") > NOTE_CHARS_MAX:
         return "too_long", f"a note has at most {NOTE_CHARS_MAX} characters"
     if event.word == "look":

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.policies.rules.windows import Slices, add, oldest_of, sum_of, window_of
-from sluicegate.processors.turn.turn import Turn
+from sluicegate.processors.desk.state import DeskTurn
 from sluicegate.schemas.events import ActionEnded, Comparison, ComparisonAnswered, SameAction, Share, Total
 from sluicegate.schemas.ids import derived_id
 
@@ -37,7 +37,7 @@ class Summed(msgspec.Struct):
     slices: Slices
 
 
-def on_comparison(turn: Turn, event: Comparison) -> None:
+def on_comparison(turn: DeskTurn, event: Comparison) -> None:
     """Say what other agents did, and remember this job."""
     same = None if event.action is None else _same(turn, event, event.action)
     totals = [total for share in event.shares if (total := _total(turn, share)) is not None]
@@ -54,7 +54,7 @@ def on_comparison(turn: Turn, event: Comparison) -> None:
     turn.send("approval.resolutions", event.agent_id, answer, answer_id)
 
 
-def on_ended(turn: Turn, event: ActionEnded) -> None:
+def on_ended(turn: DeskTurn, event: ActionEnded) -> None:
     """A job is over. If it took effect, or may have, its action counts as done from now on."""
     entry = _entry(turn, event.action)
     entry.running = [each for each in entry.running if not _is(each, event)]
@@ -69,7 +69,7 @@ def on_ended(turn: Turn, event: ActionEnded) -> None:
     turn.note("action", event.outcome, event.job_id, event.agent_id)
 
 
-def _same(turn: Turn, event: Comparison, action: str) -> SameAction | None:
+def _same(turn: DeskTurn, event: Comparison, action: str) -> SameAction | None:
     """Another job with this action: one that took effect before one that runs."""
     entry = _entry(turn, action)
     others = [each for each in (entry.done, *entry.running) if each is not None and not _is(each, event)]
@@ -84,19 +84,19 @@ def _is(job: SameAction, event: Comparison | ActionEnded) -> bool:
     return (job.agent_id, job.job_id) == (event.agent_id, event.job_id)
 
 
-def _entry(turn: Turn, action: str) -> Same:
+def _entry(turn: DeskTurn, action: str) -> Same:
     found = turn.get(f"action/{action}", Same)
     return Same(0) if found is None or found.forget_at_ms <= turn.at_ms else found
 
 
-def _keep(turn: Turn, action: str, entry: Same) -> None:
+def _keep(turn: DeskTurn, action: str, entry: Same) -> None:
     name = f"action/{action}"
     new = turn.get(name, Same) is None
     entry.forget_at_ms = turn.at_ms + ACTION_REMEMBERED_MS
     turn.keep(name, entry, queue="actions", new=new)
 
 
-def _total(turn: Turn, share: Share) -> Total | None:
+def _total(turn: DeskTurn, share: Share) -> Total | None:
     """The sum with this job, which counts once. None for a window that this version does not know."""
     window = window_of(share.window)
     if window is None:

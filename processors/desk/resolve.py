@@ -7,8 +7,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.processors.desk.rights import somebody_is_there, somebody_may
-from sluicegate.processors.desk.state import Open, entry_name, let_go, timer_name
-from sluicegate.processors.turn.turn import Turn
+from sluicegate.processors.desk.state import DeskTurn, Open, entry_name, let_go, timer_name
 from sluicegate.schemas.events import (
     Alarmed,
     ApprovalRequest,
@@ -40,13 +39,13 @@ REMEMBERED_MS: Final = 30 * 24 * 3600 * 1000
 """How long a resolved request is kept, so that a late verdict is told who decided and when."""
 
 
-def note(turn: Turn, kind: str, detail: str, request: ApprovalRequest | None = None) -> None:
+def note(turn: DeskTurn, kind: str, detail: str, request: ApprovalRequest | None = None) -> None:
     """Journal an input that has no event of its own."""
     job_id = request.job_id if request else None
     turn.note(kind, detail, job_id, request.agent_id if request else None)
 
 
-def alarm(turn: Turn, code: str, message: str, entry: Open, request: ApprovalRequest) -> None:
+def alarm(turn: DeskTurn, code: str, message: str, entry: Open, request: ApprovalRequest) -> None:
     """Tell the leads what is wrong with a request."""
     turn.journal(
         Alarmed,
@@ -58,7 +57,7 @@ def alarm(turn: Turn, code: str, message: str, entry: Open, request: ApprovalReq
     )
 
 
-def find_somebody(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
+def find_somebody(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> None:
     """Escalate a request at once until somebody is there who may decide it, and tell the leads of each such queue."""
     while not somebody_is_there(turn, entry, request):
         code, why = "nobody_there", f"everybody in queue `{entry.queue}` who may decide this is away until it expires"
@@ -73,7 +72,7 @@ def find_somebody(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
 
 
 def refuse(
-    turn: Turn,
+    turn: DeskTurn,
     subject: str,
     ref: str,
     code: str,
@@ -99,7 +98,7 @@ def refuse(
     )
 
 
-def signed(turn: Turn, desk: str, kind: str, wrong: str, of: str) -> tuple[Principal | None, str | None, str]:
+def signed(turn: DeskTurn, desk: str, kind: str, wrong: str, of: str) -> tuple[Principal | None, str | None, str]:
     """Who signed an input, and why it does not count: (principal, code or None, message).
 
     ``kind`` is the kind of principal that may sign it, ``wrong`` the message for others, ``of`` names the input.
@@ -116,7 +115,7 @@ def signed(turn: Turn, desk: str, kind: str, wrong: str, of: str) -> tuple[Princ
 
 
 def spoken(
-    turn: Turn, event: Verdict | Viewed | Handling | Duty, subject: str, ref: str, entry: Open | None
+    turn: DeskTurn, event: Verdict | Viewed | Handling | Duty, subject: str, ref: str, entry: Open | None
 ) -> str | None:
     """The enrolled person who signed the input. None if it was refused."""
     wrong = f"a {subject} must be signed by an enrolled person"
@@ -129,13 +128,13 @@ def spoken(
     return None
 
 
-def escalates_at_ms(turn: Turn, request: ApprovalRequest) -> int:
+def escalates_at_ms(turn: DeskTurn, request: ApprovalRequest) -> int:
     """When a request that enters a queue now escalates; 0 if it does not."""
     after_ms = turn.control.desk.escalate_after_ms
     return 0 if after_ms is None or request.escalates_to is not None else turn.at_ms + after_ms
 
 
-def put_on_desk(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
+def put_on_desk(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> None:
     """Open a request: it now waits for people, and its timer runs."""
     turn.card.open += 1
     turn.put(entry_name(request.request_id), entry)
@@ -158,7 +157,7 @@ def put_on_desk(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
 
 
 def escalate(
-    turn: Turn, request: ApprovalRequest, entry: Open, queue: str, by: str | None = None, why: str | None = None
+    turn: DeskTurn, request: ApprovalRequest, entry: Open, queue: str, by: str | None = None, why: str | None = None
 ) -> None:
     """Escalate a request to another queue and start its timer again. Whoever holds it keeps it."""
     before = entry.queue
@@ -184,7 +183,7 @@ def escalate(
 
 
 def resolve(
-    turn: Turn,
+    turn: DeskTurn,
     request: ApprovalRequest,
     entry: Open,
     outcome: ResolutionOutcome,

@@ -14,11 +14,10 @@ import msgspec
 from sluicegate.policies.people.offers import is_barred
 from sluicegate.policies.people.terms import AUDITOR
 from sluicegate.policies.people.thresholds import Thresholds
-from sluicegate.processors.desk.state import OnDuty, Open, duty_of
+from sluicegate.processors.desk.state import DeskTurn, OnDuty, Open, duty_of
 
 if TYPE_CHECKING:
     from sluicegate.policies.documents.desk import ReviewerEntry
-    from sluicegate.processors.turn.turn import Turn
     from sluicegate.schemas.events import ApprovalRequest
 
 CLAIMS_MAX: Final = 1_000
@@ -34,7 +33,7 @@ class Place(msgspec.Struct, frozen=True):
     acting_for: str | None = None
 
 
-def place_of(turn: Turn, entry: Open, request: ApprovalRequest, person: str, duty: OnDuty) -> Place | Fault:
+def place_of(turn: DeskTurn, entry: Open, request: ApprovalRequest, person: str, duty: OnDuty) -> Place | Fault:
     """As whom a person may decide a request, or why they may not."""
     if turn.control.desk.only_reads(person):
         return "only_reads", "people with the role `auditor` cannot decide; another person must"
@@ -53,13 +52,13 @@ def place_of(turn: Turn, entry: Open, request: ApprovalRequest, person: str, dut
     return "not_in_queue", f"you do not serve queue `{entry.queue}`; ask one of its reviewers, or ask to be added"
 
 
-def _still_known(turn: Turn, person: str) -> bool:
+def _still_known(turn: DeskTurn, person: str) -> bool:
     """Whether the desk can rely on somebody's rights. After their login has expired, they may have lost a group."""
     account = turn.control.desk.accounts.get(person)
     return account is None or not account.groups or not turn.control.desk.must_log_in(person, turn.at_ms)
 
 
-def _own_fault(turn: Turn, request: ApprovalRequest, person: str) -> Fault | None:
+def _own_fault(turn: DeskTurn, request: ApprovalRequest, person: str) -> Fault | None:
     if person in request.approved_by:
         return "own_approval", "you approved this job, so another person must audit it"
     if any(is_barred(request, name) for name in turn.control.desk.names_of(person)):
@@ -72,7 +71,7 @@ def heard(entry: Open) -> set[str]:
     return {name for vote in entry.votes for name in (vote.member, vote.ref.approver_id)}
 
 
-def _served(turn: Turn, entry: Open) -> list[str]:
+def _served(turn: DeskTurn, entry: Open) -> list[str]:
     """The queues whose people may decide a request.
 
     A queue that is not in `reviewers.yaml` is open to everybody. If it was there when the request came, it is open to
@@ -81,19 +80,19 @@ def _served(turn: Turn, entry: Open) -> list[str]:
     return [queue for queue in entry.queues if not entry.described or queue in turn.control.desk.queues]
 
 
-def thresholds_of(turn: Turn, request: ApprovalRequest) -> Thresholds:
+def thresholds_of(turn: DeskTurn, request: ApprovalRequest) -> Thresholds:
     """Who must approve a request, by its rules and the active policy's people."""
     return Thresholds(turn.control.desk, request.rules, request.thresholds)
 
 
-def _acts_for(turn: Turn, entry: Open, person: str, duty: OnDuty) -> Iterator[str]:
+def _acts_for(turn: DeskTurn, entry: Open, person: str, duty: OnDuty) -> Iterator[str]:
     for acting in duty.acts_for:
         if acting.until_ms > turn.at_ms and (not acting.queues or not set(acting.queues).isdisjoint(entry.queues)):
             yield acting.person
     yield from turn.control.desk.stands_in_for(person, turn.at_ms)
 
 
-def room_fault(turn: Turn, request_id: str, entry: Open, person: str, duty: OnDuty, places: int) -> Fault | None:
+def room_fault(turn: DeskTurn, request_id: str, entry: Open, person: str, duty: OnDuty, places: int) -> Fault | None:
     """Why a person who may decide a request cannot take it now, or None."""
     held = entry.held_by(turn.at_ms)
     if person in held:
@@ -114,7 +113,7 @@ def room_fault(turn: Turn, request_id: str, entry: Open, person: str, duty: OnDu
     return None
 
 
-def somebody_is_there(turn: Turn, entry: Open, request: ApprovalRequest) -> bool:
+def somebody_is_there(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> bool:
     """Whether anybody who may decide a request, also for others, is back before its deadline."""
     terms = turn.control.desk
     here = [each for each in terms.people if not terms.is_away(each.id, turn.at_ms, entry.expires_at_ms)]
@@ -123,18 +122,18 @@ def somebody_is_there(turn: Turn, entry: Open, request: ApprovalRequest) -> bool
     )
 
 
-def somebody_may(turn: Turn, entry: Open, request: ApprovalRequest) -> bool:
+def somebody_may(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> bool:
     """Whether anybody may decide a request, on duty or not."""
     return any(_able(turn, entry, request, turn.control.desk.people))
 
 
-def somebody_could_answer(turn: Turn, entry: Open, request: ApprovalRequest) -> bool:
+def somebody_could_answer(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> bool:
     """As `somebody_may`, without those whose login has expired: they may have left the company."""
     terms = turn.control.desk
     return any(not terms.must_log_in(person, turn.at_ms) for person in _able(turn, entry, request, terms.people))
 
 
-def _able(turn: Turn, entry: Open, request: ApprovalRequest, people: Iterable[ReviewerEntry]) -> Iterator[str]:
+def _able(turn: DeskTurn, entry: Open, request: ApprovalRequest, people: Iterable[ReviewerEntry]) -> Iterator[str]:
     """Those of these people who may decide a request for themselves."""
     asked, queues, voted = thresholds_of(turn, request), _served(turn, entry), heard(entry)
     for person in people:

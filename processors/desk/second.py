@@ -15,8 +15,7 @@ import msgspec
 from sluicegate.policies.trust.sampling import probability_text
 from sluicegate.processors.desk.resolve import find_somebody, put_on_desk
 from sluicegate.processors.desk.rights import heard
-from sluicegate.processors.desk.state import Open, depends_much, entry_name
-from sluicegate.processors.turn.turn import Turn
+from sluicegate.processors.desk.state import DeskTurn, Open, depends_much, entry_name
 from sluicegate.schemas.events import ApprovalRequest, SecondReviewDrawn
 from sluicegate.schemas.ids import derived_id
 
@@ -24,7 +23,7 @@ SAMPLE: Final = "second_review"
 """Part of the draw's input, so that this draw tells nothing about other draws."""
 
 
-def looks_first(turn: Turn, entry: Open, request: ApprovalRequest) -> bool:
+def looks_first(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> bool:
     """Draw a high-risk request that has enough approvals. True if it must wait for one more person."""
     if entry.second_look or not depends_much(request) or not _sampled(turn, request):
         return False
@@ -38,7 +37,7 @@ def looks_first(turn: Turn, entry: Open, request: ApprovalRequest) -> bool:
     return True
 
 
-def looks_afterwards(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
+def looks_afterwards(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> None:
     """Draw an approved request that is not high-risk, and open a second review if it is drawn."""
     if depends_much(request) or not _sampled(turn, request):
         return
@@ -74,17 +73,17 @@ def looks_afterwards(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
     put_on_desk(turn, look, second)
 
 
-def _sampled(turn: Turn, request: ApprovalRequest) -> bool:
+def _sampled(turn: DeskTurn, request: ApprovalRequest) -> bool:
     return request.kind == "intent" and turn.control.desk.second_review_rate > 0
 
 
-def _draw(turn: Turn, request: ApprovalRequest) -> tuple[int, Decimal, bool]:
+def _draw(turn: DeskTurn, request: ApprovalRequest) -> tuple[int, Decimal, bool]:
     rate = turn.control.desk.second_review_rate
     return turn.control.draw(SAMPLE, request.request_id, rate)
 
 
 def _say(
-    turn: Turn,
+    turn: DeskTurn,
     request: ApprovalRequest,
     epoch: int,
     probability: Decimal,

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from sluicegate.processors.turn.turn import Card
+from sluicegate.processors.turn.turn import Card, Turn
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import ApprovalRequest, Permit, ResolutionOutcome, VerdictRef
-
-if TYPE_CHECKING:
-    from sluicegate.processors.turn.turn import Turn
 
 LEASE_MS: Final = 5 * 60 * 1000
 """How long a claim lasts unless it is renewed."""
@@ -111,6 +108,9 @@ class DeskCard(Card, kw_only=True):
     open: int = 0
 
 
+DeskTurn = Turn[DeskCard]
+
+
 def entry_name(request_id: str) -> str:
     """The name of a request's entry."""
     return f"request/{request_id}"
@@ -121,13 +121,13 @@ def timer_name(request_id: str) -> str:
     return f"expire/{request_id}"
 
 
-def entry_of(turn: Turn, request_id: str) -> Open | None:
+def entry_of(turn: DeskTurn, request_id: str) -> Open | None:
     """The request's entry. An expired entry counts as absent, even if it is not deleted yet."""
     entry = turn.get(entry_name(request_id), Open)
     return None if entry is not None and 0 < entry.forget_at_ms <= turn.at_ms else entry
 
 
-def request_of(turn: Turn, entry: Open) -> ApprovalRequest:
+def request_of(turn: DeskTurn, entry: Open) -> ApprovalRequest:
     """The request in an open entry. Raises InvariantBroken if it has none."""
     request = turn.codec.decode(entry.request)
     if not isinstance(request, ApprovalRequest):
@@ -135,7 +135,7 @@ def request_of(turn: Turn, entry: Open) -> ApprovalRequest:
     return request
 
 
-def asked(turn: Turn, request_id: str) -> tuple[Open | None, ApprovalRequest | None]:
+def asked(turn: DeskTurn, request_id: str) -> tuple[Open | None, ApprovalRequest | None]:
     """The request's entry, and the request itself if it is open."""
     entry = entry_of(turn, request_id)
     return entry, None if entry is None or entry.outcome is not None else request_of(turn, entry)
@@ -146,19 +146,19 @@ def depends_much(request: ApprovalRequest) -> bool:
     return request.tier in (None, "high")
 
 
-def duty_of(turn: Turn, person: str) -> OnDuty:
+def duty_of(turn: DeskTurn, person: str) -> OnDuty:
     """The entry of a reviewer."""
     return turn.get(f"person/{person}", OnDuty) or OnDuty()
 
 
-def save_duty(turn: Turn, person: str, duty: OnDuty) -> None:
+def save_duty(turn: DeskTurn, person: str, duty: OnDuty) -> None:
     """Write the entry of a reviewer, without expired claims and delegations."""
     duty.claims = duty.holds(turn.at_ms)
     duty.acts_for = [each for each in duty.acts_for if each.until_ms > turn.at_ms]
     turn.put(f"person/{person}", duty)
 
 
-def let_go(turn: Turn, request_id: str, entry: Open, person: str) -> None:
+def let_go(turn: DeskTurn, request_id: str, entry: Open, person: str) -> None:
     """End a person's claim. The caller writes the request's entry."""
     if person in entry.claims:
         entry.claims = {other: until_ms for other, until_ms in entry.claims.items() if other != person}

@@ -34,6 +34,7 @@ from sluicegate.processors.desk.resolve import (
 from sluicegate.processors.desk.rights import place_of
 from sluicegate.processors.desk.state import (
     DeskCard,
+    DeskTurn,
     Open,
     asked,
     duty_of,
@@ -42,7 +43,7 @@ from sluicegate.processors.desk.state import (
     timer_name,
 )
 from sluicegate.processors.desk.verdicts import on_verdict
-from sluicegate.processors.turn.turn import Handlers, Processor, Turn
+from sluicegate.processors.turn.turn import Handlers, Processor
 from sluicegate.schemas.events import (
     ActionEnded,
     Alarm,
@@ -65,7 +66,7 @@ from sluicegate.schemas.events import (
 # --- requests
 
 
-def on_request(turn: Turn, request: ApprovalRequest) -> None:
+def on_request(turn: DeskTurn, request: ApprovalRequest) -> None:
     """Take a request and arm its deadline."""
     if turn.key != request.desk:
         turn.refuse(
@@ -104,7 +105,7 @@ def on_request(turn: Turn, request: ApprovalRequest) -> None:
     find_somebody(turn, entry, light)
 
 
-def on_withdrawn(turn: Turn, event: RequestWithdrawn) -> None:
+def on_withdrawn(turn: DeskTurn, event: RequestWithdrawn) -> None:
     """The origin no longer needs a decision."""
     entry, request = asked(turn, event.request_id)
     if entry is None or request is None:
@@ -116,14 +117,14 @@ def on_withdrawn(turn: Turn, event: RequestWithdrawn) -> None:
     resolve(turn, request, entry, "withdrawn", request.agent_id, [], request.constraints)
 
 
-def on_answered(turn: Turn, event: RequestAnswered) -> None:
+def on_answered(turn: DeskTurn, event: RequestAnswered) -> None:
     """The agent has answered a question. Reviewers read the answer in `approval.requests`."""
     _, request = asked(turn, event.request_id)
     detail = event.question_id if request else f"{event.question_id}: {event.request_id} is not open"
     note(turn, "answer", detail, request)
 
 
-def on_title(turn: Turn, event: RequestTitle) -> None:
+def on_title(turn: DeskTurn, event: RequestTitle) -> None:
     """Pass the title of an edited job on to those who read the journal."""
     turn.journal(RequestTitled, request_id=event.request_id, title=event.title)
 
@@ -131,7 +132,7 @@ def on_title(turn: Turn, event: RequestTitle) -> None:
 # --- time
 
 
-def on_timer(turn: Turn, event: TimerFired) -> None:
+def on_timer(turn: DeskTurn, event: TimerFired) -> None:
     """The timer of a request has fired: escalate it, or end it at its deadline."""
     request_id = event.timer_id.removeprefix("expire/")
     entry, request = asked(turn, request_id)
@@ -147,7 +148,7 @@ def on_timer(turn: Turn, event: TimerFired) -> None:
         _up(turn, entry, request)
 
 
-def _up(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
+def _up(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> None:
     """Escalate a request that has waited too long in its queue."""
     queue = turn.control.desk.above(entry.queue)
     if queue is not None:
@@ -166,7 +167,7 @@ def _up(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
     turn.arm(timer_name(request.request_id), entry.wakes_at_ms)
 
 
-def _overdue(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
+def _overdue(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> None:
     """Nobody answered in time: escalate the request, approve it if a rule says so, or let it expire."""
     queue = above(turn, entry, request)
     if queue is not None:
@@ -195,7 +196,7 @@ def _overdue(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
 # --- people
 
 
-def on_viewed(turn: Turn, event: Viewed) -> None:
+def on_viewed(turn: DeskTurn, event: Viewed) -> None:
     """Record that a person views the masked content. The key store gives the key only for such a record."""
     entry, request = asked(turn, event.request_id)
     said = spoken(turn, event, "view", event.view_id, entry)
@@ -227,7 +228,7 @@ def on_viewed(turn: Turn, event: Viewed) -> None:
     )
 
 
-def on_alarm(turn: Turn, event: Alarm) -> None:
+def on_alarm(turn: DeskTurn, event: Alarm) -> None:
     """Journal an alarm from oversight."""
     principal, code, message = signed(turn, event.desk, "oversight", "only oversight can send alarms", "an alarm")
     if code is not None:
@@ -244,7 +245,7 @@ def on_alarm(turn: Turn, event: Alarm) -> None:
     )
 
 
-HANDLERS: Final[Handlers] = {
+HANDLERS: Final[Handlers[DeskCard]] = {
     ("approval.requests", ApprovalRequest): on_request,
     ("approval.requests", RequestWithdrawn): on_withdrawn,
     ("approval.requests", RequestAnswered): on_answered,

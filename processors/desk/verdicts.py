@@ -20,6 +20,7 @@ from sluicegate.processors.desk.faults import fault, missing_evidence
 from sluicegate.processors.desk.resolve import note, refuse, resolve, spoken
 from sluicegate.processors.desk.rights import Fault, Place, place_of, room_fault, thresholds_of
 from sluicegate.processors.desk.state import (
+    DeskTurn,
     OnDuty,
     Open,
     Vote,
@@ -30,14 +31,13 @@ from sluicegate.processors.desk.state import (
     let_go,
     save_duty,
 )
-from sluicegate.processors.turn.turn import Turn
 from sluicegate.schemas.events import ApprovalRequest, DutyChanged, Verdict, VerdictAccepted, VerdictRef
 
 PLACES_MAX: Final = 20
 """How many people may hold one request at the same time."""
 
 
-def on_verdict(turn: Turn, verdict: Verdict) -> None:
+def on_verdict(turn: DeskTurn, verdict: Verdict) -> None:
     """Count a verdict once, or refuse it with the reason."""
     entry, request = asked(turn, verdict.request_id)
     person = spoken(turn, verdict, "verdict", verdict.verdict_id, entry)
@@ -59,7 +59,7 @@ def on_verdict(turn: Turn, verdict: Verdict) -> None:
     _count(turn, verdict, entry, request, person, duty, place)
 
 
-def _drop_gone(turn: Turn, entry: Open) -> None:
+def _drop_gone(turn: DeskTurn, entry: Open) -> None:
     """Drop approvals by people whose key was removed, because it may have been stolen. Others must approve instead."""
     known = {each.id for each in turn.control.desk.people}
     standing = [vote for vote in entry.votes if vote.ref.verdict == "deny" or vote.ref.approver_id in known]
@@ -67,7 +67,7 @@ def _drop_gone(turn: Turn, entry: Open) -> None:
         entry.votes, entry.second_look = standing, False
 
 
-def places(turn: Turn, entry: Open, request: ApprovalRequest) -> int:
+def places(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> int:
     """How many people may hold a request at once: as many as still have to approve."""
     missing = 1 if entry.second_look else sum(thresholds_of(turn, request).missing(said_so_far(entry)).values())
     return max(1, min(missing, PLACES_MAX))
@@ -79,7 +79,7 @@ def said_so_far(entry: Open) -> list[Said]:
 
 
 def _place(
-    turn: Turn, verdict: Verdict, entry: Open, request: ApprovalRequest, person: str, duty: OnDuty
+    turn: DeskTurn, verdict: Verdict, entry: Open, request: ApprovalRequest, person: str, duty: OnDuty
 ) -> Place | Fault:
     """As whose verdict it counts, or why it does not count."""
     place = place_of(turn, entry, request, person, duty)
@@ -109,7 +109,7 @@ def _kind_of(request: ApprovalRequest) -> str:
     return "\n".join([request.topic, *[f"{rule.layer}/{rule.id}/{rule.content_hash}" for rule in request.rules]])
 
 
-def _edit_fault(turn: Turn, verdict: Verdict, entry: Open, request: ApprovalRequest, place: Place) -> Fault | None:
+def _edit_fault(turn: DeskTurn, verdict: Verdict, entry: Open, request: ApprovalRequest, place: Place) -> Fault | None:
     """Only a person who decides alone may edit the job: several people must approve the same content."""
     alone = not entry.votes and not thresholds_of(turn, request).missing([Said(place.member, "approve")])
     if verdict.edited and not alone:
@@ -122,7 +122,7 @@ def _edit_fault(turn: Turn, verdict: Verdict, entry: Open, request: ApprovalRequ
     return None
 
 
-def _limits_fault(turn: Turn, verdict: Verdict, entry: Open, request: ApprovalRequest) -> Fault | None:
+def _limits_fault(turn: DeskTurn, verdict: Verdict, entry: Open, request: ApprovalRequest) -> Fault | None:
     """Constraints that others set under an earlier policy may not fit this one. Then the approval cannot count."""
     try:
         _agreed(turn, request, [*(each.constraints for each in _evidence(entry, "approve")), verdict.constraints])
@@ -132,7 +132,7 @@ def _limits_fault(turn: Turn, verdict: Verdict, entry: Open, request: ApprovalRe
     return None
 
 
-def _agreed(turn: Turn, request: ApprovalRequest, tightened: Iterable[str]) -> str:
+def _agreed(turn: DeskTurn, request: ApprovalRequest, tightened: Iterable[str]) -> str:
     """The request's constraints merged with those of all who approve. Raises ConstraintError or TypeError."""
     merged = msgspec.json.decode(request.constraints)
     for each in tightened:
@@ -141,7 +141,7 @@ def _agreed(turn: Turn, request: ApprovalRequest, tightened: Iterable[str]) -> s
 
 
 def _count(
-    turn: Turn, verdict: Verdict, entry: Open, request: ApprovalRequest, person: str, duty: OnDuty, place: Place
+    turn: DeskTurn, verdict: Verdict, entry: Open, request: ApprovalRequest, person: str, duty: OnDuty, place: Place
 ) -> None:
     """Count the verdict, and end the request if no more are needed."""
     entry.votes = [*entry.votes, _vote(turn, verdict, person, place)]
@@ -184,7 +184,7 @@ def _count(
         _approved(turn, verdict, entry, request, person)
 
 
-def _approved(turn: Turn, verdict: Verdict, entry: Open, request: ApprovalRequest, person: str) -> None:
+def _approved(turn: DeskTurn, verdict: Verdict, entry: Open, request: ApprovalRequest, person: str) -> None:
     """Enough people agree: approve the request, unless a second reviewer must decide first."""
     if desk_second.looks_first(turn, entry, request):
         return
@@ -195,7 +195,7 @@ def _approved(turn: Turn, verdict: Verdict, entry: Open, request: ApprovalReques
     desk_second.looks_afterwards(turn, entry, request)
 
 
-def _vote(turn: Turn, verdict: Verdict, person: str, place: Place) -> Vote:
+def _vote(turn: DeskTurn, verdict: Verdict, person: str, place: Place) -> Vote:
     evidence = VerdictRef(
         verdict_id=verdict.verdict_id,
         approver_id=person,
@@ -214,7 +214,7 @@ def _evidence(entry: Open, word: str) -> list[VerdictRef]:
     return [vote.ref for vote in entry.votes if vote.ref.verdict == word]
 
 
-def _tire(turn: Turn, person: str, duty: OnDuty) -> None:
+def _tire(turn: DeskTurn, person: str, duty: OnDuty) -> None:
     """Count approvals in a row. After the number in `reviewers.yaml` the person must take a rest."""
     terms = turn.control.desk
     rested = turn.at_ms - duty.approved_at_ms >= REST_GAP_MS

@@ -19,9 +19,9 @@ from sluicegate.policies.trust.sampling import Inclusion, probability_text
 from sluicegate.processors.gate import trust
 from sluicegate.processors.gate.facts import Computed
 from sluicegate.processors.gate.requests import request_of
-from sluicegate.processors.gate.state import Job, entry_name, job_of
+from sluicegate.processors.gate.state import GateTurn, Job, entry_name, job_of
 from sluicegate.processors.turn.requests import send_request
-from sluicegate.processors.turn.turn import Turn, said_by
+from sluicegate.processors.turn.turn import said_by
 from sluicegate.schemas.events import (
     AuditDrawn,
     Finding,
@@ -61,7 +61,7 @@ def _name(request_id: str) -> str:
     return f"audit/{request_id}"
 
 
-def include(turn: Turn, job: Job, topic: str, computed: Computed, rules: list[RuleRef]) -> None:
+def include(turn: GateTurn, job: Job, topic: str, computed: Computed, rules: list[RuleRef]) -> None:
     """Fix the probability that a judged job is audited, and keep what its auditor needs."""
     terms, epoch = turn.control.policy.audit, turn.control.state.epoch
     if terms is None:
@@ -72,7 +72,7 @@ def include(turn: Turn, job: Job, topic: str, computed: Computed, rules: list[Ru
     job.facts, job.rules = computed.facts, rules
 
 
-def finished(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome, result: Result | None = None) -> None:
+def finished(turn: GateTurn, intent: Intent, job: Job, outcome: JobOutcome, result: Result | None = None) -> None:
     """Draw a finished job, if the policy that judged it has audits."""
     if job.inclusion is None:
         return
@@ -127,7 +127,7 @@ def approved(job: Job, key_id: str) -> None:
     job.approved_by = sorted({*job.approved_by, person})
 
 
-def _ask(turn: Turn, intent: Intent, job: Job, drawn_as: AuditDrawn, result: Result | None) -> None:
+def _ask(turn: GateTurn, intent: Intent, job: Job, drawn_as: AuditDrawn, result: Result | None) -> None:
     """Ask people for a finding, and show them everything about the job."""
     terms = turn.control.policy.audit
     due_sec = DUE_SEC if terms is None else terms.due_sec
@@ -150,7 +150,7 @@ def _ask(turn: Turn, intent: Intent, job: Job, drawn_as: AuditDrawn, result: Res
     send_request(turn, request)
 
 
-def on_finding(turn: Turn, event: Resolution) -> None:
+def on_finding(turn: GateTurn, event: Resolution) -> None:
     """Count what people found about an audited job."""
     sample = turn.get(_name(event.request_id), Sample)
     word = next((each for each in CHOICES if each == event.choice), None)
@@ -187,7 +187,7 @@ def on_finding(turn: Turn, event: Resolution) -> None:
         turn.put(entry_name(sample.job_id), job)
 
 
-def found_wrong(turn: Turn, job_id: str, job: Job) -> None:
+def found_wrong(turn: GateTurn, job_id: str, job: Job) -> None:
     """Count a job that should not have run, as its reviewers say. The caller writes the job's entry."""
     sample = None if job.audit_id is None else turn.get(_name(job.audit_id), Sample)
     if sample is None or job.audit_id is None:

@@ -7,7 +7,7 @@ import json
 
 import msgspec
 
-from sluicegate.processors.turn.turn import Turn
+from sluicegate.processors.gate.state import GateTurn
 from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError
 from sluicegate.schemas.events import Intent, Resolution, Sealed
 from sluicegate.schemas.key_ids import parse_key_id
@@ -16,7 +16,7 @@ from sluicegate.schemas.payload import SALT_BYTES, job_hash, parse_strict
 from sluicegate.schemas.sealing import AES_256_GCM
 
 
-def edited(turn: Turn, intent: Intent, event: Resolution) -> Intent | str:
+def edited(turn: GateTurn, intent: Intent, event: Resolution) -> Intent | str:
     """The intent with a resolution's edits and its new hash, or why they cannot be applied. Raises KeyErased.
 
     The desk has checked that the rules permit these paths. The values are sealed and are first read here.
@@ -24,7 +24,7 @@ def edited(turn: Turn, intent: Intent, event: Resolution) -> Intent | str:
     return intent if event.edits is None else turn.control.read(applied, turn, intent, event, event.edits)
 
 
-def applied(turn: Turn, intent: Intent, event: Resolution, edits: Sealed) -> Intent | str:
+def applied(turn: GateTurn, intent: Intent, event: Resolution, edits: Sealed) -> Intent | str:
     """Apply edits to the payload of an intent."""
     try:
         if edits.algorithm == AES_256_GCM and parse_key_id(edits.key_id).request:  # a gate would wait for it for ever

@@ -25,8 +25,7 @@ from sluicegate.policies.rules.windows import COUNT, Slices, Window, add, oldest
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.subject import declared_facts, in_window, own_share, subject_of
 from sluicegate.processors.gate.others import facts_of_others
-from sluicegate.processors.gate.state import Counted, GateCard, Profile, Tries
-from sluicegate.processors.turn.turn import Turn
+from sluicegate.processors.gate.state import Counted, GateCard, GateTurn, Profile, Tries
 from sluicegate.schemas.events import Fact, Intent
 from sluicegate.schemas.files.tool_definitions import definition_hash
 from sluicegate.schemas.ids import WORKFLOW
@@ -203,12 +202,12 @@ def remember_marks(past: Past, contexts: Iterable[int]) -> None:
         past.memory.keep(MARKS, Marks(dict(latest), until_ms), queue=MARKS, new=is_new)
 
 
-def payload_of(turn: Turn, intent: Intent) -> Any:
+def payload_of(turn: GateTurn, intent: Intent) -> Any:
     """The payload of an intent that was checked when it came. Raises KeyErased."""
     return json.loads(turn.control.keys.open(intent.payload)[0])
 
 
-def past_of(turn: Turn, level: int | None = None) -> Past:
+def past_of(turn: GateTurn, level: int | None = None) -> Past:
     """The history of the agent of this turn."""
     return Past(turn.control.policy, turn.card, turn.at_ms, turn, level)
 

@@ -20,6 +20,7 @@ from sluicegate.processors.gate.permits import use
 from sluicegate.processors.gate.requests import ASK, ask_people, ask_review
 from sluicegate.processors.gate.state import (
     NO_ROOM,
+    GateTurn,
     Job,
     canonical,
     close,
@@ -31,7 +32,7 @@ from sluicegate.processors.gate.state import (
     submission_of,
     submitted_hash,
 )
-from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED, Turn
+from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED
 from sluicegate.schemas.errors import InvariantBroken, KeyErased
 from sluicegate.schemas.events import Decision, Intent, Observed, RuleRef
 from sluicegate.schemas.ids import WORKFLOW
@@ -50,12 +51,12 @@ class _Met(msgspec.Struct, frozen=True):
     glass: BreakGlass | None = None
 
 
-def paused(turn: Turn, intent: Intent) -> str | None:
+def paused(turn: GateTurn, intent: Intent) -> str | None:
     """The first paused scope that covers a job, or None."""
     return turn.control.state.paused(intent.agent_id, intent.topic, judged_tags(turn, intent), intent.job_id)
 
 
-def revoked(turn: Turn, intent: Intent, job: Job) -> bool:
+def revoked(turn: GateTurn, intent: Intent, job: Job) -> bool:
     """Close the job if an operator has revoked it since it came, and say whether that is so."""
     tags = {*job.tags, *judged_tags(turn, intent)}
     found = turn.control.state.revoked(job.since, intent.agent_id, intent.topic, tags, intent.job_id)
@@ -65,7 +66,7 @@ def revoked(turn: Turn, intent: Intent, job: Job) -> bool:
     return True
 
 
-def intent_of(turn: Turn, job: Job) -> Intent:
+def intent_of(turn: GateTurn, job: Job) -> Intent:
     """The intent in a job's entry. Raises InvariantBroken if it has none."""
     intent = turn.codec.decode(job.intent)
     if not isinstance(intent, Intent):
@@ -73,7 +74,7 @@ def intent_of(turn: Turn, job: Job) -> Intent:
     return intent
 
 
-def judge(turn: Turn, intent: Intent, job: Job, again_after: str | None = None, payload: Any = UNPARSED) -> None:
+def judge(turn: GateTurn, intent: Intent, job: Job, again_after: str | None = None, payload: Any = UNPARSED) -> None:
     """Judge a job by the active policy and act on the decision. Earlier permissions of the job no longer count.
 
     ``again_after`` names the request that was approved before.
@@ -107,20 +108,20 @@ def judge(turn: Turn, intent: Intent, job: Job, again_after: str | None = None, 
     _act(turn, intent, job, met, rules, open_rules, computed)
 
 
-def weigh(turn: Turn, intent: Intent, job: Job, payload: Any) -> tuple[Computed, Judgement]:
+def weigh(turn: GateTurn, intent: Intent, job: Job, payload: Any) -> tuple[Computed, Judgement]:
     """The facts of an intent, and what the active policy says of them."""
     computed = facts_of(past_of(turn, trust.level(turn, intent.topic)), intent, job, payload)
     return computed, turn.control.policy.judge(computed.subject)
 
 
-def no_room(turn: Turn, job: Job) -> bool:
+def no_room(turn: GateTurn, job: Job) -> bool:
     """Whether a job that was held must wait on, because its agent has as many open requests as it may."""
     open_requests_max: int = turn.control.settings.open_requests_max
     return job.phase == "held" and turn.card.open_requests >= open_requests_max
 
 
 def _exempted(
-    turn: Turn,
+    turn: GateTurn,
     intent: Intent,
     job: Job,
     judgement: Judgement,
@@ -139,7 +140,7 @@ def _exempted(
 
 
 def _asked(
-    turn: Turn, intent: Intent, job: Job, judgement: Judgement, rules: list[RuleRef], computed: Computed
+    turn: GateTurn, intent: Intent, job: Job, judgement: Judgement, rules: list[RuleRef], computed: Computed
 ) -> _Met:
     request_id = ask_people(
         turn,
@@ -156,7 +157,13 @@ def _asked(
 
 
 def _decide(
-    turn: Turn, intent: Intent, job: Job, met: _Met, rules: list[RuleRef], computed: Computed, again_after: str | None
+    turn: GateTurn,
+    intent: Intent,
+    job: Job,
+    met: _Met,
+    rules: list[RuleRef],
+    computed: Computed,
+    again_after: str | None,
 ) -> Decision:
     """Journal a decision with the rules and facts behind it."""
     policy, judgement = turn.control.policy, met.judgement
@@ -210,7 +217,7 @@ def _observed(judgement: Judgement) -> Observed:
 
 
 def _act(
-    turn: Turn, intent: Intent, job: Job, met: _Met, rules: list[RuleRef], asked: list[RuleRef], computed: Computed
+    turn: GateTurn, intent: Intent, job: Job, met: _Met, rules: list[RuleRef], asked: list[RuleRef], computed: Computed
 ) -> None:
     """Act on the decision: close the job, let it wait for people, or grant it."""
     denied = met.judgement.decision == "DENY"
@@ -232,7 +239,9 @@ def _act(
     save(turn, intent, job)
 
 
-def _under_ceiling(turn: Turn, job: Job, judgement: Judgement, rules: list[RuleRef]) -> tuple[Judgement, list[RuleRef]]:
+def _under_ceiling(
+    turn: GateTurn, job: Job, judgement: Judgement, rules: list[RuleRef]
+) -> tuple[Judgement, list[RuleRef]]:
     """The judgement, with the constraints that people agreed to before merged in.
 
     If another policy gives a constraint another type, the two cannot be merged. Then people decide again.
@@ -254,7 +263,7 @@ def _under_ceiling(turn: Turn, job: Job, judgement: Judgement, rules: list[RuleR
     return msgspec.structs.replace(judgement, constraints=ceiling, decision=decision), rules
 
 
-def permit(turn: Turn, intent: Intent, job: Job) -> None:
+def permit(turn: GateTurn, intent: Intent, job: Job) -> None:
     """Grant the next attempt of a permitted job, unless it is revoked or paused or must be judged again.
 
     It is judged again under another policy, and when the emergency access that permitted it is over.
@@ -274,7 +283,7 @@ def permit(turn: Turn, intent: Intent, job: Job) -> None:
         close_erased(turn, intent, job)
 
 
-def _readable(turn: Turn, intent: Intent) -> bool:
+def _readable(turn: GateTurn, intent: Intent) -> bool:
     """Whether the payload can still be opened. If not, no worker could run the job."""
     try:
         turn.control.read(payload_of, turn, intent)
@@ -283,7 +292,7 @@ def _readable(turn: Turn, intent: Intent) -> bool:
     return True
 
 
-def close_erased(turn: Turn, intent: Intent, job: Job) -> None:
+def close_erased(turn: GateTurn, intent: Intent, job: Job) -> None:
     """Close a job whose payload was erased."""
     close(turn, intent, job, "withdrawn", f"{PAYLOAD_ERASED}: {ERASED}", "gate")
 
@@ -303,7 +312,7 @@ def with_ask(intent: Intent, judgement: Judgement) -> tuple[Judgement, list[Rule
     return msgspec.structs.replace(judgement, decision="REQUIRE_APPROVAL", reason=reason), [asked]
 
 
-def _glass(turn: Turn, intent: Intent) -> BreakGlass | None:
+def _glass(turn: GateTurn, intent: Intent) -> BreakGlass | None:
     """The emergency access that covers a job. Only the topic's own tags count for it, not those an agent adds."""
     own = turn.control.policy.action(intent.topic).risk_tags
     job = (intent.agent_id, intent.topic, judged_tags(turn, intent), intent.job_id)

@@ -6,9 +6,9 @@ import hashlib
 from typing import Any, Final
 
 from sluicegate.policies.rules.intents import CHARS_MAX, TAG_CHARS_MAX, TAGS_MAX
-from sluicegate.processors.gate.state import NO_CONSTRAINTS, GateCard
+from sluicegate.processors.gate.state import NO_CONSTRAINTS, GateCard, GateTurn
 from sluicegate.processors.turn.control import Control
-from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED, Turn
+from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED
 from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError
 from sluicegate.schemas.events import Intent, Sealed
 from sluicegate.schemas.files.names import misspelt_ids, misspelt_names
@@ -36,7 +36,7 @@ Fault = tuple[str, str]
 """A refusal's code and message."""
 
 
-def sender_refused(turn: Turn, job_id: str, agent_id: str, subject: str, run_id: str | None = None) -> bool:
+def sender_refused(turn: GateTurn, job_id: str, agent_id: str, subject: str, run_id: str | None = None) -> bool:
     """Refuse an input unless the named agent signed it recently and wrote it under its own key. True if refused.
 
     The run is told only if its own workflow signed the input, so nobody else can fail its steps.
@@ -156,7 +156,7 @@ def _topics_fault(card: GateCard, topic: str, at_ms: int, topics_max: int) -> Fa
     return None
 
 
-def rate_fault(turn: Turn) -> Fault | None:
+def rate_fault(turn: GateTurn) -> Fault | None:
     """Count an intent against the minute's limit, repeated ones too."""
     card, most = turn.card, turn.control.settings.intents_per_min_max
     minute = turn.at_ms // 60_000
@@ -168,7 +168,7 @@ def rate_fault(turn: Turn) -> Fault | None:
     return "intents_per_min_max", f"more than {most} intents in this minute; wait a minute"
 
 
-def limit_fault(turn: Turn, intent: Intent) -> Fault | None:
+def limit_fault(turn: GateTurn, intent: Intent) -> Fault | None:
     """The limit that the agent has reached, or None. Counts the topic against the day's limit."""
     limits, card = turn.control.settings, turn.card
     size, whole = len(intent.payload.content), len(turn.record.value)

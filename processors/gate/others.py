@@ -15,8 +15,8 @@ from sluicegate.policies.rules.evaluate import FactValue
 from sluicegate.policies.rules.facts import DONE_BEFORE
 from sluicegate.policies.rules.windows import COUNT
 from sluicegate.policies.snapshot.subject import declared_facts, in_window, own_share
-from sluicegate.processors.gate.state import Counted, Job, OfOthers, count, end_action, save
-from sluicegate.processors.turn.turn import DEFAULT_DESK, Turn
+from sluicegate.processors.gate.state import Counted, GateTurn, Job, OfOthers, count, end_action, save
+from sluicegate.processors.turn.turn import DEFAULT_DESK
 from sluicegate.schemas.events import Compared, Comparison, ComparisonAnswered, Intent, SameAction, Share
 from sluicegate.schemas.ids import derived_id
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 _WORDS: Final = {"running": "submitted", "done": "done", "unknown": "perhaps done: its worker was lost,"}
 
 
-def compare(turn: Turn, intent: Intent, job: Job, payload: Any, again_after: str | None) -> bool:
+def compare(turn: GateTurn, intent: Intent, job: Job, payload: Any, again_after: str | None) -> bool:
     """Ask the desk about other jobs, if a rule needs that and there is no answer yet. True if the job now waits."""
     if job.others is not None or not turn.control.policy.facts_of_others(intent.topic):
         return False
@@ -50,7 +50,7 @@ def compare(turn: Turn, intent: Intent, job: Job, payload: Any, again_after: str
     return True
 
 
-def compared_by(turn: Turn, intent: Intent, job: Counted, payload: Any) -> tuple[str | None, list[Share]]:
+def compared_by(turn: GateTurn, intent: Intent, job: Counted, payload: Any) -> tuple[str | None, list[Share]]:
     """What the desk must know of a job: a keyed hash of its action, and what it adds to each common sum."""
     policy = turn.control.policy
     needed, action = policy.facts_of_others(intent.topic), policy.action(intent.topic)

@@ -19,9 +19,9 @@ from sluicegate.policies.rules.features import form_of
 from sluicegate.policies.rules.windows import millionths
 from sluicegate.policies.snapshot.subject import own_share
 from sluicegate.processors.gate.facts import payload_of
-from sluicegate.processors.gate.state import Job
+from sluicegate.processors.gate.state import GateTurn, Job
 from sluicegate.processors.turn.replies import beginners
-from sluicegate.processors.turn.turn import Turn, approvers
+from sluicegate.processors.turn.turn import approvers
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import Intent, Resolution, RuleRef
 
@@ -57,7 +57,7 @@ class Permits(msgspec.Struct):
     held: list[Given]
 
 
-def keep(turn: Turn, intent: Intent, job: Job, event: Resolution) -> None:
+def keep(turn: GateTurn, intent: Intent, job: Job, event: Resolution) -> None:
     """Keep the permit that people gave when they approved a job. An edited job gives none."""
     said, by = event.permit, approvers(event)
     if said is None or not by or event.edits is not None:
@@ -87,7 +87,7 @@ def keep(turn: Turn, intent: Intent, job: Job, event: Resolution) -> None:
 
 
 def use(
-    turn: Turn,
+    turn: GateTurn,
     intent: Intent,
     job: Job,
     rules: list[RuleRef],
@@ -112,32 +112,32 @@ def use(
     return None
 
 
-def end(turn: Turn, request_id: str | None) -> None:
+def end(turn: GateTurn, request_id: str | None) -> None:
     """End the permit of an approval that proved wrong."""
     known = turn.get(ENTRY, Permits)
     if known is not None and any(each.request_id == request_id for each in known.held):
         _put(turn, [each for each in known.held if each.request_id != request_id])
 
 
-def _lasting(turn: Turn, known: Permits | None) -> list[Given]:
+def _lasting(turn: GateTurn, known: Permits | None) -> list[Given]:
     return [] if known is None else [each for each in known.held if each.until_ms > turn.at_ms]
 
 
-def _take(turn: Turn, known: Permits | None, permit: Given, share: int) -> None:
+def _take(turn: GateTurn, known: Permits | None, permit: Given, share: int) -> None:
     permit.uses -= 1
     if permit.budget is not None:
         permit.budget -= share
     _put(turn, [each for each in _lasting(turn, known) if each.uses > 0])
 
 
-def _put(turn: Turn, held: list[Given]) -> None:
+def _put(turn: GateTurn, held: list[Given]) -> None:
     if held:
         turn.put(ENTRY, Permits(held))
     else:
         turn.drop(ENTRY)
 
 
-def _covers(turn: Turn, permit: Given, intent: Intent, job: Job, payload: Any) -> bool:
+def _covers(turn: GateTurn, permit: Given, intent: Intent, job: Job, payload: Any) -> bool:
     """Whether a permit covers a job: same topic, form and agent version, and no further tags."""
     if (
         permit.topic != intent.topic
@@ -166,7 +166,7 @@ def _share(facts: Mapping[str, FactValue]) -> int | None:
     return None if amount is None or amount < 0 else own_share(AMOUNT, facts)
 
 
-def _merged(turn: Turn, permit: Given, constraints: Constraints) -> Constraints | None:
+def _merged(turn: GateTurn, permit: Given, constraints: Constraints) -> Constraints | None:
     """The tightest of the policy's and the permit's constraints; None if they cannot be merged."""
     try:
         return turn.control.policy.merge_constraints(constraints, json.loads(permit.constraints))

@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 from sluicegate.processors.gate.limits import Fault, seal_fault, sender_refused
-from sluicegate.processors.gate.state import Job, entry_name, job_of, submission_of
-from sluicegate.processors.turn.turn import DEFAULT_DESK, Turn
+from sluicegate.processors.gate.state import GateTurn, Job, entry_name, job_of, submission_of
+from sluicegate.processors.turn.turn import DEFAULT_DESK
 from sluicegate.schemas.events import Answer, Answered, Question, Questioned, RequestAnswered
 from sluicegate.schemas.ids import derived_id
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX
@@ -19,7 +19,7 @@ QUESTIONS_MAX: Final = 20
 """How many questions about one job may be open. A further one drops the oldest."""
 
 
-def on_question(turn: Turn, event: Question) -> None:
+def on_question(turn: GateTurn, event: Question) -> None:
     """Pass a question on to the agent, while its job waits for people."""
     job = job_of(turn, event.job_id)
     if job is None or job.phase != "asked" or job.request_id != event.request_id:
@@ -37,7 +37,7 @@ def on_question(turn: Turn, event: Question) -> None:
     )
 
 
-def on_answer(turn: Turn, event: Answer) -> None:
+def on_answer(turn: GateTurn, event: Answer) -> None:
     """Pass the agent's answer on to the desk, once for each question."""
     if sender_refused(turn, event.job_id, event.agent_id, "answer"):
         return
@@ -71,7 +71,7 @@ def on_answer(turn: Turn, event: Answer) -> None:
     turn.journal(Answered, **submission_of(event, job), question_id=event.question_id)
 
 
-def _fault(turn: Turn, event: Answer, job: Job | None) -> Fault | None:
+def _fault(turn: GateTurn, event: Answer, job: Job | None) -> Fault | None:
     """What is wrong with an answer, or None."""
     if job is None or job.phase != "asked" or job.request_id != event.request_id:
         return "unknown_request", f"job `{event.job_id}` is not waiting for request `{event.request_id}`"

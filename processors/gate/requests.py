@@ -10,10 +10,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.policies.people.requests import Asked, RequestTerms, RuleSaid, said_in
 from sluicegate.processors.gate import trust
-from sluicegate.processors.gate.state import Job, discount
+from sluicegate.processors.gate.state import GateTurn, Job, discount
 from sluicegate.processors.turn.replies import beginners
 from sluicegate.processors.turn.requests import request_by, send_request
-from sluicegate.processors.turn.turn import Turn
 from sluicegate.schemas.events import ApprovalRequest, Fact, Intent, RequestKind, RuleRef
 from sluicegate.schemas.ids import WORKFLOW, derived_id
 
@@ -29,7 +28,7 @@ GATE_LAYER: Final = "gate"
 
 
 def ask_people(
-    turn: Turn,
+    turn: GateTurn,
     intent: Intent,
     job: Job,
     *,
@@ -60,7 +59,7 @@ def ask_people(
     return request.request_id
 
 
-def _terms(turn: Turn, intent: Intent, job: Job, rules: list[RuleRef], *, sure: bool) -> RequestTerms:
+def _terms(turn: GateTurn, intent: Intent, job: Job, rules: list[RuleRef], *, sure: bool) -> RequestTerms:
     """The policy's terms for a request.
 
     If the submitter asked for the approval, only a person can give it: the submitter may have shortened the deadline.
@@ -83,7 +82,7 @@ def _asked(intent: Intent, job: Job) -> Asked:
 
 
 def ask_review(
-    turn: Turn, intent: Intent, job: Job, glass: BreakGlass, rules: list[RuleRef], facts: list[Fact]
+    turn: GateTurn, intent: Intent, job: Job, glass: BreakGlass, rules: list[RuleRef], facts: list[Fact]
 ) -> None:
     """Ask people to review afterwards a job that runs during emergency access. The job does not wait.
 
@@ -99,7 +98,7 @@ def ask_review(
 
 
 def request_of(
-    turn: Turn,
+    turn: GateTurn,
     intent: Intent,
     job: Job,
     kind: RequestKind,

@@ -6,12 +6,12 @@ from typing import Final
 
 from sluicegate.processors.gate import audits
 from sluicegate.processors.gate.permits import end
-from sluicegate.processors.gate.state import Job, entry_name, job_of
-from sluicegate.processors.turn.turn import Turn, approvers
+from sluicegate.processors.gate.state import GateTurn, Job, entry_name, job_of
+from sluicegate.processors.turn.turn import approvers
 from sluicegate.schemas.events import IncidentRecorded, Resolution
 
 
-def on_review(turn: Turn, event: Resolution) -> None:
+def on_review(turn: GateTurn, event: Resolution) -> None:
     """Record the review of a job that ran during emergency access (break-glass)."""
     job = job_of(turn, event.job_id)
     if job is None or job.review_id != event.request_id:
@@ -36,7 +36,7 @@ _REVIEWED: Final = {
 }
 
 
-def on_second_review(turn: Turn, event: Resolution) -> None:
+def on_second_review(turn: GateTurn, event: Resolution) -> None:
     """Record the review of an approval by a second person, who did not know about the first one.
 
     If the second person denies, that is an incident and the job counts as wrong. The first approval ends: another

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypedDict
 
 import msgspec
 
@@ -75,6 +75,9 @@ class GateCard(Card, kw_only=True, omit_defaults=True):
     reports: int = 0
     """How many jobs the agent has run itself and reported."""
     unreported: list[Unreported] = msgspec.field(default_factory=list)
+
+
+GateTurn = Turn[GateCard]
 
 
 class Profile(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -234,8 +237,16 @@ def entry_name(job_id: str) -> str:
     return f"job/{job_id}"
 
 
-def submission_of(event: Intent | Question | Answer | AttemptRunning, job: Job) -> dict[str, Any]:
+class SubmissionIds(TypedDict):
     """The fields that name a submission in the journal."""
+
+    job_id: str
+    agent_id: str
+    submission_seq: int
+
+
+def submission_of(event: Intent | Question | Answer | AttemptRunning, job: Job) -> SubmissionIds:
+    """The ids of the job that an input is about."""
     return {"job_id": event.job_id, "agent_id": event.agent_id, "submission_seq": job.submission_seq}
 
 
@@ -254,13 +265,13 @@ def timer_name(job_id: str) -> str:
     return f"hold/{job_id}"
 
 
-def job_of(turn: Turn, job_id: str) -> Job | None:
+def job_of(turn: GateTurn, job_id: str) -> Job | None:
     """The job's entry. An expired entry counts as absent, even if it is not deleted yet."""
     job = turn.get(entry_name(job_id), Job)
     return None if job is not None and job.phase == "closed" and job.forget_at_ms <= turn.at_ms else job
 
 
-def save(turn: Turn, intent: Intent, job: Job) -> None:
+def save(turn: GateTurn, intent: Intent, job: Job) -> None:
     """Write the job's entry."""
     turn.put(entry_name(intent.job_id), job)
 
@@ -270,12 +281,12 @@ def canonical(constraints: dict[str, Any]) -> str:
     return NO_CONSTRAINTS if not constraints else msgspec.json.encode(constraints, order="sorted").decode()
 
 
-def judged_tags(turn: Turn, intent: Intent) -> list[str]:
+def judged_tags(turn: GateTurn, intent: Intent) -> list[str]:
     """The tags of an intent under the active policy."""
     return list(subject.judged_tags(turn.control.policy.action(intent.topic), intent.risk_tags))
 
 
-def grant(turn: Turn, intent: Intent, job: Job) -> None:
+def grant(turn: GateTurn, intent: Intent, job: Job) -> None:
     """Grant the next attempt: journal its terms and send the grant to the pool's workers."""
     action = turn.control.policy.action(intent.topic)
     job.attempt += 1
@@ -315,13 +326,13 @@ def grant(turn: Turn, intent: Intent, job: Job) -> None:
     turn.send(f"job.grants.{action.pool}", intent.job_id, record, job.grant_id)
 
 
-def _start_by_ms(turn: Turn, job: Job) -> int:
+def _start_by_ms(turn: GateTurn, job: Job) -> int:
     """When the job must have started. A grant during emergency access ends with it."""
     start_by_ms: int = turn.at_ms + turn.control.settings.start_within_sec * 1000
     return min(start_by_ms, job.glass_until_ms) if job.glass_until_ms else start_by_ms
 
 
-def hold(turn: Turn, intent: Intent, job: Job, scope: str) -> None:
+def hold(turn: GateTurn, intent: Intent, job: Job, scope: str) -> None:
     """Hold the job. A timer brings it back, because a resume command is not an input of this key.
 
     The timer of a paused job waits for such a command, so nothing is written meanwhile. If the timer service has read
@@ -347,7 +358,7 @@ def hold(turn: Turn, intent: Intent, job: Job, scope: str) -> None:
     save(turn, intent, job)
 
 
-def close(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome, reason: str | None, by: str | None) -> None:
+def close(turn: GateTurn, intent: Intent, job: Job, outcome: JobOutcome, reason: str | None, by: str | None) -> None:
     """Close the job and tell its agent. The entry stays for the idempotency window, so that the id is not used again.
 
     If an attempt was lost, the job may have taken effect, so its outcome is then `unknown`.
@@ -369,21 +380,21 @@ def close(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome, reason: str
     save(turn, intent, job)
 
 
-def count(turn: Turn, job: Job) -> None:
+def count(turn: GateTurn, job: Job) -> None:
     """Count a job as in flight."""
     if not job.counted:
         turn.card.in_flight += 1
         job.counted = True
 
 
-def discount(turn: Turn, job: Job) -> None:
+def discount(turn: GateTurn, job: Job) -> None:
     """Count a job no longer as in flight."""
     if job.counted:
         turn.card.in_flight -= 1
         job.counted = False
 
 
-def end_action(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome) -> None:
+def end_action(turn: GateTurn, intent: Intent, job: Job, outcome: JobOutcome) -> None:
     """Tell the desk what became of the job's action, if it was asked about it."""
     if not job.action:
         return
@@ -394,7 +405,7 @@ def end_action(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome) -> Non
     job.action = ""
 
 
-def shut(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome) -> None:
+def shut(turn: GateTurn, intent: Intent, job: Job, outcome: JobOutcome) -> None:
     """Mark the entry as closed and drop what only an open job needs."""
     discount(turn, job)
     end_action(turn, intent, job, outcome)

@@ -20,6 +20,7 @@ from sluicegate.processors.gate.requests import ask_people
 from sluicegate.processors.gate.reviews import on_review, on_second_review
 from sluicegate.processors.gate.state import (
     GateCard,
+    GateTurn,
     Job,
     close,
     count,
@@ -35,7 +36,7 @@ from sluicegate.processors.gate.titles import give_title, send_edited_title
 from sluicegate.processors.outputs.state import BREACH, DESTROY
 from sluicegate.processors.turn.replies import tell_run
 from sluicegate.processors.turn.requests import withdraw
-from sluicegate.processors.turn.turn import REMEMBERED_MS, Handlers, Processor, Turn, approvers, said_by
+from sluicegate.processors.turn.turn import REMEMBERED_MS, Handlers, Processor, approvers, said_by
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import (
     Answer,
@@ -81,7 +82,7 @@ def addressed(topic: str, event: Event) -> bool:
 # --- what agents send
 
 
-def _refuse_intent(turn: Turn, intent: Intent, code: str, message: str) -> None:
+def _refuse_intent(turn: GateTurn, intent: Intent, code: str, message: str) -> None:
     turn.refuse(
         job_id=intent.job_id,
         agent_id=intent.agent_id,
@@ -95,7 +96,7 @@ def _refuse_intent(turn: Turn, intent: Intent, code: str, message: str) -> None:
     )
 
 
-def on_intent(turn: Turn, intent: Intent) -> None:
+def on_intent(turn: GateTurn, intent: Intent) -> None:
     """Refuse, repeat, hold or judge an intent."""
     if sender_refused(turn, intent.job_id, intent.agent_id, "intent", intent.run_id):
         return
@@ -131,7 +132,7 @@ def on_intent(turn: Turn, intent: Intent) -> None:
     judge(turn, intent, job, payload=payload)
 
 
-def _again(turn: Turn, intent: Intent, known: Job) -> None:
+def _again(turn: GateTurn, intent: Intent, known: Job) -> None:
     """A job id is used once: the same content gets the same answer, other content is an incident."""
     if known.job_hash != intent.job_hash:
         _refuse_intent(turn, intent, "id_reused", f"job id `{intent.job_id}` was used for other content; use a new id")
@@ -146,7 +147,7 @@ def _again(turn: Turn, intent: Intent, known: Job) -> None:
     )
 
 
-def on_withdrawal(turn: Turn, event: Withdrawal) -> None:
+def on_withdrawal(turn: GateTurn, event: Withdrawal) -> None:
     """Stop a job that has no grant yet. After that it is too late."""
     if sender_refused(turn, event.job_id, event.agent_id, "withdrawal"):
         return
@@ -172,7 +173,7 @@ def on_withdrawal(turn: Turn, event: Withdrawal) -> None:
 # --- what comes back
 
 
-def on_resolution(turn: Turn, event: Resolution) -> None:
+def on_resolution(turn: GateTurn, event: Resolution) -> None:
     """Act on what people decided. Only the resolution of the open request changes anything."""
     if event.kind in _AFTERWARDS:
         _AFTERWARDS[event.kind](turn, event)
@@ -207,7 +208,7 @@ def on_resolution(turn: Turn, event: Resolution) -> None:
         close(turn, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
 
 
-def on_compared(turn: Turn, event: ComparisonAnswered) -> None:
+def on_compared(turn: GateTurn, event: ComparisonAnswered) -> None:
     """The desk has said what other agents did: now the job can be judged."""
     job = job_of(turn, event.job_id)
     if job is None or job.phase != "held" or job.compared_seq != event.compared_seq:
@@ -217,7 +218,7 @@ def on_compared(turn: Turn, event: ComparisonAnswered) -> None:
     _go_on(turn, intent_of(turn, job), job)
 
 
-_AFTERWARDS: Final[dict[RequestKind, Callable[[Turn, Resolution], None]]] = {
+_AFTERWARDS: Final[dict[RequestKind, Callable[[GateTurn, Resolution], None]]] = {
     "break_glass": on_review,
     "second_review": on_second_review,
     "level": trust.on_sign_off,
@@ -226,7 +227,7 @@ _AFTERWARDS: Final[dict[RequestKind, Callable[[Turn, Resolution], None]]] = {
 """The resolutions for which no job waits."""
 
 
-def _permit_as_edited(turn: Turn, intent: Intent, job: Job, event: Resolution) -> None:
+def _permit_as_edited(turn: GateTurn, intent: Intent, job: Job, event: Resolution) -> None:
     """Grant an approved job. If a person edited it, the edited job is judged again and only that is granted."""
     try:
         now = edited(turn, intent, event)
@@ -244,7 +245,7 @@ def _permit_as_edited(turn: Turn, intent: Intent, job: Job, event: Resolution) -
         send_edited_title(turn, event.request_id)
 
 
-def on_result(turn: Turn, event: Result) -> None:
+def on_result(turn: GateTurn, event: Result) -> None:
     """The job has its reviewed result: it is over."""
     job = job_of(turn, event.job_id)
     if job is None or job.phase != "granted" or job.grant_id != event.grant_id:
@@ -260,7 +261,7 @@ def on_result(turn: Turn, event: Result) -> None:
     close(turn, intent, job, outcome, None, CLOSED_BY_REVIEW)
 
 
-def _score(turn: Turn, event: Result, job: Job) -> None:
+def _score(turn: GateTurn, event: Result, job: Job) -> None:
     """Count a finished job in its agent's trust: as a success, an error, or neither.
 
     A destroyed output is always an error. A late job earns nothing, because it may have overrun its time.
@@ -278,7 +279,7 @@ def _score(turn: Turn, event: Result, job: Job) -> None:
     trust.happened(turn, "succeeded", job.scored, job.domain, event.job_id)
 
 
-def on_late_report(turn: Turn, event: AttemptReopened) -> None:
+def on_late_report(turn: GateTurn, event: AttemptReopened) -> None:
     """Output review has accepted a late report: the job is open again until its result comes."""
     unreported.forgive(turn, event.job_id)
     job = job_of(turn, event.job_id)
@@ -291,7 +292,7 @@ def on_late_report(turn: Turn, event: AttemptReopened) -> None:
     turn.journal(Reopened, **submission_of(event, job), attempt=job.attempt)
 
 
-def on_breach(turn: Turn, event: Quarantined) -> None:
+def on_breach(turn: GateTurn, event: Quarantined) -> None:
     """An attempt broke a constraint, or tried to. That counts now, whatever people decide about its output."""
     job = job_of(turn, event.job_id)
     if job is None or job.phase != "granted" or job.grant_id != event.grant_id:
@@ -302,12 +303,12 @@ def on_breach(turn: Turn, event: Quarantined) -> None:
     turn.put(entry_name(event.job_id), job)
 
 
-def _violates(turn: Turn, job_id: str, job: Job) -> None:
+def _violates(turn: GateTurn, job_id: str, job: Job) -> None:
     job.violated = True
     trust.lowered(turn, "policy_violation", job_id)
 
 
-def on_attempt_ended(turn: Turn, event: AttemptEnded) -> None:
+def on_attempt_ended(turn: GateTurn, event: AttemptEnded) -> None:
     """An attempt ended without an output: grant the next one, ask a person, or close the job."""
     job = job_of(turn, event.job_id)
     if job is None or job.phase != "granted" or job.grant_id != event.grant_id:
@@ -343,7 +344,7 @@ def on_attempt_ended(turn: Turn, event: AttemptEnded) -> None:
         save(turn, intent, job)
 
 
-def _left_by_agent(turn: Turn, intent: Intent, job: Job, event: AttemptEnded) -> None:
+def _left_by_agent(turn: GateTurn, intent: Intent, job: Job, event: AttemptEnded) -> None:
     """The agent was to run the job itself, and has not reported it, or has not come for its permission.
 
     A parked run may come back late, so the permission is renewed for as long as a request would wait for a person.
@@ -359,7 +360,7 @@ def _left_by_agent(turn: Turn, intent: Intent, job: Job, event: AttemptEnded) ->
         close(turn, intent, job, "withdrawn", "the agent did not come back for its permission, so nothing ran", "gate")
 
 
-def on_incident(turn: Turn, event: Incident) -> None:
+def on_incident(turn: GateTurn, event: Incident) -> None:
     """Record an incident that an operator or monitor reports, and lower the agent's level."""
     checked = turn.checked()
     code, message = checked.code, checked.message
@@ -389,7 +390,7 @@ def on_incident(turn: Turn, event: Incident) -> None:
     trust.lowered(turn, "safety_incident", event.job_id, by)
 
 
-def on_timer(turn: Turn, event: TimerFired) -> None:
+def on_timer(turn: GateTurn, event: TimerFired) -> None:
     """The timer of a held job has fired: judge the job again, or hold it on if its scope is still paused."""
     job_id = event.timer_id.removeprefix("hold/")
     job = job_of(turn, job_id)
@@ -403,7 +404,7 @@ def on_timer(turn: Turn, event: TimerFired) -> None:
     _go_on(turn, intent_of(turn, job), job)
 
 
-def _go_on(turn: Turn, intent: Intent, job: Job) -> None:
+def _go_on(turn: GateTurn, intent: Intent, job: Job) -> None:
     """Grant or judge a job that has waited, unless it is revoked or paused meanwhile."""
     if revoked(turn, intent, job):
         return
@@ -416,7 +417,7 @@ def _go_on(turn: Turn, intent: Intent, job: Job) -> None:
         judge(turn, intent, job, again_after=job.again_after)
 
 
-def unprocessable(turn: Turn, event: Event | None, code: str, message: str) -> None:
+def unprocessable(turn: GateTurn, event: Event | None, code: str, message: str) -> None:
     """Refuse an input that cannot be processed. The agent and its run are told if they can be identified."""
     checked = turn.checked()
     own = checked.principal is not None and checked.principal.kind == "agent" and checked.principal.id == turn.key
@@ -435,13 +436,13 @@ def unprocessable(turn: Turn, event: Event | None, code: str, message: str) -> N
     )
 
 
-def finish(turn: Turn) -> None:
+def finish(turn: GateTurn) -> None:
     """End a turn: say how the agent's score has changed, and tell a workflow run about its job."""
     trust.journal_scores(turn)
     tell_run(turn)
 
 
-HANDLERS: Final[Handlers] = {
+HANDLERS: Final[Handlers[GateCard]] = {
     ("job.intents", Intent): on_intent,
     ("job.intents", Withdrawal): on_withdrawal,
     ("job.intents", Answer): on_answer,

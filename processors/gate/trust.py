@@ -15,8 +15,9 @@ import msgspec
 
 from sluicegate.policies.people.requests import Asked
 from sluicegate.policies.trust.autonomy import Change, Happened, Job, Score, Word, move
+from sluicegate.processors.gate.state import GateTurn
 from sluicegate.processors.turn.requests import request_by, send_request, withdraw
-from sluicegate.processors.turn.turn import Turn, said_by
+from sluicegate.processors.turn.turn import said_by
 from sluicegate.schemas.events import (
     Closed,
     Finding,
@@ -79,7 +80,7 @@ class Trust(Score, kw_only=True):
     request_id: str | None = None
 
 
-def level(turn: Turn, topic: str) -> int | None:
+def level(turn: GateTurn, topic: str) -> int | None:
     """The agent's current level for a topic; None if the policy has no autonomy document."""
     policy = turn.control.policy
     if policy.autonomy is None:
@@ -92,21 +93,21 @@ def level(turn: Turn, topic: str) -> int | None:
     return None if found is None else found.level
 
 
-def lowered(turn: Turn, word: Word, job_id: str | None, by: str | None = None) -> None:
+def lowered(turn: GateTurn, word: Word, job_id: str | None, by: str | None = None) -> None:
     """Count a violation or an incident, which lowers the level in every domain."""
     terms = turn.control.policy.autonomy
     for domain in () if terms is None else terms.domains:
         happened(turn, word, None, domain, job_id, by)
 
 
-def counted_in(turn: Turn, topic: str) -> str | None:
+def counted_in(turn: GateTurn, topic: str) -> str | None:
     """The domain in which a job of this topic counts; None if it does not count."""
     terms = turn.control.policy.autonomy
     return None if terms is None or not terms.counts(topic) else terms.domain(topic)
 
 
 def happened(
-    turn: Turn, word: Word, job: Job | None, domain: str | None, job_id: str | None, by: str | None = None
+    turn: GateTurn, word: Word, job: Job | None, domain: str | None, job_id: str | None, by: str | None = None
 ) -> None:
     """Count what happened to the agent or one of its jobs, in a domain. None counts nowhere."""
     if domain is None:
@@ -118,7 +119,7 @@ def happened(
 
 
 def _weigh(
-    turn: Turn, trust: Trust, domain: str, word: Word, job: Job | None, job_id: str | None, by: str | None
+    turn: GateTurn, trust: Trust, domain: str, word: Word, job: Job | None, job_id: str | None, by: str | None
 ) -> None:
     """Count it, change the level if that follows, and write the entry."""
     terms = turn.control.policy.autonomy
@@ -128,13 +129,13 @@ def _weigh(
     turn.put(_entry(domain), trust)
 
 
-def standing(turn: Turn, domain: str | None) -> tuple[int, str]:
+def standing(turn: GateTurn, domain: str | None) -> tuple[int, str]:
     """How often the agent's level in a domain has changed, and the agent's version."""
     trust = None if domain is None else _trust(turn, _known(turn, domain))
     return (0, "") if trust is None else (trust.moves, trust.version)
 
 
-def on_finding(turn: Turn, domain: str | None, finding: Finding, job: Job, stood: tuple[int, str]) -> None:
+def on_finding(turn: GateTurn, domain: str | None, finding: Finding, job: Job, stood: tuple[int, str]) -> None:
     """Count an audit finding. ``stood`` is what `standing` said when the job ended.
 
     A finding about another version of the agent does not count. Errors always count, but a correct job counts only at
@@ -157,7 +158,7 @@ def on_finding(turn: Turn, domain: str | None, finding: Finding, job: Job, stood
         turn.put(_entry(domain), trust)
 
 
-def journal_scores(turn: Turn) -> None:
+def journal_scores(turn: GateTurn) -> None:
     """Write each score that this turn has changed into its `Closed` event, or else into an event of their own."""
     terms = turn.control.policy.autonomy
     for domain in () if terms is None else terms.domains:
@@ -199,7 +200,7 @@ def violated(rules: list[RuleRef]) -> bool:
     return any(rule.decision == "DENY" and rule.layer not in OWN_LAYERS for rule in rules)
 
 
-def on_sign_off(turn: Turn, event: Resolution) -> None:
+def on_sign_off(turn: GateTurn, event: Resolution) -> None:
     """Apply or drop a promotion, as a person decided, if its request is still open."""
     terms = turn.control.policy.autonomy
     found = [(domain, _trust(turn, domain)) for domain in (() if terms is None else terms.domains)]
@@ -222,11 +223,11 @@ def on_sign_off(turn: Turn, event: Resolution) -> None:
         _note(turn, "refused" if event.outcome == "denied" else "nobody signed it off in time")
 
 
-def _note(turn: Turn, detail: str) -> None:
+def _note(turn: GateTurn, detail: str) -> None:
     turn.note("level", detail, None, turn.key)
 
 
-def _known(turn: Turn, domain: str) -> str:
+def _known(turn: GateTurn, domain: str) -> str:
     """The domain, or the default one if the policy no longer has it."""
     terms = turn.control.policy.autonomy
     return domain if terms is not None and domain in terms.domains else ""
@@ -236,7 +237,7 @@ def _entry(domain: str) -> str:
     return f"{ENTRY}/{domain}" if domain else ENTRY
 
 
-def _trust(turn: Turn, domain: str) -> Trust | None:
+def _trust(turn: GateTurn, domain: str) -> Trust | None:
     """The agent's trust in a domain, after a new version or a `set_level` command was applied."""
     policy = turn.control.policy
     terms = policy.autonomy
@@ -260,14 +261,14 @@ def _trust(turn: Turn, domain: str) -> Trust | None:
     return trust
 
 
-def _news(turn: Turn, known: Standing | Trust, domain: str) -> bool:
+def _news(turn: GateTurn, known: Standing | Trust, domain: str) -> bool:
     """Whether there is a new version or a new `set_level` command."""
     said = turn.control.state.level_set(turn.key, domain)
     is_set = said is not None and said.offset > known.set_offset
     return is_set or known.version != turn.control.version(turn.key)
 
 
-def _begin_anew(turn: Turn, trust: Trust, domain: str, version: str, first: int) -> None:
+def _begin_anew(turn: GateTurn, trust: Trust, domain: str, version: str, first: int) -> None:
     """Start again at the level in `agents.yaml`: a new version counts as a new agent."""
     former, trust.version = trust.version, version
     change = Change("set", first, f"version `{version}` after `{former}`", move(trust, first))
@@ -275,7 +276,7 @@ def _begin_anew(turn: Turn, trust: Trust, domain: str, version: str, first: int)
 
 
 def _changed(
-    turn: Turn,
+    turn: GateTurn,
     trust: Trust,
     domain: str,
     change: Change,
@@ -318,7 +319,7 @@ def _changed(
     turn.send(TOPIC, turn.key, event, f"gate/{turn.key}/level/{number}")
 
 
-def _ask(turn: Turn, trust: Trust, domain: str, change: Change) -> None:
+def _ask(turn: GateTurn, trust: Trust, domain: str, change: Change) -> None:
     """Ask a person to sign off a promotion, and show the agent's record."""
     before = change.before
     policy = turn.control.policy

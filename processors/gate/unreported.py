@@ -9,8 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from sluicegate.processors.gate import trust
-from sluicegate.processors.gate.state import Job, Unreported
-from sluicegate.processors.turn.turn import Turn
+from sluicegate.processors.gate.state import GateTurn, Job, Unreported
 from sluicegate.schemas.events import Intent
 
 HABIT_OCCASIONS: Final = 3
@@ -20,18 +19,18 @@ FORGIVEN_AFTER_REPORTS: Final = 100
 FORGIVEN_AFTER_MS: Final = 7 * 86_400_000
 
 
-def remember(turn: Turn, job_id: str, job: Job) -> None:
+def remember(turn: GateTurn, job_id: str, job: Job) -> None:
     """Note that the time for a job's report is over."""
     missing = Unreported(job_id, job.granted_at_ms, turn.at_ms, turn.card.reports)
     turn.card.unreported = [*turn.card.unreported, missing][-HABIT_JOBS:]
 
 
-def forgive(turn: Turn, job_id: str) -> None:
+def forgive(turn: GateTurn, job_id: str) -> None:
     """Forget a job whose report has come after all."""
     turn.card.unreported = [missing for missing in turn.card.unreported if missing.job_id != job_id]
 
 
-def weigh(turn: Turn, intent: Intent) -> None:
+def weigh(turn: GateTurn, intent: Intent) -> None:
     """Drop the missing reports that are old or may be our fault. If the rest is a habit, count one violation."""
     card = turn.card
     card.unreported = [

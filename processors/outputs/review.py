@@ -19,10 +19,19 @@ from sluicegate.processors.outputs.reviewed import (
     request_id,
     reviewed,
 )
-from sluicegate.processors.outputs.state import DESTROY, Attempt, entry_name, ids_of, over, refuse, runs_no_more
+from sluicegate.processors.outputs.state import (
+    DESTROY,
+    Attempt,
+    OutputsTurn,
+    entry_name,
+    ids_of,
+    over,
+    refuse,
+    runs_no_more,
+)
 from sluicegate.processors.turn.replies import beginners
 from sluicegate.processors.turn.requests import request_by, send_request
-from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED, Turn, said_by
+from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED, said_by
 from sluicegate.schemas.errors import InvariantBroken, KeyErased
 from sluicegate.schemas.events import (
     ApprovalRequest,
@@ -74,7 +83,7 @@ def _kept_name(job_id: str) -> str:
     return f"kept/{job_id}"
 
 
-def on_output(turn: Turn, event: Output, attempt: Attempt) -> None:
+def on_output(turn: OutputsTurn, event: Output, attempt: Attempt) -> None:
     """Review the first output of a started attempt. Refuse any other as late."""
     if attempt.phase != "started" or event.worker_id != attempt.worker_id:
         message = "the attempt is over or belongs to another worker, so this output does not count"
@@ -102,7 +111,7 @@ def on_output(turn: Turn, event: Output, attempt: Attempt) -> None:
         turn.journal(Result, **fields, output=found.leaves, result_hash=found.result_hash, reason=reason)
 
 
-def _reviewed_fields(turn: Turn, event: Output, attempt: Attempt, found: Review) -> dict[str, Any]:
+def _reviewed_fields(turn: OutputsTurn, event: Output, attempt: Attempt, found: Review) -> dict[str, Any]:
     """The fields that a result and a quarantine have in common."""
     return {
         **ids_of(event, attempt),
@@ -125,7 +134,7 @@ def _reviewed_fields(turn: Turn, event: Output, attempt: Attempt, found: Review)
 # --- what is held
 
 
-def _hold(turn: Turn, event: Output, attempt: Attempt, found: Reviewed) -> None:
+def _hold(turn: OutputsTurn, event: Output, attempt: Attempt, found: Reviewed) -> None:
     """Hold the output and ask people."""
     job_id, told = event.job_id, found.review
     if found.raw is None or found.shown is None:
@@ -161,7 +170,9 @@ def _hold(turn: Turn, event: Output, attempt: Attempt, found: Reviewed) -> None:
     send_request(turn, request)
 
 
-def _request(turn: Turn, event: Output, attempt: Attempt, kept: Kept, raw: Sealed, shown: Sealed) -> ApprovalRequest:
+def _request(
+    turn: OutputsTurn, event: Output, attempt: Attempt, kept: Kept, raw: Sealed, shown: Sealed
+) -> ApprovalRequest:
     policy = turn.control.policy
     action = policy.action(attempt.topic)
     unknown = dict.fromkeys(
@@ -201,7 +212,7 @@ def _request(turn: Turn, event: Output, attempt: Attempt, kept: Kept, raw: Seale
     )
 
 
-def on_resolution(turn: Turn, event: Resolution) -> None:
+def on_resolution(turn: OutputsTurn, event: Resolution) -> None:
     """Release a held output as people decided: whole, redacted or not at all."""
     attempt = turn.get(entry_name(event.job_id), Attempt)
     kept = turn.get(_kept_name(event.job_id), Kept)
@@ -259,7 +270,9 @@ Released = tuple[SafetyWord, Sealed | None, str]
 """The decision, what leaves, and the hash of a redacted output."""
 
 
-def released(turn: Turn, event: Resolution, choice: str | None, raw: Sealed, redacted: Sealed | None) -> Released:
+def released(
+    turn: OutputsTurn, event: Resolution, choice: str | None, raw: Sealed, redacted: Sealed | None
+) -> Released:
     """What leaves after people decided. Raises KeyErased."""
     keys = turn.control.keys
     if choice == RELEASE:

@@ -10,8 +10,8 @@ import msgspec
 from sluicegate.policies.output.redaction import HELD
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.parsing.places import ROOT
-from sluicegate.processors.outputs.state import BREACH, Attempt
-from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED, Turn
+from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsTurn
+from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED
 from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import Output, RedactionDetail, Sealed
 from sluicegate.schemas.ids import AGENT_POOL, derived_id
@@ -44,7 +44,7 @@ UNREADABLE: Final = Reviewed(Review(decision="QUARANTINE", rule=PAYLOAD_ERASED, 
 """An output whose key was erased before it was reviewed: the job ran, but nothing leaves."""
 
 
-def reviewed(turn: Turn, event: Output, attempt: Attempt) -> Reviewed | tuple[str, str]:
+def reviewed(turn: OutputsTurn, event: Output, attempt: Attempt) -> Reviewed | tuple[str, str]:
     """Review an output. Returns a code and a message if it is refused."""
     try:
         return turn.control.read(review_content, turn, event, attempt, [*attempt.breached, *event.breached])
@@ -52,7 +52,7 @@ def reviewed(turn: Turn, event: Output, attempt: Attempt) -> Reviewed | tuple[st
         return UNREADABLE
 
 
-def review_content(turn: Turn, event: Output, attempt: Attempt, broken: list[str]) -> Reviewed | tuple[str, str]:
+def review_content(turn: OutputsTurn, event: Output, attempt: Attempt, broken: list[str]) -> Reviewed | tuple[str, str]:
     """Review an output; or a refusal's code and message. Raises KeyErased."""
     try:
         content, _ = turn.control.keys.open(event.output)
@@ -74,7 +74,7 @@ def review_content(turn: Turn, event: Output, attempt: Attempt, broken: list[str
     return Reviewed(found, raw=raw, redacted=redacted, shown=shown)
 
 
-def _review(turn: Turn, event: Output, content: bytes, attempt: Attempt) -> Review:
+def _review(turn: OutputsTurn, event: Output, content: bytes, attempt: Attempt) -> Review:
     policy, by_door = turn.control.policy, event.door_review
     if by_door is None or attempt.pool != AGENT_POOL:  # a worker's word about its own output counts for nothing
         found = policy.review_output(content, attempt.topic, turn.control.tenant)
@@ -118,7 +118,7 @@ def held_if_broken(found: Review, breached: list[str]) -> Review:
     )
 
 
-def sealed_here(turn: Turn, event: Output, content: bytes, key_id: str | None = None) -> Sealed:
+def sealed_here(turn: OutputsTurn, event: Output, content: bytes, key_id: str | None = None) -> Sealed:
     """Seal content, by default under the job's key. Running the step again gives the same bytes."""
     said = f"{turn.key}/{event.job_id}/{turn.card.seq}"
     salt = hashlib.sha256(said.encode()).digest()[:SALT_BYTES]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal
+from typing import Final, Literal, TypedDict
 
 import msgspec
 
@@ -45,6 +45,9 @@ class OutputsCard(Card, kw_only=True):
     """When that timer fires; 0 if there is none."""
 
 
+OutputsTurn = Turn[OutputsCard]
+
+
 class Attempt(msgspec.Struct, kw_only=True):
     """The current attempt of a job."""
 
@@ -81,8 +84,18 @@ def entry_name(job_id: str) -> str:
     return f"job/{job_id}"
 
 
-def ids_of(event: WorkerEvent | Granted, attempt: Attempt) -> dict[str, Any]:
-    """The fields that name an attempt."""
+class AttemptIds(TypedDict):
+    """The fields that name an attempt in the journal."""
+
+    job_id: str
+    agent_id: str
+    submission_seq: int
+    grant_id: str
+    attempt: int
+
+
+def ids_of(event: WorkerEvent | Granted, attempt: Attempt) -> AttemptIds:
+    """The ids of the attempt that an input is about."""
     return {
         "job_id": event.job_id,
         "agent_id": event.agent_id,
@@ -92,7 +105,7 @@ def ids_of(event: WorkerEvent | Granted, attempt: Attempt) -> dict[str, Any]:
     }
 
 
-def refuse(turn: Turn, event: WorkerEvent, code: str, message: str, *, incident: bool = True) -> None:
+def refuse(turn: OutputsTurn, event: WorkerEvent, code: str, message: str, *, incident: bool = True) -> None:
     """Refuse a worker's event, or record the incident that it reports."""
     turn.refuse(
         job_id=event.job_id,
@@ -106,12 +119,12 @@ def refuse(turn: Turn, event: WorkerEvent, code: str, message: str, *, incident:
     )
 
 
-def runs_no_more(turn: Turn, job_id: str) -> None:
+def runs_no_more(turn: OutputsTurn, job_id: str) -> None:
     """The worker is done with the job: no lease needs to be watched."""
     turn.card.leases = tuple(each for each in turn.card.leases if each != job_id)
 
 
-def over(turn: Turn, job_id: str, attempt: Attempt) -> None:
+def over(turn: OutputsTurn, job_id: str, attempt: Attempt) -> None:
     """End the attempt. Later events about it are late."""
     runs_no_more(turn, job_id)
     attempt.phase = "ended"

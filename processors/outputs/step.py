@@ -18,6 +18,7 @@ from sluicegate.processors.outputs.state import (
     WORKER_EVENTS,
     Attempt,
     OutputsCard,
+    OutputsTurn,
     WorkerEvent,
     entry_name,
     ids_of,
@@ -26,7 +27,7 @@ from sluicegate.processors.outputs.state import (
     runs_no_more,
 )
 from sluicegate.processors.turn.replies import tell_run
-from sluicegate.processors.turn.turn import Handlers, Processor, Turn
+from sluicegate.processors.turn.turn import Handlers, Processor
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import (
     AttemptEnded,
@@ -113,7 +114,7 @@ def addressed(topic: str, event: Event) -> bool:
 # --- grants
 
 
-def on_granted(turn: Turn, event: Granted) -> None:
+def on_granted(turn: OutputsTurn, event: Granted) -> None:
     """A job was granted: expect its start and its output."""
     turn.card.granted_seq = max(turn.card.granted_seq, event.seq)
     known = turn.get(entry_name(event.job_id), Attempt)
@@ -146,7 +147,7 @@ def on_granted(turn: Turn, event: Granted) -> None:
     _unpark(turn, event.job_id, attempt)
 
 
-def _unpark(turn: Turn, job_id: str, attempt: Attempt) -> None:
+def _unpark(turn: OutputsTurn, job_id: str, attempt: Attempt) -> None:
     """Handle the parked worker events of a job again, in order."""
     name = f"parked/{job_id}"
     parked = turn.get(name, ParkedEvents)
@@ -164,13 +165,13 @@ def _unpark(turn: Turn, job_id: str, attempt: Attempt) -> None:
 # --- what workers send
 
 
-def on_worker(turn: Turn, event: WorkerEvent) -> None:
+def on_worker(turn: OutputsTurn, event: WorkerEvent) -> None:
     """Handle a worker's event when it comes."""
     key_id = dict(turn.record.headers).get(KEY_ID, b"").decode()
     on_worker_event(turn, event, turn.record.timestamp_ms, principal_of(key_id)[1] if MEMBER_MARK in key_id else "")
 
 
-def on_worker_event(turn: Turn, event: WorkerEvent, appended_ms: int, pool: str) -> None:
+def on_worker_event(turn: OutputsTurn, event: WorkerEvent, appended_ms: int, pool: str) -> None:
     """Match a worker's event with the current attempt. Park it if it is early; refuse it if it has no grant.
 
     ``pool`` is that of the enrolled host that signed it. It is empty for a key of the run folder, which may report for
@@ -214,13 +215,13 @@ def on_worker_event(turn: Turn, event: WorkerEvent, appended_ms: int, pool: str)
         _meet(turn, event, attempt, appended_ms)
 
 
-def _must_be_known(turn: Turn, event: WorkerEvent) -> bool:
+def _must_be_known(turn: OutputsTurn, event: WorkerEvent) -> bool:
     """Whether the grant that the event names should be known by now. Then there is none."""
     claimed = getattr(event, "granted_seq", None)
     return claimed is not None and claimed <= turn.card.granted_seq
 
 
-def _park(turn: Turn, event: WorkerEvent, appended_ms: int, pool: str = "") -> None:
+def _park(turn: OutputsTurn, event: WorkerEvent, appended_ms: int, pool: str = "") -> None:
     settings = turn.control.settings
     if turn.card.parked >= settings.parked_max:
         refuse(
@@ -244,7 +245,7 @@ def _park(turn: Turn, event: WorkerEvent, appended_ms: int, pool: str = "") -> N
     turn.journal(Parked, job_id=event.job_id, agent_id=event.agent_id, event_type=type(event).__name__)
 
 
-def _meet(turn: Turn, event: WorkerEvent, attempt: Attempt, appended_ms: int) -> None:
+def _meet(turn: OutputsTurn, event: WorkerEvent, attempt: Attempt, appended_ms: int) -> None:
     if attempt.report_within_ms and attempt.phase != "open" and isinstance(event, (Started, GrantRefused)):
         # Doors share no lock. Each asks here, and hands the permission out only if it was the first.
         refuse(turn, event, "taken", "this permission was taken or has ended, so it is not handed out", incident=False)
@@ -276,7 +277,7 @@ def _meet(turn: Turn, event: WorkerEvent, attempt: Attempt, appended_ms: int) ->
             turn.note("ended", event.outcome, event.job_id, event.agent_id)
 
 
-def _reopen(turn: Turn, event: Output, attempt: Attempt) -> None:
+def _reopen(turn: OutputsTurn, event: Output, attempt: Attempt) -> None:
     """Accept an agent's late report. That is safe because its job, unlike a lost worker's, is never granted again."""
     attempt.phase, attempt.overdue, attempt.forget_at_ms = "started", False, 0
     attempt.lease_until_ms = turn.at_ms + turn.control.settings.attempt_lease_sec * 1000
@@ -285,7 +286,7 @@ def _reopen(turn: Turn, event: Output, attempt: Attempt) -> None:
     turn.journal(AttemptReopened, **ids_of(event, attempt), worker_id=event.worker_id)
 
 
-def _breached(turn: Turn, event: Breached, attempt: Attempt) -> None:
+def _breached(turn: OutputsTurn, event: Breached, attempt: Attempt) -> None:
     """Record an incident and hold the attempt's output. An output that came first names the breach itself."""
     if attempt.phase == "started" and event.constraint not in attempt.breached[:BREACHES_MAX]:
         attempt.breached = [*attempt.breached, event.constraint][: BREACHES_MAX + 1]
@@ -294,7 +295,7 @@ def _breached(turn: Turn, event: Breached, attempt: Attempt) -> None:
     refuse(turn, event, "constraint_broken", f"`{event.constraint}`, {done}: {event.detail}")
 
 
-def _not_started(turn: Turn, event: GrantRefused | Lapsed, attempt: Attempt) -> None:
+def _not_started(turn: OutputsTurn, event: GrantRefused | Lapsed, attempt: Attempt) -> None:
     """The worker did not start the job: end the attempt, unless it has started elsewhere."""
     if isinstance(event, GrantRefused) and event.code in NOT_TAKEN:
         refuse(turn, event, event.code, event.message, incident=False)
@@ -312,7 +313,7 @@ def _not_started(turn: Turn, event: GrantRefused | Lapsed, attempt: Attempt) -> 
         _end(turn, event, attempt, "lapsed", "the worker got the grant after its start-by time")
 
 
-def _started(turn: Turn, event: Started, attempt: Attempt, appended_ms: int) -> None:
+def _started(turn: OutputsTurn, event: Started, attempt: Attempt, appended_ms: int) -> None:
     if attempt.phase != "open":
         refuse(turn, event, "already_started", f"attempt {event.attempt} was started by `{attempt.worker_id}`")
         return
@@ -331,7 +332,7 @@ def _started(turn: Turn, event: Started, attempt: Attempt, appended_ms: int) -> 
     _unpark(turn, event.job_id, attempt)
 
 
-def _unpermitted(turn: Turn, event: Started, attempt: Attempt, appended_ms: int) -> Iterator[tuple[str, str]]:
+def _unpermitted(turn: OutputsTurn, event: Started, attempt: Attempt, appended_ms: int) -> Iterator[tuple[str, str]]:
     """Why a grant was no longer valid when the attempt started, as code and message.
 
     The append time of the start counts, because outputs may read it much later.
@@ -344,7 +345,7 @@ def _unpermitted(turn: Turn, event: Started, attempt: Attempt, appended_ms: int)
         yield OVERDUE, f"started {(appended_ms - attempt.start_by_ms) / 1000:.0f} s after the grant had ended"
 
 
-def _end(turn: Turn, event: WorkerEvent, attempt: Attempt, outcome: AttemptWord, detail: str | None) -> None:
+def _end(turn: OutputsTurn, event: WorkerEvent, attempt: Attempt, outcome: AttemptWord, detail: str | None) -> None:
     over(turn, event.job_id, attempt)
     turn.journal(
         AttemptEnded,
@@ -359,7 +360,7 @@ def _end(turn: Turn, event: WorkerEvent, attempt: Attempt, outcome: AttemptWord,
 # --- time
 
 
-def on_timer(turn: Turn, event: TimerFired) -> None:
+def on_timer(turn: OutputsTurn, event: TimerFired) -> None:
     """A lease has ended, or a parked event has waited too long."""
     kind, _, rest = event.timer_id.partition("/")
     late_ms = turn.record.timestamp_ms - event.fire_at_ms
@@ -378,7 +379,7 @@ def on_timer(turn: Turn, event: TimerFired) -> None:
         turn.note("timer", "not armed", None, turn.key)
 
 
-def _watch_lease(turn: Turn, job_id: str, attempt: Attempt) -> None:
+def _watch_lease(turn: OutputsTurn, job_id: str, attempt: Attempt) -> None:
     """Have a timer look at the lease when it ends. A timer for each job would cost more than most jobs."""
     card = turn.card
     runs_no_more(turn, job_id)  # it is watched already if its agent runs it
@@ -391,7 +392,7 @@ def _watch_lease(turn: Turn, job_id: str, attempt: Attempt) -> None:
         turn.arm(LEASES, card.leases_end_ms)
 
 
-def _leases_over(turn: Turn, late_ms: int) -> None:
+def _leases_over(turn: OutputsTurn, late_ms: int) -> None:
     """Look at all leases that share the timer, and arm it again for the one that ends first."""
     card = turn.card
     ends = {job_id: until_ms for job_id in card.leases if (until_ms := _lease_over(turn, job_id, late_ms))}
@@ -402,12 +403,12 @@ def _leases_over(turn: Turn, late_ms: int) -> None:
     _note_leases(turn, None, card.leases_end_ms)
 
 
-def _note_leases(turn: Turn, job_id: str | None, until_ms: int) -> None:
+def _note_leases(turn: OutputsTurn, job_id: str | None, until_ms: int) -> None:
     if not turn.journaled:
         turn.note("timer", "lease renewed" if until_ms else "not armed", job_id, turn.key)
 
 
-def _lease_over(turn: Turn, job_id: str, late_ms: int) -> int:
+def _lease_over(turn: OutputsTurn, job_id: str, late_ms: int) -> int:
     """Until when the lease of a running job goes on; 0 if the job does not run, or is lost now."""
     attempt = turn.get(entry_name(job_id), Attempt)
     if attempt is None or attempt.phase not in (("open", "started") if attempt.report_within_ms else ("started",)):
@@ -438,7 +439,7 @@ def _lease_over(turn: Turn, job_id: str, late_ms: int) -> int:
     return 0
 
 
-def _parked_over(turn: Turn, job_id: str) -> None:
+def _parked_over(turn: OutputsTurn, job_id: str) -> None:
     name = f"parked/{job_id}"
     parked = turn.get(name, ParkedEvents)
     if parked is None:
@@ -463,7 +464,7 @@ def _parked_over(turn: Turn, job_id: str) -> None:
             refuse(turn, event, "no_grant", f"there is no grant or start for attempt {event.attempt} of job `{job_id}`")
 
 
-HANDLERS: Final[Handlers] = {
+HANDLERS: Final[Handlers[OutputsCard]] = {
     ("job.decisions", Granted): on_granted,
     **{("job.outputs" if kind is Output else "job.starts", kind): on_worker for kind in WORKER_EVENTS},
     ("approval.resolutions", Resolution): on_resolution,

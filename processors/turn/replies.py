@@ -5,12 +5,12 @@ Only the workflow engine signs as ``workflow/<name>``, so the run that such a jo
 
 from __future__ import annotations
 
-from sluicegate.processors.turn.turn import Turn
+from sluicegate.processors.turn.turn import Card, Turn
 from sluicegate.schemas.events import Closed, Decision, Event, Granted, Refused, Result
 from sluicegate.schemas.ids import CLOSED_BY_REVIEW, WORKFLOW
 
 
-def tell_run(turn: Turn) -> None:
+def tell_run(turn: Turn[Card]) -> None:
     """Copy this turn's events about a run's job to `workflow.replies`, in the same transaction."""
     if not turn.key.startswith(WORKFLOW):
         return
@@ -19,7 +19,7 @@ def tell_run(turn: Turn) -> None:
             turn.send("workflow.replies", event.run_id or "", event, f"{event_id}/run")  # type: ignore[attr-defined]
 
 
-def beginners(turn: Turn, began_by: str | None) -> list[str]:
+def beginners(turn: Turn[Card], began_by: str | None) -> list[str]:
     """The owner of the agent that began the run of a job. They may not approve it: it would be their own job."""
     owner = turn.control.owner(began_by) if began_by and turn.key.startswith(WORKFLOW) else None
     return [] if owner is None else [owner]

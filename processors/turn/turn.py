@@ -12,14 +12,14 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Generic, ParamSpec, TypedDict, TypeVar, Unpack
 
 import msgspec
 
 from sluicegate.processors.turn.control import Control
 from sluicegate.schemas.codec import Codec, decoder_of
 from sluicegate.schemas.errors import InvariantBroken, NewerVersion, RecordTooLarge, Unavailable, Undecodable
-from sluicegate.schemas.events import Cause, DeadLetter, Event, Noted, Refused, Resolution, TimerRequest
+from sluicegate.schemas.events import Cause, DeadLetter, Event, Journal, Noted, Refused, Resolution, TimerRequest
 from sluicegate.schemas.ids import BY_POLICY, derived_id
 from sluicegate.schemas.payload import SALT_BYTES, seal
 from sluicegate.streams.contract.engine import Headers, Out, Record, Store, check_state
@@ -78,7 +78,10 @@ REMEMBERED_MS: Final = 2 * STALE_AFTER_MS
 FORGET_PER_TURN: Final = 2
 """How many entries are deleted at most when one is added to a queue: more than one, so that they never pile up."""
 S = TypeVar("S", bound=msgspec.Struct)
-E = TypeVar("E")
+E = TypeVar("E", bound=Journal)
+P = ParamSpec("P")
+C = TypeVar("C", bound=Card)
+C_co = TypeVar("C_co", bound=Card, covariant=True)
 _packed: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -114,14 +117,33 @@ class Overlay:
                 self._store.set(name, value)
 
 
-class Turn:
+class Stamp(TypedDict):
+    """The fields that every event of a journal has besides its number."""
+
+    cause: Cause
+    at_ms: int
+    control_offset: int
+    logic_version: int
+
+
+class RefusalDetails(TypedDict, total=False):
+    """The optional fields of `Refused`."""
+
+    principal: str | None
+    ref: str | None
+    winner: str | None
+    winner_at_ms: int | None
+    run_id: str | None
+
+
+class Turn(Generic[C_co]):
     """One input for one key. Steps read and write only through it.
 
     ``card`` is the key's card, ``at_ms`` the time of the turn, ``cause`` the place of its input, ``outs`` its output.
     """
 
     def __init__(
-        self, processor: Processor, codec: Codec, record: Record, key: str, store: Overlay, control: Control
+        self, processor: Processor[C_co], codec: Codec, record: Record, key: str, store: Overlay, control: Control
     ) -> None:
         self.processor = processor
         self.codec = codec
@@ -130,11 +152,11 @@ class Turn:
         self.control = control
         self._store = store
         raw = store.get(CARD)
-        self.card: Any = processor.card() if raw is None else decoder_of(processor.card).decode(raw)
+        self.card: C_co = processor.card() if raw is None else decoder_of(processor.card).decode(raw)
         if self.card.logic_version > JUDGE:
             raise NewerVersion(
-                f"version {self.card.logic_version} of the steps wrote this state, and this `{processor.name}` has version "
-                f"{JUDGE}; upgrade it"
+                f"version {self.card.logic_version} of the steps wrote this state, and this `{processor.name}` has "
+                f"version {JUDGE}; upgrade it"
             )
         self.card.logic_version = JUDGE
         self.at_ms = max(self.card.at_ms, record.timestamp_ms)
@@ -202,17 +224,18 @@ class Turn:
                 end += 1
         return begin, end
 
-    def stamp(self) -> dict[str, Any]:
-        """The fields that every event of a journal has besides its number."""
+    def stamp(self) -> Stamp:
+        """What each event of this turn says about the turn."""
         return {"cause": self.cause, "at_ms": self.at_ms, "control_offset": self.control.offset, "logic_version": JUDGE}
 
-    def journal(self, cls: Callable[..., E], **fields: Any) -> E:
-        """Write the next event of this key's journal."""
+    def journal(self, cls: Callable[P, E], *args: P.args, **fields: P.kwargs) -> E:
+        """Write the next event of this key's journal. ``fields`` are all but those of `Journal`."""
         self.card.seq += 1
         self.journaled += 1
-        event: Any = cls(**self.stamp(), seq=self.card.seq, **fields)
+        fields.update(self.stamp(), seq=self.card.seq)
+        event = cls(*args, **fields)
         self.send(self.processor.journal_topic, self.key, event, f"{self.processor.name}/{self.key}/{self.card.seq}")
-        return event  # type: ignore[no-any-return]  # cls made it, so it is an E
+        return event
 
     def send(self, topic: str, key: str, event: Event, event_id: str) -> None:
         """Write an event to another topic under a deterministic id."""
@@ -222,10 +245,30 @@ class Turn:
         """Journal an input that has no event of its own."""
         self.journal(Noted, job_id=job_id, agent_id=agent_id, kind=kind, detail=detail)
 
-    def refuse(self, **fields: Any) -> Refused:
+    def refuse(
+        self,
+        *,
+        subject: str,
+        code: str,
+        message: str,
+        job_id: str = "",
+        agent_id: str = "",
+        incident: bool = False,
+        authenticated: bool = False,
+        **details: Unpack[RefusalDetails],
+    ) -> Refused:
         """Journal a refusal. By default it names no job or agent and is no incident."""
-        known: dict[str, Any] = {"job_id": "", "agent_id": "", "incident": False, "authenticated": False}
-        return self.journal(Refused, **{**known, **fields})
+        return self.journal(
+            Refused,
+            job_id=job_id,
+            agent_id=agent_id,
+            subject=subject,
+            code=code,
+            message=message,
+            incident=incident,
+            authenticated=authenticated,
+            **details,
+        )
 
     def arm(self, timer_id: str, fire_at_ms: int, *, after_command: bool = False) -> None:
         """Ask `watch` to wake this key at a time. The same timer id again replaces the timer.
@@ -272,7 +315,7 @@ class Turn:
 
 SIGNED_BY: Final[Mapping[str, str]] = {"approval.resolutions": "desk", "job.starts": "pool", "job.outputs": "pool"}
 """Topics whose records count only if this service has signed them. A stolen Kafka password is not enough."""
-Handlers = Mapping[tuple[str, type[Event]], Callable[[Turn, Any], None]]
+Handlers = Mapping[tuple[str, type[Event]], Callable[[Turn[C], Any], None]]
 """Topic and class of an event to the function that handles it."""
 
 
@@ -280,36 +323,38 @@ def _all(topic: str, event: Event) -> bool:
     return True
 
 
-def _no_more(turn: Turn) -> None:
+def _no_more(turn: Turn[Card]) -> None:
     """The default ``finish``: nothing."""
 
 
-def _unprocessable(turn: Turn, event: Event | None, code: str, message: str) -> None:
+def _unprocessable(turn: Turn[Card], event: Event | None, code: str, message: str) -> None:
     turn.refuse(subject="input", code=code, message=message)
 
 
-class Processor(msgspec.Struct, frozen=True):
+class Processor(msgspec.Struct, Generic[C], frozen=True):
     """One application's step: which events are addressed to it, and which function handles each."""
 
     name: str
     journal_topic: str
-    card: type[Card]
-    handlers: Handlers
+    card: type[C]
+    handlers: Handlers[C]
     addressed: Callable[[str, Event], bool] = _all
-    finish: Callable[[Turn], None] = _no_more
+    finish: Callable[[Turn[C]], None] = _no_more
     """Called at the end of every turn."""
-    unprocessable: Callable[[Turn, Event | None, str, str], None] = _unprocessable
+    unprocessable: Callable[[Turn[C], Event | None, str, str], None] = _unprocessable
 
-    def handle(self, turn: Turn, event: Event) -> None:
+    def handle(self, turn: Turn[C], event: Event) -> None:
         """Call the handler of an event; refuse an event that does not belong on its topic."""
         handler = self.handlers.get((turn.record.topic, type(event)))
         if handler is None:
             message = f"`{type(event).__name__}` does not belong on `{turn.record.topic}`"
             turn.refuse(subject="input", code="wrong_topic", message=message, incident=True)
         elif (fault := turn.service_fault()) is not None:
-            claimed = {name: getattr(event, name, None) or "" for name in ("job_id", "agent_id")}
+            job_id, agent_id = (getattr(event, name, None) or "" for name in ("job_id", "agent_id"))
             subject = turn.record.topic.rpartition(".")[2].removesuffix("s")  # start, output or resolution
-            turn.refuse(**claimed, subject=subject, code=fault[0], message=fault[1], incident=True)
+            turn.refuse(
+                job_id=job_id, agent_id=agent_id, subject=subject, code=fault[0], message=fault[1], incident=True
+            )
         else:
             handler(turn, event)
 
@@ -326,7 +371,7 @@ def key_text(key: bytes) -> str:
 class ProcessorStep:
     """A processor as an engine calls it: decodes the input, runs the turn and encodes what it writes."""
 
-    def __init__(self, processor: Processor, codec: Codec, tenant: str, partitions: int) -> None:
+    def __init__(self, processor: Processor[Any], codec: Codec, tenant: str, partitions: int) -> None:
         self.processor = processor
         self.codec = codec
         self.tenant = tenant
@@ -373,7 +418,7 @@ class ProcessorStep:
         return f"{MISROUTED}{record.partition}/{hashlib.sha256(key).hexdigest()[:32]}", fault
 
     def _run(
-        self, store: Store, record: Record, control: Control, key: str, handle: Callable[[Turn], None]
+        self, store: Store, record: Record, control: Control, key: str, handle: Callable[[Turn[Card]], None]
     ) -> list[Out]:
         overlay = Overlay(store)
         turn = Turn(self.processor, self.codec, record, key, overlay, control)
@@ -404,13 +449,13 @@ class ProcessorStep:
         )
         letter_id = derived_id("letter", self.processor.name, cause.topic, cause.partition, cause.offset)
 
-        def handle(turn: Turn) -> None:
+        def handle(turn: Turn[Card]) -> None:
             self.processor.unprocessable(turn, event, code, message[:1000])
             turn.send("dead.letters", key, letter, letter_id)
 
         return self._run(store, record, control, key, handle)
 
-    def _encoded(self, turn: Turn, passed: Headers, topic: str, key: str, event: Event, event_id: str) -> Out:
+    def _encoded(self, turn: Turn[Card], passed: Headers, topic: str, key: str, event: Event, event_id: str) -> Out:
         value = self.codec.encode(event)
         key_bytes = turn.record.key if key == turn.key and not key.startswith(MISROUTED) else key.encode()
         size = len(value) + len(key_bytes) + len(event_id)
@@ -457,5 +502,5 @@ class TooLarge(Exception):
     """A step would have written more than a record may hold."""
 
 
-def _misrouted(turn: Turn, message: str) -> None:
+def _misrouted(turn: Turn[Card], message: str) -> None:
     turn.refuse(subject="input", code="misrouted", message=message, incident=True)

@@ -23,15 +23,15 @@ from sluicegate.policies.workflows.course import Course
 from sluicegate.policies.workflows.run import Run
 from sluicegate.policies.workflows.steps import Names
 from sluicegate.processors.gate import edits, facts, judge, limits, others, permits, titles, trust
-from sluicegate.processors.gate.state import LOST_SAID, Counted, Job
+from sluicegate.processors.gate.state import LOST_SAID, Counted, GateTurn, Job
 from sluicegate.processors.outputs import review, reviewed
 from sluicegate.processors.outputs.reviewed import UNREADABLE, Reviewed, held_key, request_id
-from sluicegate.processors.outputs.state import BREACH, Attempt
+from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsTurn
 from sluicegate.processors.turn.control import Control
-from sluicegate.processors.turn.turn import ERASED, Turn
+from sluicegate.processors.turn.turn import ERASED
 from sluicegate.processors.workflows import effects
 from sluicegate.processors.workflows import step as runs
-from sluicegate.processors.workflows.state import Known
+from sluicegate.processors.workflows.state import Known, RunTurn
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.sealing import AES_256_GCM, OVERHEAD_BYTES
@@ -149,13 +149,13 @@ class Recalled:
                     return GONE, (event.code, event.message)
             return GONE, None
 
-    def _payload_of(self, turn: Turn, intent: ev.Intent) -> Any:
+    def _payload_of(self, turn: GateTurn, intent: ev.Intent) -> Any:
         try:
             return facts.payload_of(turn, intent)
         except KeyErased:
             return GONE
 
-    def _sealed_title(self, turn: Turn, intent: ev.Intent, payload: Any) -> ev.Sealed | None:
+    def _sealed_title(self, turn: GateTurn, intent: ev.Intent, payload: Any) -> ev.Sealed | None:
         """No decision depends on a title, so this does not set ``taken``."""
         try:
             return titles.sealed_title(turn, intent, None if payload is GONE else payload)
@@ -163,7 +163,7 @@ class Recalled:
             titled = (event for event in self._events if isinstance(event, ev.TITLED_EVENTS))
             return next((_under(event.title, intent.payload.key_id) for event in titled), None)
 
-    def _weigh(self, turn: Turn, intent: ev.Intent, job: Job, payload: Any) -> tuple[facts.Computed, Judgement]:
+    def _weigh(self, turn: GateTurn, intent: ev.Intent, job: Job, payload: Any) -> tuple[facts.Computed, Judgement]:
         level = trust.level(turn, intent.topic)
         past = _Past(turn.control.policy, turn.card, turn.at_ms, turn, level, recalled=self)
         computed = facts.facts_of(past, intent, job, payload)
@@ -173,7 +173,7 @@ class Recalled:
         return computed, turn.control.policy.judge(computed.subject)
 
     def _compared_by(
-        self, turn: Turn, intent: ev.Intent, job: Counted, payload: Any
+        self, turn: GateTurn, intent: ev.Intent, job: Counted, payload: Any
     ) -> tuple[str | None, list[ev.Share]]:
         if payload is not GONE:
             return others.compared_by(turn, intent, job, payload)
@@ -187,7 +187,7 @@ class Recalled:
         self.taken = True
         return self.decision is not None and self.decision.permit_id == permit.request_id
 
-    def _applied(self, turn: Turn, intent: ev.Intent, event: ev.Resolution, values: ev.Sealed) -> ev.Intent | str:
+    def _applied(self, turn: GateTurn, intent: ev.Intent, event: ev.Resolution, values: ev.Sealed) -> ev.Intent | str:
         try:
             return edits.applied(turn, intent, event, values)
         except KeyErased:
@@ -204,7 +204,7 @@ class Recalled:
     # --- outputs
 
     def _review_content(
-        self, turn: Turn, event: ev.Output, attempt: Attempt, broken: list[str]
+        self, turn: OutputsTurn, event: ev.Output, attempt: Attempt, broken: list[str]
     ) -> Reviewed | tuple[str, str]:
         """The recorded review. What follows from hashes is computed again."""
         try:
@@ -243,7 +243,7 @@ class Recalled:
         return Reviewed(found, raw=raw, redacted=redacted, shown=asked.payload)
 
     def _released(
-        self, turn: Turn, event: ev.Resolution, choice: str | None, raw: ev.Sealed, redacted: ev.Sealed | None
+        self, turn: OutputsTurn, event: ev.Resolution, choice: str | None, raw: ev.Sealed, redacted: ev.Sealed | None
     ) -> review.Released:
         try:
             return review.released(turn, event, choice, raw, redacted)
@@ -260,7 +260,7 @@ class Recalled:
 
     # --- workflows
 
-    def _payload_fault(self, turn: Turn, event: ev.Trigger) -> tuple[str, str] | None:
+    def _payload_fault(self, turn: RunTurn, event: ev.Trigger) -> tuple[str, str] | None:
         self.taken = True
         return None if any(self._all(ev.RunStarted)) else runs.payload_fault(turn, event)
 

@@ -49,7 +49,7 @@ from sluicegate.streams.keys.identity import Ed25519Verifier, check_signature
 from sluicegate.streams.keys.members import with_members
 from sluicegate.streams.log.scratch import Folder, StoredRecords, Table, stored
 
-PROCESSORS: Final[tuple[Processor, ...]] = (gate.PROCESSOR, outputs.PROCESSOR, desk.PROCESSOR, workflows.PROCESSOR)
+PROCESSORS: Final[tuple[Processor[Any], ...]] = (gate.PROCESSOR, outputs.PROCESSOR, desk.PROCESSOR, workflows.PROCESSOR)
 WRITTEN_BY_STEPS: Final = tuple(
     spec.name for spec in TOPICS if spec.writers <= {processor.name for processor in PROCESSORS}
 )
@@ -170,7 +170,7 @@ class Verifier:
         results = [result for result in results if result.processor not in crossed] + results_of(tasks, count)
         return [result for processor in PROCESSORS for result in results if result.processor == processor.name]
 
-    def _partitions_of(self, processor: Processor) -> list[int]:
+    def _partitions_of(self, processor: Processor[Any]) -> list[int]:
         """The partitions on which a processor has events or inputs."""
         topics = (processor.journal_topic, *APPLICATIONS[processor.name].inputs)
         found = {partition for topic in topics for partition in self._records.partitions.get(topic, ())}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
@@ -10,14 +10,11 @@ from sluicegate.policies.documents.definition import Absent, Definition, Lost, U
 from sluicegate.policies.workflows.library import definition_of
 from sluicegate.policies.workflows.results import Values
 from sluicegate.policies.workflows.run import Run
-from sluicegate.processors.turn.turn import ERASED, Card
+from sluicegate.processors.turn.turn import ERASED, Card, Turn
 from sluicegate.schemas.errors import BadPayload, InvariantBroken, KeyErased, SealingError
 from sluicegate.schemas.ids import derived_id
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.records import Sealed
-
-if TYPE_CHECKING:
-    from sluicegate.processors.turn.turn import Turn
 
 ID_CHARS_MAX: Final = 200
 """How long a job id may be."""
@@ -31,6 +28,9 @@ class RunCard(Card, kw_only=True):
     """What stays of a run forever: that it has begun, and the number of its last event."""
 
     begun: bool = False
+
+
+RunTurn = Turn[RunCard]
 
 
 class Begun(msgspec.Struct, kw_only=True):
@@ -62,7 +62,7 @@ class Obeyed(msgspec.Struct):
 class Known:
     """A run from the state, with its definition and its values."""
 
-    def __init__(self, turn: Turn, begun: Begun, run: Run) -> None:
+    def __init__(self, turn: RunTurn, begun: Begun, run: Run) -> None:
         self.turn, self.begun, self.run = turn, begun, run
         self.definition: Definition = definition_of(begun.documents, begun.workflow)
         self.values = Values(self.definition, lambda: opened(turn, begun.trigger), self._result)
@@ -95,7 +95,7 @@ class Known:
         return None
 
 
-def known(turn: Turn) -> Known | None:
+def known(turn: RunTurn) -> Known | None:
     """The run of this key; None before it begins and after it is deleted. Raises InvariantBroken if half is missing."""
     begun, run = turn.get(BEGUN, Begun), turn.get(RUN_STATE, Run)
     if begun is None and run is None:
@@ -116,7 +116,7 @@ def result_name(step: str) -> str:
     return f"result/{step}"
 
 
-def opened(turn: Turn, sealed: Sealed) -> Any:
+def opened(turn: RunTurn, sealed: Sealed) -> Any:
     """The content of an envelope. Raises Lost if it was erased, Unclear if it is not JSON."""
     try:
         return parse_strict(turn.control.keys.open(sealed)[0])

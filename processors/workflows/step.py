@@ -15,7 +15,7 @@ from sluicegate.policies.workflows.course import Course
 from sluicegate.policies.workflows.library import definition_of
 from sluicegate.policies.workflows.run import StepOutcome, TimerWord, new_run
 from sluicegate.processors.gate.limits import seal_fault
-from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED, REMEMBERED_MS, Handlers, Processor, Turn, said_by
+from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED, REMEMBERED_MS, Handlers, Processor, said_by
 from sluicegate.processors.workflows.effects import do
 from sluicegate.processors.workflows.state import (
     BEGUN,
@@ -26,6 +26,7 @@ from sluicegate.processors.workflows.state import (
     Obeyed,
     Returned,
     RunCard,
+    RunTurn,
     known,
     opened,
     result_name,
@@ -64,7 +65,7 @@ def addressed(topic: str, event: Event) -> bool:
 # --- what begins and steers a run
 
 
-def on_trigger(turn: Turn, event: Trigger) -> None:
+def on_trigger(turn: RunTurn, event: Trigger) -> None:
     """Begin a run, once, or refuse the trigger with the reason."""
     fault = _signer_fault(turn, event) or _trigger_fault(turn, event)
     if fault is not None:
@@ -115,7 +116,7 @@ def _course(now: Known) -> Course:
     return now.turn.control.read(Course, now.definition, now.run, now.values.names)
 
 
-def _signer_fault(turn: Turn, event: Trigger) -> tuple[str, str] | None:
+def _signer_fault(turn: RunTurn, event: Trigger) -> tuple[str, str] | None:
     checked = turn.checked()
     principal = checked.principal
     if checked.code is not None:
@@ -130,7 +131,7 @@ def _signer_fault(turn: Turn, event: Trigger) -> tuple[str, str] | None:
     return None
 
 
-def _trigger_fault(turn: Turn, event: Trigger) -> tuple[str, str] | None:
+def _trigger_fault(turn: RunTurn, event: Trigger) -> tuple[str, str] | None:
     """What is wrong with a correctly signed trigger, or None."""
     control = turn.control
     if not 0 < len(event.run_id) <= RUN_ID_CHARS_MAX:
@@ -164,7 +165,7 @@ def _trigger_fault(turn: Turn, event: Trigger) -> tuple[str, str] | None:
     return control.read(payload_fault, turn, event)
 
 
-def payload_fault(turn: Turn, event: Trigger) -> tuple[str, str] | None:
+def payload_fault(turn: RunTurn, event: Trigger) -> tuple[str, str] | None:
     """What is wrong with the payload of a trigger, or None."""
     try:
         payload = opened(turn, event.payload)
@@ -173,7 +174,7 @@ def payload_fault(turn: Turn, event: Trigger) -> tuple[str, str] | None:
     return None if isinstance(payload, dict) else ("malformed", "the payload of a trigger must be a JSON object")
 
 
-def on_command(turn: Turn, event: RunCommand) -> None:
+def on_command(turn: RunTurn, event: RunCommand) -> None:
     """Cancel, pause, resume or retry a run for an operator. The agent that began it may only cancel it."""
     checked, now = turn.checked(), known(turn)
     principal = checked.principal
@@ -225,7 +226,7 @@ def _steered(course: Course, event: RunCommand, reason: str) -> str | None:
     return None if done else f"`{event.word}` changes nothing: the run is over or already in that state"
 
 
-def _refuse(turn: Turn, event: Trigger | RunCommand, code: str, message: str) -> None:
+def _refuse(turn: RunTurn, event: Trigger | RunCommand, code: str, message: str) -> None:
     checked = turn.checked()
     turn.refuse(
         agent_id=event.agent_id if isinstance(event, Trigger) else "",
@@ -241,7 +242,7 @@ def _refuse(turn: Turn, event: Trigger | RunCommand, code: str, message: str) ->
 # --- what comes back
 
 
-def on_reply(turn: Turn, event: Decision | Granted | Closed | Refused | Result) -> None:
+def on_reply(turn: RunTurn, event: Decision | Granted | Closed | Refused | Result) -> None:
     """Pass on what gate or outputs say about one of the run's jobs."""
     now = known(turn)
     place = None if now is None else now.step_of(event.job_id)
@@ -304,7 +305,7 @@ _REPLIES: Final[dict[type[Event], Callable[[Course, Known, str, int, Any], bool]
 }
 
 
-def on_resolution(turn: Turn, event: Resolution) -> None:
+def on_resolution(turn: RunTurn, event: Resolution) -> None:
     """People have decided one of the run's own requests."""
     now = known(turn)
     steps = {} if now is None else {RUN: now.run.clock} | {name: each.attempt for name, each in now.run.steps.items()}
@@ -321,7 +322,7 @@ def on_resolution(turn: Turn, event: Resolution) -> None:
     do(now, course)
 
 
-def on_timer(turn: Turn, event: TimerFired) -> None:
+def on_timer(turn: RunTurn, event: TimerFired) -> None:
     """A timer has fired: of a step, of the run, or to delete the run's state."""
     now = known(turn)
     word, _, rest = event.timer_id.partition("/")
@@ -341,7 +342,7 @@ def on_timer(turn: Turn, event: TimerFired) -> None:
         turn.note("timer", event.timer_id)
 
 
-def _forget(turn: Turn, now: Known) -> None:
+def _forget(turn: RunTurn, now: Known) -> None:
     """Delete the state of a finished run, once its id may be used again."""
     if now.run.outcome is None:
         turn.note("timer", "the run is still going on")
@@ -353,7 +354,7 @@ def _forget(turn: Turn, now: Known) -> None:
     turn.note("forgotten", "the idempotency window of the run is over")
 
 
-HANDLERS: Final[Handlers] = {
+HANDLERS: Final[Handlers[RunCard]] = {
     ("workflow.triggers", Trigger): on_trigger,
     ("workflow.triggers", RunCommand): on_command,
     **{("workflow.replies", kind): on_reply for kind in _REPLIES},

@@ -18,7 +18,7 @@ from sluicegate.processors.gate import step as gate
 from sluicegate.processors.outputs import step as outputs
 from sluicegate.processors.timers.schedule import is_asleep, may_end_pause
 from sluicegate.processors.turn.control import Control, snapshot_terms
-from sluicegate.processors.turn.turn import SIGNED_BY
+from sluicegate.processors.turn.turn import SIGNED_BY, Processor
 from sluicegate.processors.workflows import step as workflows
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command, Event, SnapshotPublished, TimerFired, TimerRequest
@@ -125,7 +125,12 @@ class Tenant:
         self.fold = ControlFold(CODEC, TENANT, dict(self.trusted), snapshot_terms)
         self.numbers = 0
         self._states: dict[int, ControlState] = {}
-        processors = (gate.PROCESSOR, outputs.PROCESSOR, desk.PROCESSOR, workflows.PROCESSOR)
+        processors: tuple[Processor[Any], ...] = (
+            gate.PROCESSOR,
+            outputs.PROCESSOR,
+            desk.PROCESSOR,
+            workflows.PROCESSOR,
+        )
         self._sources = [Source(self, each.name) for each in processors]
         self.engines = [
             MemoryEngine(self.log, APPLICATIONS[each.name], each.bound(CODEC, TENANT, PARTITIONS), source)

@@ -13,6 +13,7 @@ from gate_world import faults, resolve
 from world import World, policy_files
 
 from sluicegate.processors.gate import permits as gate_permits
+from sluicegate.processors.gate.state import GateTurn
 from sluicegate.processors.turn.turn import Turn
 from sluicegate.schemas.events import Ask, AuditDrawn, Decision, Held, Permit
 
@@ -203,7 +204,7 @@ def test_a_permit_costs_one_write_and_only_where_it_is_used(world: World, monkey
     written: list[str] = []
     put = Turn.put
 
-    def counting(turn: Turn, name: str, entry: Any) -> None:
+    def counting(turn: GateTurn, name: str, entry: Any) -> None:
         written.append(name)
         put(turn, name, entry)
 
