@@ -40,9 +40,11 @@ from sluicegate.processors.notify.titles import NewsTitles
 from sluicegate.processors.verify.evidence import evidence_of, with_title
 from sluicegate.schemas.errors import SealingError, Unavailable
 from sluicegate.schemas.events import (
+    TITLED_EVENTS,
     ApprovalRequest,
     Cause,
     Decision,
+    Event,
     RequestOpened,
     RequestTitled,
     SecondReviewDrawn,
@@ -142,7 +144,8 @@ class Office:
         return line_of(found.title)
 
     def of_jobs(self) -> list[str | None]:
-        sealed = [event.title for event in self.world.events("job.decisions", Decision) if event.title]
+        events = self.world.events("job.decisions", Event)
+        sealed = [event.title for event in events if isinstance(event, TITLED_EVENTS) and event.title]
         return list(map(line_of, self.reader.open(sealed)))
 
     def headings(self) -> list[str]:
@@ -176,10 +179,10 @@ def test_every_job_has_a_title_that_the_log_does_not_show(office: Office) -> Non
 
 
 def test_without_a_template_nothing_is_written(tmp_path: Path) -> None:
-    """So the logs of earlier versions are what this one computes."""
+    """No event has a title then."""
     world = erasing(tmp_path)
     quarantined(world)
-    assert not any("title" in repr(CODEC.decode(record.value)).lower() for record in world.records())
+    assert not any(getattr(CODEC.decode(record.value), "title", None) for record in world.records())
 
 
 def test_a_held_output_has_the_title_of_its_job(office: Office) -> None:

@@ -16,7 +16,7 @@ from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.streams.contract.topics import TOPICS
 
-UNITS = ("ms", "sec", "min", "bytes", "usd", "count", "percent")
+UNITS = ("us", "ms", "sec", "min", "bytes", "usd", "count", "percent")
 NAMES = sorted(EVENT_TYPES)
 
 

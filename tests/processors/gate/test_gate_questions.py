@@ -185,7 +185,8 @@ def test_a_disagreement_is_an_incident_and_ends_what_was_permitted(world: World)
     resolve(world, world.request("j1"), permit=Permit(uses_max=9, lasts_sec=3600))
     second(world, "denied")
     assert notes(world) == ["second_review", "incident"]
-    assert world.last("job.decisions", Noted).detail == "a second reviewer disagrees with the approval: because"
+    incident = world.last("job.decisions", IncidentRecorded)
+    assert incident.detail == "a second reviewer disagrees with the approval: because"
     world.submit("j2", "job.deploy.web")
     assert world.last("job.decisions", Decision).permit_id is None
     world.lapse(world.grants("j1")[0])

@@ -82,7 +82,7 @@ def test_a_start_that_claims_a_future_grant_is_refused_in_time(world: World) -> 
     made_up.job_id = "made-up"
     world.start(made_up, granted_seq=10_000)
     world.finish(made_up)
-    assert world.last("job.results", Parked).event_type == "Started"
+    assert world.last("job.results", Parked).event_type == "Output"
     world.advance(15)
     assert world.events("job.results", Refused) == []
     world.advance(15)

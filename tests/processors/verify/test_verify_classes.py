@@ -16,10 +16,11 @@ from test_trust import climb
 from test_trust import files as trust_files
 from test_verify import altered
 from workflow_world import Flow
-from world import CODEC, World, policy_files
+from world import CODEC, World, ids, policy_files
 
 from sluicegate.processors.verify.verifier import WRITTEN_BY_STEPS
-from sluicegate.schemas.events import Ask
+from sluicegate.schemas.events import Ask, Breached, Progressed
+from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.engine import Position, Record, position_of
 from sluicegate.streams.contract.topics import TOPICS
 
@@ -27,6 +28,33 @@ CLASSES: Final = sorted({name for spec in TOPICS if spec.name in WRITTEN_BY_STEP
 JOURNALS_OWN: Final = ("cause", "at_ms", "seq", "control_offset", "logic_version")
 """What every journal event has; of these each is altered in `test_verify`."""
 SECOND_LOOK: Final = "approval_queue_policy: {}\nfatigue_controls: { sampled_second_review_rate: 1.0 }\n"
+
+
+def edited() -> World:
+    """A job with a title, which a reviewer edits."""
+    rule = "rules: [{id: edit, match: {topics: ['*']}, decision: require_approval, editable: [n]}]"
+    actions = "actions: [{topics: ['*'], title: Read}]"
+    world = World(policy_files(**{"actions.yaml": actions, "safety-policy.yaml": rule}))
+    world.submit("j1", "job.crm.read")
+    world.decide("j1", "approve", edited=["n"], edits=world.keys.seal(b'{"n":0}', bytes(16), "", "edit"))
+    return world
+
+
+def troubled() -> World:
+    """A worker that reports out of order and is lost, one that breaks a constraint, and an agent that reports late."""
+    world = World(policy_files(**{"actions.yaml": "actions: [{topics: ['job.own.*'], run_by: agent}]"}))
+    for job_id, topic in (("lost", "job.crm.read"), ("breach", "job.crm.read"), ("late", "job.own.read")):
+        world.submit(job_id, topic)
+    (lost,), (breach,), (late,) = world.grants("lost"), world.grants("breach"), world.grants("late", AGENT_POOL)
+    world.plain("job.starts", "deployer", Progressed(**ids(lost), worker_id="w1"))
+    for grant in (lost, breach, late):
+        world.start(grant)
+    broken = Breached(**ids(breach), worker_id="w1", constraint="network_allowlist", detail="x", prevented=True)
+    world.plain("job.starts", "deployer", broken)
+    world.finish(breach)
+    world.let_pass(3_700_000)
+    world.finish(late)
+    return world
 
 
 def lives() -> list[World]:
@@ -78,9 +106,7 @@ def lives() -> list[World]:
     pay(twice, "j2")
     twice.decide("j2", "deny")
 
-    titled = World(policy_files(**{"actions.yaml": 'actions: [{ topics: ["*"], title: Read }]'}))
-    titled.submit("j1", "job.crm.read", ask=Ask(reason="unsure"))
-    return [jobs, leaking, trusted, again, desk, flow, twice, titled, lived(12)]
+    return [jobs, leaking, trusted, again, desk, flow, twice, edited(), troubled(), lived(12)]
 
 
 class Specimen:

@@ -17,7 +17,7 @@ from sluicegate.processors.clickhouse.projection import rows_of
 from sluicegate.processors.clickhouse.service import Audit, AuditService
 from sluicegate.processors.verify.report import Report
 from sluicegate.processors.verify.rows import RoomReport, RoomVerifier, Spans, columns_of
-from sluicegate.schemas.events import Noted
+from sluicegate.schemas.events import AttemptStarted
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.log.clickhouse import ReadingRoom
 from sluicegate.streams.log.reading import Log
@@ -125,7 +125,7 @@ CHANGES = {
     ),
     "another cause in a typed table": (
         "row_altered",
-        "ALTER TABLE {db}.noted UPDATE cause_offset = 999 WHERE {typed} SETTINGS mutations_sync = 2",
+        "ALTER TABLE {db}.attempt_started UPDATE cause_offset = 999 WHERE {typed} SETTINGS mutations_sync = 2",
     ),
     "a row taken out of `events`": (
         "row_missing",
@@ -133,7 +133,7 @@ CHANGES = {
     ),
     "a row taken out of a typed table": (
         "row_missing",
-        "ALTER TABLE {db}.noted DELETE WHERE {typed} SETTINGS mutations_sync = 2",
+        "ALTER TABLE {db}.attempt_started DELETE WHERE {typed} SETTINGS mutations_sync = 2",
     ),
     "a row that stands twice": ("row_twice", "INSERT INTO {db}.events SELECT * FROM {db}.events WHERE {place}"),
 }
@@ -143,9 +143,9 @@ CHANGES = {
 def test_each_changed_row_is_named(room: ReadingRoom, records: list[Record], tmp_path: Path) -> None:
     """One row changed, taken out or put in: one fault of its kind, at the place of the record it is about."""
     changed = Compared(room, records, tmp_path / "run")
-    noted = [place_of(each) for each in records if isinstance(CODEC.decode_or_none(each.value), Noted)]
+    starts = [place_of(each) for each in records if isinstance(CODEC.decode_or_none(each.value), AttemptStarted)]
     expected = []
-    for (kind, change), place in zip(CHANGES.values(), noted, strict=False):
+    for (kind, change), place in zip(CHANGES.values(), starts, strict=False):
         typed, at = "(log_topic, log_partition, log_offset)", f"= {place}"
         room._writer.command(
             change.format(db=room.database, place=f"(topic, partition, offset) {at}", typed=typed + at)
