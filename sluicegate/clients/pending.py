@@ -152,9 +152,9 @@ class Pending:
     def _complete(self) -> None:
         """Read the end of an earlier submission, which is in the log before the point where reading began."""
         with self._changed:
-            wants_closed = self._fold.wants_closed
+            wants_closed, submission_seq = self._fold.wants_closed, self._fold.submission.view.submission_seq
         if wants_closed:
-            closed = self._answers.look_back_closed(self.job_id)
+            closed = self._answers.look_back_closed(self.job_id, submission_seq)
             with self._changed:
                 if closed is not None:
                     self._fold.see(closed)

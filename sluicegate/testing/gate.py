@@ -249,7 +249,7 @@ class Gate:
         self._command("pause", scope, reason)
 
     def resume(self, scope: str = "everything", reason: str = "resumed in a test") -> None:
-        """End a pause. The gate judges held jobs again when their timers fire: call `advance(minutes=1)`."""
+        """End a pause. The gate judges held jobs again when time passes: call `advance(seconds=1)`."""
         self._command("resume", scope, reason)
         self.run()
 

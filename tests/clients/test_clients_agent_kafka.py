@@ -13,7 +13,7 @@ from sluicegate.clients.agent import Agent, AsyncAgent
 from sluicegate.clients.jobs.outcomes import Handle, Judged, NotCancelled, Outcome
 from sluicegate.clients.pending import Pending
 from sluicegate.schemas.errors import BadInput, LoginRefused
-from sluicegate.schemas.events import Answer, Cause, Intent, Withdrawal
+from sluicegate.schemas.events import Answer, Cause, Event, Intent, Withdrawal
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.kafka.client import NotPermitted, Publisher, Tail
 from sluicegate.streams.keys import folder as keys
@@ -125,7 +125,9 @@ def test_job_sent_again_after_its_end_gets_the_first_result(agent: Agent, gate: 
     first = agent.submit("job.read", {"n": 1}, job_id="j1")
     allow(gate, first)
     at = outputs.write("job.results", "a", result())
-    gate.write("job.decisions", "a", closed("succeeded", cause=place("job.results", at.offset, at.partition)))
+    gate.write(
+        "job.decisions", "a", closed("succeeded", cause=place("job.results", at.offset, at.partition), by="outputs")
+    )
     assert first.result(WAIT_SEC).done
     again = agent.submit("job.read", {"n": 1}, job_id="j1")
     assert again.handle.job_hash == first.handle.job_hash
@@ -156,6 +158,27 @@ def test_job_of_another_process_is_found_by_its_id(settings: Settings, agent: Ag
         assert other.find("j1").result(WAIT_SEC).done
 
 
+def test_an_id_alone_finds_its_latest_job(
+    settings: Settings, gate: Hand, outputs: Hand, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """There is no answer while the log is still being read: the first job of this id has succeeded."""
+    gate.write("job.decisions", "a", decision())
+    outputs.write("job.results", "a", result())
+    gate.write("job.decisions", "a", decision("DENY", seq=5, submission_seq=5))
+    states: list[str] = []
+    see = Pending.see
+
+    def see_and_look(pending: Pending, event: Event) -> None:
+        see(pending, event)
+        states.append(pending.state)
+
+    monkeypatch.setattr(Pending, "see", see_and_look)
+    with Agent(settings, "a") as other:
+        outcome = other.find("j1").result(WAIT_SEC)
+    assert isinstance(outcome, Outcome)
+    assert (outcome.outcome, outcome.value, states) == ("denied", None, ["submitted"] * 3)
+
+
 def test_asyncio_waits_for_many_jobs_without_a_thread_each(settings: Settings, gate: Hand, outputs: Hand) -> None:
     """A hundred jobs wait in one event loop, and their answers reach them."""
 
@@ -165,7 +188,8 @@ def test_asyncio_waits_for_many_jobs_without_a_thread_each(settings: Settings, g
             waiting = [asyncio.ensure_future(job.result(WAIT_SEC)) for job in jobs]
             await asyncio.sleep(0)
             for job in jobs:
-                found = decision(job_id=job.job_id, job_hash=job.handle.job_hash, word="DENY")
+                cause = place(offset=job.handle.offset, partition=job.handle.partition)
+                found = decision(job_id=job.job_id, job_hash=job.handle.job_hash, word="DENY", cause=cause)
                 await asyncio.to_thread(gate.write, "job.decisions", "a", found)
             return await asyncio.gather(*waiting)
 

@@ -146,11 +146,12 @@ class Answers:
         for watcher in watchers:
             watcher.see(event)
 
-    def look_back_closed(self, job_id: str) -> Closed | None:
-        """The `Closed` event of a job from further back in the log, newest first, read on a separate connection."""
+    def look_back_closed(self, job_id: str, submission_seq: int) -> Closed | None:
+        """The `Closed` event of a submission from further back in the log, newest first, on a separate connection."""
 
         def of_job(event: Event) -> bool:
-            return isinstance(event, Closed) and event.job_id == job_id and event.agent_id == self._agent_id
+            wanted = (self._agent_id, job_id, submission_seq)
+            return isinstance(event, Closed) and (event.agent_id, event.job_id, event.submission_seq) == wanted
 
         tail = self._open()
         try:
