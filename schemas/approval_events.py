@@ -18,6 +18,7 @@ from sluicegate.schemas.records import (
     JobHash,
     JobId,
     JobOutcome,
+    JobTitle,
     JobTopic,
     Journal,
     JudgedTags,
@@ -39,6 +40,7 @@ from sluicegate.schemas.records import (
     RunId,
     Sealed,
     Severity,
+    SubmissionSeq,
     Tenant,
     Threshold,
     TierWord,
@@ -68,10 +70,12 @@ class ApprovalRequest(Event, kw_only=True):
     queue: Queue
     job_id: JobId
     agent_id: AgentId
+    submission_seq: SubmissionSeq = 0
     agent_owner: Annotated[str | None, "owner of the agent; may not approve"] = None
     agent_version: AgentVersion
     topic: JobTopic
     risk_tags: JudgedTags = []
+    title: JobTitle | None = None
     payload: Payload
     context: Context | None = None
     job_hash: JobHash
@@ -160,7 +164,9 @@ class RequestOpened(Journal, kw_only=True):
     queue: Queue
     job_id: JobId
     agent_id: AgentId
+    submission_seq: SubmissionSeq = 0
     topic: JobTopic
+    title: JobTitle | None = None
     reason: Annotated[str, "why a person is asked"]
     expires_at_ms: Annotated[int, "when it expires, ms since the epoch"]
     tier: TierWord | None = None

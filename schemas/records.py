@@ -4,7 +4,7 @@ The text in an `Annotated` type describes the field in the Avro schema (see `avr
 has that of its type. Times are milliseconds since the epoch.
 """
 
-from typing import Annotated, Literal
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -21,6 +21,13 @@ ResolutionOutcome = Annotated[Literal["approved", "denied", "expired", "withdraw
 JobOutcome = Annotated[
     Literal["succeeded", "failed", "denied", "expired", "withdrawn", "lapsed", "unknown"], "how the job ended"
 ]
+JobState = Annotated[
+    Literal[
+        "paused", "waiting", "queued", "ready", "running", "output_held",
+        "succeeded", "failed", "denied", "expired", "withdrawn", "lapsed", "unknown",
+    ],
+    "where the job stands, or how it ended",
+]  # fmt: skip
 VerdictWord = Annotated[Literal["approve", "deny"], "what the reviewer said"]
 TierWord = Annotated[Literal["high", "medium", "low"], "how risky the request is"]
 TimeoutWord = Annotated[Literal["deny", "escalate", "approve"], "what happens to a request that nobody decides in time"]
@@ -81,7 +88,7 @@ ErrorClass = Annotated[str, "kind of error, for a sample that is wrong or harmfu
 GrantedSeq = Annotated[int, "seq of the gate's `Granted` event"]
 GrantId = Annotated[str, "id of the grant"]
 JobHash = Annotated[str, "SHA-256 in hex over payload, topic, agent, tags and salt of the job"]
-JobId = Annotated[str, "id of the job, chosen by its submitter and used once"]
+JobId = Annotated[str, "id of the job, chosen by its submitter; used once within the idempotency window"]
 JobTopic = Annotated[str, "topic of the job, such as job.deploy.prod"]
 JudgedTags = Annotated[list[str], "risk tags of the topic and of the agent, sorted"]
 Level = Annotated[int, "autonomy level of the agent; null where the policy has no levels"]
@@ -100,6 +107,7 @@ RequestId = Annotated[str, "id of the approval request"]
 RetrySafe = Annotated[bool, "whether a lost attempt may run again without asking a person"]
 RunId = Annotated[str, "id of the workflow run"]
 StartByMs = Annotated[int, "no attempt may start later, ms since the epoch"]
+SubmissionSeq = Annotated[int, "seq of the gate's first event about this use of the job id; 0 if there is no job"]
 SubmittedHash = Annotated[str, "hash of the job as submitted, where a reviewer edited its payload"]
 Succeeded = Annotated[bool, "whether the handler returned instead of raising"]
 Tenant = Annotated[str, "name of the tenant"]
@@ -119,14 +127,28 @@ class Event(msgspec.Struct, kw_only=True):
     """Anything that may be written to a topic. Each event class inherits this one; `events.py` finds them by that."""
 
 
+_STAMPED: Final[Any] = msgspec.NODEFAULT
+"""Marks a required field that `Turn.journal` fills in, so that the type checker asks a step only for the others."""
+
+
 class Journal(Event, kw_only=True):
     """What every event in a journal begins with: enough to decide the same again."""
 
-    cause: Cause
-    at_ms: Annotated[int, "time used: the later of the key's last time and the input's append time, ms since the epoch"]
-    seq: Annotated[int, "number of this event among those of its key in this journal, from 1, without gaps"]
-    control_offset: ControlOffset
-    judge: Annotated[int, "version of the logic that decided"]
+    cause: Cause = _STAMPED
+    at_ms: Annotated[
+        int, "time used: the later of the key's last time and the input's append time, ms since the epoch"
+    ] = _STAMPED
+    seq: Annotated[int, "number of this event among those of its key in this journal, from 1, without gaps"] = _STAMPED
+    control_offset: ControlOffset = _STAMPED
+    logic_version: Annotated[int, "version of the logic that decided"] = _STAMPED
+
+
+class SubmissionEvent(Journal, kw_only=True):
+    """What a journal's events about one submission of a job begin with."""
+
+    job_id: JobId
+    agent_id: AgentId
+    submission_seq: SubmissionSeq = 0
 
 
 class Sealed(msgspec.Struct, kw_only=True):
@@ -141,6 +163,7 @@ class Sealed(msgspec.Struct, kw_only=True):
 
 
 Payload = Annotated[Sealed, "arguments of the call as JSON, encrypted"]
+JobTitle = Annotated[Sealed, "what the job does, in one line for people, encrypted; null if its action has no title"]
 Context = Annotated[Sealed, "what the agent tells reviewers, encrypted; a claim"]
 
 
@@ -251,6 +274,28 @@ class RedactionDetail(msgspec.Struct, kw_only=True):
     field: Annotated[str, "JSON path of the value"]
     reason: Annotated[str, "why it was removed"]
     action: Annotated[str, "`replaced with [REDACTED]`, `field removed`, or `held` if a person decides"]
+
+
+class ScoreSlice(msgspec.Struct, kw_only=True):
+    """The finished jobs of one part of the review period."""
+
+    start_us: Annotated[int, "when it begins, microseconds since the epoch"]
+    successes: Annotated[int, "successes in it"]
+    errors: Annotated[int, "errors in it"]
+
+
+class TrustScore(msgspec.Struct, kw_only=True):
+    """An agent's score in one domain, as the gate has it after this event."""
+
+    domain: Annotated[str, "the domain of topics; empty for topics of none"]
+    successes: Annotated[int, "successes in the review period"]
+    errors: Annotated[int, "errors in the review period"]
+    labelled_correct: Annotated[int, "jobs at this level that people found correct"]
+    labelled_wrong: Annotated[int, "errors at this level"]
+    drift: Annotated[int, "sum of the test for drift, in millionths of a nat"]
+    level_asked_for: Annotated[int | None, "the level that waits for a sign-off"] = None
+    request_id: Annotated[str | None, "the request for that sign-off"] = None
+    changed_slices: Annotated[list[ScoreSlice], "the slices that changed; one that no longer counts has zeros"] = []
 
 
 class DoorReview(msgspec.Struct, kw_only=True):

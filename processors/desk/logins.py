@@ -14,7 +14,8 @@ import msgspec
 
 from sluicegate.processors.desk.resolve import refuse, signed
 from sluicegate.processors.desk.rights import Fault
-from sluicegate.processors.turn.turn import DEFAULT_DESK, Turn
+from sluicegate.processors.desk.state import DeskTurn
+from sluicegate.processors.turn.turn import DEFAULT_DESK
 from sluicegate.schemas.events import LoginAccepted, LoginChecked
 from sluicegate.schemas.ids import derived_id
 from sluicegate.streams.control.logins import kept_logins, open_names
@@ -34,13 +35,13 @@ class Bucket(msgspec.Struct):
     logins: dict[str, LoginAccepted] = {}
 
 
-def apply_logins(turn: Turn) -> None:
+def apply_logins(turn: DeskTurn) -> None:
     """Let the turn know the people who have logged in, besides those of the policy."""
     if turn.card.logins_digest:
         turn.control = turn.control.with_logins(turn.card.logins_digest, lambda: _read_logins(turn).values())
 
 
-def on_login(turn: Turn, event: LoginChecked) -> None:
+def on_login(turn: DeskTurn, event: LoginChecked) -> None:
     """Accept what a page reports about a person; it replaces their earlier login."""
     principal, code, message = signed(turn, DEFAULT_DESK, "web", "only a page can report logins", "a login")
     key_id = None if principal is None else principal.key_id
@@ -70,7 +71,7 @@ def on_login(turn: Turn, event: LoginChecked) -> None:
     turn.send(LOGINS, turn.key, login, derived_id("login", turn.key, login.seq))
 
 
-def _find_fault(turn: Turn, event: LoginChecked, member_id: str, logins: dict[str, LoginAccepted]) -> Fault | None:
+def _find_fault(turn: DeskTurn, event: LoginChecked, member_id: str, logins: dict[str, LoginAccepted]) -> Fault | None:
     """Why a login that a page has signed does not count, or None."""
     members = turn.control.state.members
     page, known = members.get(member_id), logins.get(event.subject)
@@ -94,6 +95,6 @@ def _bucket_name(subject: str) -> str:
     return f"logins/{zlib.crc32(subject.encode()) % BUCKETS}"
 
 
-def _read_logins(turn: Turn) -> dict[str, LoginAccepted]:
+def _read_logins(turn: DeskTurn) -> dict[str, LoginAccepted]:
     buckets = (turn.get(f"logins/{number}", Bucket) or Bucket() for number in range(BUCKETS))
     return {subject: login for bucket in buckets for subject, login in bucket.logins.items()}

@@ -10,11 +10,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.policies.people.requests import Asked, RequestTerms, RuleSaid, said_in
 from sluicegate.processors.gate import trust
-from sluicegate.processors.gate.state import Job, discount
-from sluicegate.processors.gate.titles import send_title
+from sluicegate.processors.gate.state import GateTurn, Job, discount
 from sluicegate.processors.turn.replies import beginners
 from sluicegate.processors.turn.requests import request_by, send_request
-from sluicegate.processors.turn.turn import Turn
 from sluicegate.schemas.events import ApprovalRequest, Fact, Intent, RequestKind, RuleRef
 from sluicegate.schemas.ids import WORKFLOW, derived_id
 
@@ -30,7 +28,7 @@ GATE_LAYER: Final = "gate"
 
 
 def ask_people(
-    turn: Turn,
+    turn: GateTurn,
     intent: Intent,
     job: Job,
     *,
@@ -57,12 +55,11 @@ def ask_people(
     job.request_id = request.request_id
     job.phase = "asked"
     job.questions = []
-    send_title(turn, job, request.request_id)
     send_request(turn, request)
     return request.request_id
 
 
-def _terms(turn: Turn, intent: Intent, job: Job, rules: list[RuleRef], *, sure: bool) -> RequestTerms:
+def _terms(turn: GateTurn, intent: Intent, job: Job, rules: list[RuleRef], *, sure: bool) -> RequestTerms:
     """The policy's terms for a request.
 
     If the submitter asked for the approval, only a person can give it: the submitter may have shortened the deadline.
@@ -85,7 +82,7 @@ def _asked(intent: Intent, job: Job) -> Asked:
 
 
 def ask_review(
-    turn: Turn, intent: Intent, job: Job, glass: BreakGlass, rules: list[RuleRef], facts: list[Fact]
+    turn: GateTurn, intent: Intent, job: Job, glass: BreakGlass, rules: list[RuleRef], facts: list[Fact]
 ) -> None:
     """Ask people to review afterwards a job that runs during emergency access. The job does not wait.
 
@@ -97,12 +94,11 @@ def ask_review(
     request = request_of(turn, intent, job, "break_glass", rules, reason, job.constraints, facts, REVIEW_SEC)
     request.excluded = [*request.excluded, glass.by.removeprefix("person/")]
     job.review_id = request.request_id
-    send_title(turn, job, request.request_id)
     send_request(turn, request)
 
 
 def request_of(
-    turn: Turn,
+    turn: GateTurn,
     intent: Intent,
     job: Job,
     kind: RequestKind,
@@ -138,9 +134,11 @@ def request_of(
         tier=tier,
         job_id=intent.job_id,
         agent_id=intent.agent_id,
+        submission_seq=job.submission_seq,
         agent_version=intent.agent_version,
         topic=intent.topic,
         risk_tags=job.tags,
+        title=job.title,
         payload=intent.payload,
         context=intent.context,
         job_hash=intent.job_hash,

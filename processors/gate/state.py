@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypedDict
 
 import msgspec
 
 from sluicegate.policies.snapshot import subject
 from sluicegate.policies.trust.autonomy import Job as Scored
 from sluicegate.policies.trust.sampling import Inclusion
-from sluicegate.processors.turn.turn import DEFAULT_DESK, REMEMBERED_MS, Card, Turn
+from sluicegate.processors.turn.turn import DEFAULT_DESK, Card, Turn
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     ActionEnded,
+    Answer,
+    AttemptRunning,
     Closed,
     DecisionWord,
     Fact,
@@ -21,6 +23,8 @@ from sluicegate.schemas.events import (
     Held,
     Intent,
     JobOutcome,
+    JobState,
+    Question,
     RuleRef,
     SameAction,
     Sealed,
@@ -29,6 +33,11 @@ from sluicegate.schemas.ids import AGENT_POOL, derived_id
 
 OVERDUE_KEPT_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
 """How long a job without a report is kept: longer than `outputs` accepts one."""
+_OPEN_STATES: Final[dict[str, JobState]] = {"held": "paused", "asked": "waiting", "granted": "queued"}
+NO_ROOM: Final = "open_requests_max"
+"""The scope of a job that is held because its agent has too many open requests."""
+WAKE_MS_MIN: Final = 1_000
+"""How long a paused job sleeps at least."""
 NO_CONSTRAINTS: Final = "{}"
 LOST_SAID: Final = "; an earlier attempt was lost, so its effect is unknown"
 
@@ -66,6 +75,9 @@ class GateCard(Card, kw_only=True, omit_defaults=True):
     reports: int = 0
     """How many jobs the agent has run itself and reported."""
     unreported: list[Unreported] = msgspec.field(default_factory=list)
+
+
+GateTurn = Turn[GateCard]
 
 
 class Profile(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -185,15 +197,17 @@ class Job(Attempted, kw_only=True, omit_defaults=True):
     """The entry of one job.
 
     Its fields are grouped in base classes, each with one subject. The stored entry is still one flat map, so this costs
-    nothing, and the state of an earlier build can still be read.
+    nothing.
     """
 
     phase: Literal["held", "asked", "granted", "closed"]
     job_hash: str
+    submission_seq: int = 0
+    """The number of its first event. It tells this job from earlier ones with the same id."""
     intent: bytes = b""
     """The intent, exactly as it came, until the job is closed."""
     title: Sealed | None = None
-    """For requests about the job, until it is closed."""
+    """For events and requests about the job, until it is closed."""
     since: int = -1
     """The control offset when it came. A later revocation ends what was permitted."""
     scored: Scored = msgspec.field(default_factory=Scored)
@@ -208,9 +222,37 @@ class Job(Attempted, kw_only=True, omit_defaults=True):
     forget_at_ms: int = 0
 
 
+_KEPT_WHEN_CLOSED: Final = frozenset(
+    {
+        *("phase", "job_hash", "submission_seq", "decision", "decision_seq", "outcome", "forget_at_ms"),
+        *("edited_hash", "review_id", "audit_id", "scored", "domain"),  # for reviews after the fact
+    }
+)
+"""A closed entry stays for the whole idempotency window, so it keeps no more than it must."""
+_ONLY_WHILE_OPEN: Final = tuple(name for name in Job.__struct_fields__ if name not in _KEPT_WHEN_CLOSED)
+
+
 def entry_name(job_id: str) -> str:
     """The name of a job's entry."""
     return f"job/{job_id}"
+
+
+class SubmissionIds(TypedDict):
+    """The fields that name a submission in the journal."""
+
+    job_id: str
+    agent_id: str
+    submission_seq: int
+
+
+def submission_of(event: Intent | Question | Answer | AttemptRunning, job: Job) -> SubmissionIds:
+    """The ids of the job that an input is about."""
+    return {"job_id": event.job_id, "agent_id": event.agent_id, "submission_seq": job.submission_seq}
+
+
+def state_of(job: Job) -> JobState:
+    """The state of a job as far as the gate knows it."""
+    return job.outcome or _OPEN_STATES[job.phase]
 
 
 def submitted_hash(intent: Intent, job: Job) -> str | None:
@@ -223,13 +265,13 @@ def timer_name(job_id: str) -> str:
     return f"hold/{job_id}"
 
 
-def job_of(turn: Turn, job_id: str) -> Job | None:
+def job_of(turn: GateTurn, job_id: str) -> Job | None:
     """The job's entry. An expired entry counts as absent, even if it is not deleted yet."""
     job = turn.get(entry_name(job_id), Job)
     return None if job is not None and job.phase == "closed" and job.forget_at_ms <= turn.at_ms else job
 
 
-def save(turn: Turn, intent: Intent, job: Job) -> None:
+def save(turn: GateTurn, intent: Intent, job: Job) -> None:
     """Write the job's entry."""
     turn.put(entry_name(intent.job_id), job)
 
@@ -239,12 +281,12 @@ def canonical(constraints: dict[str, Any]) -> str:
     return NO_CONSTRAINTS if not constraints else msgspec.json.encode(constraints, order="sorted").decode()
 
 
-def judged_tags(turn: Turn, intent: Intent) -> list[str]:
+def judged_tags(turn: GateTurn, intent: Intent) -> list[str]:
     """The tags of an intent under the active policy."""
     return list(subject.judged_tags(turn.control.policy.action(intent.topic), intent.risk_tags))
 
 
-def grant(turn: Turn, intent: Intent, job: Job) -> None:
+def grant(turn: GateTurn, intent: Intent, job: Job) -> None:
     """Grant the next attempt: journal its terms and send the grant to the pool's workers."""
     action = turn.control.policy.action(intent.topic)
     job.attempt += 1
@@ -254,8 +296,7 @@ def grant(turn: Turn, intent: Intent, job: Job) -> None:
     job.phase, job.by_agent = "granted", action.pool == AGENT_POOL
     job.granted_at_ms, job.failures_count = turn.at_ms, action.failures_count
     terms: dict[str, Any] = {
-        "job_id": intent.job_id,
-        "agent_id": intent.agent_id,
+        **submission_of(intent, job),
         "grant_id": job.grant_id,
         "attempt": job.attempt,
         "pool": action.pool,
@@ -271,7 +312,7 @@ def grant(turn: Turn, intent: Intent, job: Job) -> None:
         "submitted_hash": submitted_hash(intent, job),
         "judged_tags": job.tags,
     }
-    granted = turn.journal(Granted, **terms, retry_safe=action.retry_safe, began_by=intent.began_by)
+    granted = turn.journal(Granted, **terms, retry_safe=action.retry_safe, began_by=intent.began_by, title=job.title)
     record = Grant(
         **terms,
         tenant=intent.tenant,
@@ -285,42 +326,40 @@ def grant(turn: Turn, intent: Intent, job: Job) -> None:
     turn.send(f"job.grants.{action.pool}", intent.job_id, record, job.grant_id)
 
 
-def _start_by_ms(turn: Turn, job: Job) -> int:
+def _start_by_ms(turn: GateTurn, job: Job) -> int:
     """When the job must have started. A grant during emergency access ends with it."""
     start_by_ms: int = turn.at_ms + turn.control.settings.start_within_sec * 1000
     return min(start_by_ms, job.glass_until_ms) if job.glass_until_ms else start_by_ms
 
 
-def hold(turn: Turn, intent: Intent, job: Job, scope: str) -> None:
-    """Hold the job. A timer brings it back, because a resume command is not an input of this key."""
+def hold(turn: GateTurn, intent: Intent, job: Job, scope: str) -> None:
+    """Hold the job. A timer brings it back, because a resume command is not an input of this key.
+
+    The timer of a paused job waits for such a command, so nothing is written meanwhile. If the timer service has read
+    the command before this gate, the job is held once more, and is woken again `WAKE_MS_MIN` later.
+    """
     settings = turn.control.settings
-    job.hold_sec = min(settings.hold_max_sec, job.hold_sec * 2) if job.hold_sec else settings.hold_first_sec
-    job.hold_until_ms = turn.at_ms + job.hold_sec * 1000
+    job.hold_until_ms = turn.at_ms + WAKE_MS_MIN
+    if scope == NO_ROOM:
+        job.hold_sec = min(settings.hold_max_sec, job.hold_sec * 2) if job.hold_sec else settings.hold_first_sec
+        job.hold_until_ms = turn.at_ms + job.hold_sec * 1000
     job.others = None  # other agents go on meanwhile, so the desk is asked again
     count(turn, job)
     job.phase = "held"
     turn.journal(
         Held,
-        job_id=intent.job_id,
-        agent_id=intent.agent_id,
+        **submission_of(intent, job),
         scope=scope,
         job_hash=intent.job_hash,
         until_ms=job.hold_until_ms,
+        title=job.title,
     )
-    turn.arm(timer_name(intent.job_id), job.hold_until_ms)
+    turn.arm(timer_name(intent.job_id), job.hold_until_ms, after_command=scope != NO_ROOM)
     save(turn, intent, job)
 
 
-def close(
-    turn: Turn,
-    intent: Intent,
-    job: Job,
-    outcome: JobOutcome,
-    reason: str | None,
-    by: str | None,
-    counts_as: str | None = None,
-) -> None:
-    """Close the job and tell its agent. The entry stays for a while, so that the id is not used again.
+def close(turn: GateTurn, intent: Intent, job: Job, outcome: JobOutcome, reason: str | None, by: str | None) -> None:
+    """Close the job and tell its agent. The entry stays for the idempotency window, so that the id is not used again.
 
     If an attempt was lost, the job may have taken effect, so its outcome is then `unknown`.
     """
@@ -329,12 +368,11 @@ def close(
         outcome = "unknown"
     turn.journal(
         Closed,
-        job_id=intent.job_id,
-        agent_id=intent.agent_id,
+        **submission_of(intent, job),
         outcome=outcome,
+        attempt=job.attempt,
         reason=reason,
         by=by,
-        counts_as=counts_as,
         request_id=job.request_id or job.permit_id,
         run_id=intent.run_id,
     )
@@ -342,21 +380,21 @@ def close(
     save(turn, intent, job)
 
 
-def count(turn: Turn, job: Job) -> None:
+def count(turn: GateTurn, job: Job) -> None:
     """Count a job as in flight."""
     if not job.counted:
         turn.card.in_flight += 1
         job.counted = True
 
 
-def discount(turn: Turn, job: Job) -> None:
+def discount(turn: GateTurn, job: Job) -> None:
     """Count a job no longer as in flight."""
     if job.counted:
         turn.card.in_flight -= 1
         job.counted = False
 
 
-def end_action(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome) -> None:
+def end_action(turn: GateTurn, intent: Intent, job: Job, outcome: JobOutcome) -> None:
     """Tell the desk what became of the job's action, if it was asked about it."""
     if not job.action:
         return
@@ -367,18 +405,17 @@ def end_action(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome) -> Non
     job.action = ""
 
 
-def shut(turn: Turn, intent: Intent, job: Job, outcome: JobOutcome) -> None:
+def shut(turn: GateTurn, intent: Intent, job: Job, outcome: JobOutcome) -> None:
     """Mark the entry as closed and drop what only an open job needs."""
     discount(turn, job)
     end_action(turn, intent, job, outcome)
-    job.others = None
     job.phase = "closed"
     job.outcome = outcome
+    job.forget_at_ms = turn.at_ms + turn.control.settings.idempotency_window_sec * 1000
     if job.overdue and outcome == "unknown":  # its report may still come, and then it can be drawn for an audit
-        job.forget_at_ms = turn.at_ms + OVERDUE_KEPT_MS
+        job.forget_at_ms = max(job.forget_at_ms, turn.at_ms + OVERDUE_KEPT_MS)
     else:
-        job.intent, job.title = b"", None
-        job.satisfied = []
-        job.features, job.facts, job.rules, job.questions, job.depends = [], [], [], [], {}
-        job.forget_at_ms = turn.at_ms + REMEMBERED_MS
+        blank = Job(phase="closed", job_hash="")
+        for name in _ONLY_WHILE_OPEN:
+            setattr(job, name, getattr(blank, name))
     turn.retire(entry_name(intent.job_id), job.forget_at_ms)

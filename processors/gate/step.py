@@ -20,6 +20,7 @@ from sluicegate.processors.gate.requests import ask_people
 from sluicegate.processors.gate.reviews import on_review, on_second_review
 from sluicegate.processors.gate.state import (
     GateCard,
+    GateTurn,
     Job,
     close,
     count,
@@ -27,25 +28,32 @@ from sluicegate.processors.gate.state import (
     hold,
     job_of,
     save,
+    state_of,
+    submission_of,
     timer_name,
 )
-from sluicegate.processors.gate.titles import give_title, on_title_wanted, send_title
-from sluicegate.processors.outputs.state import BREACH, DESTROY, LATE_REPORT
+from sluicegate.processors.gate.titles import give_title, send_edited_title
+from sluicegate.processors.outputs.state import BREACH, DESTROY
 from sluicegate.processors.turn.replies import tell_run
-from sluicegate.processors.turn.requests import TITLE_WANTED, withdraw
-from sluicegate.processors.turn.turn import REMEMBERED_MS, Handlers, Processor, Turn, approvers, said_by
+from sluicegate.processors.turn.requests import withdraw
+from sluicegate.processors.turn.turn import REMEMBERED_MS, Handlers, Processor, approvers, said_by
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import (
     Answer,
     AttemptEnded,
+    AttemptLost,
+    AttemptReopened,
+    BreachRecorded,
     ComparisonAnswered,
     Event,
     Incident,
+    IncidentRecorded,
     Intent,
     JobOutcome,
-    Noted,
+    NotWithdrawn,
     Quarantined,
     Question,
+    Reopened,
     Repeated,
     RequestKind,
     Resolution,
@@ -54,7 +62,7 @@ from sluicegate.schemas.events import (
     TimerFired,
     Withdrawal,
 )
-from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.ids import CLOSED_BY_REVIEW, WORKFLOW
 
 UNREPORTED: Final = "the agent took the permission and never reported an output, so the effect is unknown"
 CLEAN: Final = ("ALLOW", "REDACT")
@@ -62,20 +70,19 @@ CLEAN: Final = ("ALLOW", "REDACT")
 
 
 def addressed(topic: str, event: Event) -> bool:
-    """Of resolutions the gate reads its own, of results those that end an attempt, break a limit or want a title."""
+    """Of resolutions the gate reads its own, of results those that end or reopen an attempt, or break a limit."""
     if topic == "approval.resolutions":
         return getattr(event, "origin", "gate") == "gate"
-    if topic == "job.results" and isinstance(event, Noted):
-        return event.kind in (TITLE_WANTED, LATE_REPORT)
     if topic == "job.results":
-        return isinstance(event, (Result, AttemptEnded)) or (isinstance(event, Quarantined) and event.rule == BREACH)
+        is_breach = isinstance(event, Quarantined) and event.rule == BREACH
+        return is_breach or isinstance(event, (Result, AttemptEnded, AttemptReopened))
     return True
 
 
 # --- what agents send
 
 
-def _refuse_intent(turn: Turn, intent: Intent, code: str, message: str) -> None:
+def _refuse_intent(turn: GateTurn, intent: Intent, code: str, message: str) -> None:
     turn.refuse(
         job_id=intent.job_id,
         agent_id=intent.agent_id,
@@ -89,7 +96,7 @@ def _refuse_intent(turn: Turn, intent: Intent, code: str, message: str) -> None:
     )
 
 
-def on_intent(turn: Turn, intent: Intent) -> None:
+def on_intent(turn: GateTurn, intent: Intent) -> None:
     """Refuse, repeat, hold or judge an intent."""
     if sender_refused(turn, intent.job_id, intent.agent_id, "intent", intent.run_id):
         return
@@ -112,6 +119,7 @@ def on_intent(turn: Turn, intent: Intent) -> None:
     job = Job(
         phase="held",
         job_hash=intent.job_hash,
+        submission_seq=turn.card.seq + 1,
         intent=turn.record.value,
         since=turn.control.offset,
         constraints=intent.constraints,
@@ -124,32 +132,29 @@ def on_intent(turn: Turn, intent: Intent) -> None:
     judge(turn, intent, job, payload=payload)
 
 
-def _again(turn: Turn, intent: Intent, known: Job) -> None:
+def _again(turn: GateTurn, intent: Intent, known: Job) -> None:
     """A job id is used once: the same content gets the same answer, other content is an incident."""
     if known.job_hash != intent.job_hash:
         _refuse_intent(turn, intent, "id_reused", f"job id `{intent.job_id}` was used for other content; use a new id")
         return
-    if known.phase == "held" and not known.decision_seq:
-        turn.note("repeated", "on hold, not judged yet", intent.job_id, intent.agent_id)
-        return
     turn.journal(
         Repeated,
-        job_id=intent.job_id,
-        agent_id=intent.agent_id,
-        decision=known.decision,
+        **submission_of(intent, known),
+        decision=known.decision if known.decision_seq else None,
         decision_seq=known.decision_seq,
-        outcome=known.outcome,
+        state=state_of(known),
+        attempt=known.attempt if known.phase == "granted" else 0,
     )
 
 
-def on_withdrawal(turn: Turn, event: Withdrawal) -> None:
+def on_withdrawal(turn: GateTurn, event: Withdrawal) -> None:
     """Stop a job that has no grant yet. After that it is too late."""
     if sender_refused(turn, event.job_id, event.agent_id, "withdrawal"):
         return
     job = job_of(turn, event.job_id)
     if job is None or job.phase in ("granted", "closed"):
         detail = "unknown job" if job is None else f"too late: {job.phase}"
-        turn.note("not_withdrawn", detail, event.job_id, event.agent_id)
+        turn.journal(NotWithdrawn, job_id=event.job_id, agent_id=event.agent_id, reason=detail)
         return
     intent = intent_of(turn, job)
     reason = event.reason if event.agent_id.startswith(WORKFLOW) else None  # what an agent says is never our word
@@ -168,7 +173,7 @@ def on_withdrawal(turn: Turn, event: Withdrawal) -> None:
 # --- what comes back
 
 
-def on_resolution(turn: Turn, event: Resolution) -> None:
+def on_resolution(turn: GateTurn, event: Resolution) -> None:
     """Act on what people decided. Only the resolution of the open request changes anything."""
     if event.kind in _AFTERWARDS:
         _AFTERWARDS[event.kind](turn, event)
@@ -203,7 +208,7 @@ def on_resolution(turn: Turn, event: Resolution) -> None:
         close(turn, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
 
 
-def on_compared(turn: Turn, event: ComparisonAnswered) -> None:
+def on_compared(turn: GateTurn, event: ComparisonAnswered) -> None:
     """The desk has said what other agents did: now the job can be judged."""
     job = job_of(turn, event.job_id)
     if job is None or job.phase != "held" or job.compared_seq != event.compared_seq:
@@ -213,7 +218,7 @@ def on_compared(turn: Turn, event: ComparisonAnswered) -> None:
     _go_on(turn, intent_of(turn, job), job)
 
 
-_AFTERWARDS: Final[dict[RequestKind, Callable[[Turn, Resolution], None]]] = {
+_AFTERWARDS: Final[dict[RequestKind, Callable[[GateTurn, Resolution], None]]] = {
     "break_glass": on_review,
     "second_review": on_second_review,
     "level": trust.on_sign_off,
@@ -222,7 +227,7 @@ _AFTERWARDS: Final[dict[RequestKind, Callable[[Turn, Resolution], None]]] = {
 """The resolutions for which no job waits."""
 
 
-def _permit_as_edited(turn: Turn, intent: Intent, job: Job, event: Resolution) -> None:
+def _permit_as_edited(turn: GateTurn, intent: Intent, job: Job, event: Resolution) -> None:
     """Grant an approved job. If a person edited it, the edited job is judged again and only that is granted."""
     try:
         now = edited(turn, intent, event)
@@ -235,11 +240,12 @@ def _permit_as_edited(turn: Turn, intent: Intent, job: Job, event: Resolution) -
     if now is not intent:
         job.edited_hash, job.intent, job.digest = now.job_hash, turn.codec.encode(now), ""
         give_title(turn, now, job)
-        send_title(turn, job, event.request_id, edited=True)
     permit(turn, now, job)
+    if now is not intent:
+        send_edited_title(turn, event.request_id)
 
 
-def on_result(turn: Turn, event: Result) -> None:
+def on_result(turn: GateTurn, event: Result) -> None:
     """The job has its reviewed result: it is over."""
     job = job_of(turn, event.job_id)
     if job is None or job.phase != "granted" or job.grant_id != event.grant_id:
@@ -248,64 +254,61 @@ def on_result(turn: Turn, event: Result) -> None:
     learn(past_of(turn), event.topic, job, clean=event.output_safety_decision in CLEAN, succeeded=event.succeeded)
     remember_marks(past_of(turn), event.mark_contexts)
     turn.card.reports += job.by_agent
-    counts_as = _score(turn, event, job)
+    _score(turn, event, job)
     intent = intent_of(turn, job)
     outcome: JobOutcome = "succeeded" if event.succeeded else "failed"
     audits.finished(turn, intent, job, outcome, event)
-    close(turn, intent, job, outcome, None, "outputs", counts_as)
+    close(turn, intent, job, outcome, None, CLOSED_BY_REVIEW)
 
 
-def _score(turn: Turn, event: Result, job: Job) -> str | None:
-    """Count a finished job in its agent's trust. Returns how: `succeeded`, `failed`, or None for neither.
+def _score(turn: GateTurn, event: Result, job: Job) -> None:
+    """Count a finished job in its agent's trust: as a success, an error, or neither.
 
     A destroyed output is always an error. A late job earns nothing, because it may have overrun its time.
     """
     is_destroyed = event.choice == DESTROY
     if job.violated or ((event.interrupted or job.overdue) and not is_destroyed):
-        return None
+        return
     if is_destroyed or (job.failures_count and not event.succeeded):
         trust.happened(turn, "failed", job.scored, job.domain, event.job_id)
-        return "failed"
+        return
     if not event.succeeded or event.output is None:
-        return None
+        return
     if job.labelled:  # a person approved it: that counts before the success does
         trust.happened(turn, "found_correct", job.scored, job.domain, event.job_id)
     trust.happened(turn, "succeeded", job.scored, job.domain, event.job_id)
-    return "succeeded"
 
 
-def on_note(turn: Turn, event: Noted) -> None:
-    """Outputs wants a title, or has accepted a late report. Then the job is open again until its result comes."""
-    if event.kind == TITLE_WANTED:
-        on_title_wanted(turn, event)
+def on_late_report(turn: GateTurn, event: AttemptReopened) -> None:
+    """Output review has accepted a late report: the job is open again until its result comes."""
+    unreported.forgive(turn, event.job_id)
+    job = job_of(turn, event.job_id)
+    if job is None or not job.overdue or job.outcome != "unknown" or job.grant_id != event.grant_id:
+        turn.note("late_report", "not the current attempt", event.job_id, event.agent_id)
         return
-    job_id = event.job_id or ""
-    unreported.forgive(turn, job_id)
-    job = job_of(turn, job_id)
-    if job is not None and job.overdue and job.outcome == "unknown" and job.grant_id == event.detail:
-        job.phase, job.outcome, job.forget_at_ms = "granted", None, 0
-        count(turn, job)
-        turn.put(entry_name(job_id), job)
-    turn.note(LATE_REPORT, event.detail, job_id, event.agent_id)
+    job.phase, job.outcome, job.forget_at_ms = "granted", None, 0
+    count(turn, job)
+    turn.put(entry_name(event.job_id), job)
+    turn.journal(Reopened, **submission_of(event, job), attempt=job.attempt)
 
 
-def on_breach(turn: Turn, event: Quarantined) -> None:
+def on_breach(turn: GateTurn, event: Quarantined) -> None:
     """An attempt broke a constraint, or tried to. That counts now, whatever people decide about its output."""
     job = job_of(turn, event.job_id)
     if job is None or job.phase != "granted" or job.grant_id != event.grant_id:
         turn.note("breach", "not the current attempt", event.job_id, event.agent_id)
         return
-    turn.note("breach", event.reason, event.job_id, event.agent_id)
+    turn.journal(BreachRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=event.reason)
     _violates(turn, event.job_id, job)
     turn.put(entry_name(event.job_id), job)
 
 
-def _violates(turn: Turn, job_id: str, job: Job) -> None:
+def _violates(turn: GateTurn, job_id: str, job: Job) -> None:
     job.violated = True
     trust.lowered(turn, "policy_violation", job_id)
 
 
-def on_attempt_ended(turn: Turn, event: AttemptEnded) -> None:
+def on_attempt_ended(turn: GateTurn, event: AttemptEnded) -> None:
     """An attempt ended without an output: grant the next one, ask a person, or close the job."""
     job = job_of(turn, event.job_id)
     if job is None or job.phase != "granted" or job.grant_id != event.grant_id:
@@ -337,11 +340,11 @@ def on_attempt_ended(turn: Turn, event: AttemptEnded) -> None:
         request_id = ask_people(
             turn, intent, job, kind="lost_attempt", rules=[rule], reason=reason, ceiling=job.constraints, facts=[]
         )
-        turn.note("attempt_lost", request_id, event.job_id, event.agent_id)
+        turn.journal(AttemptLost, **submission_of(intent, job), request_id=request_id)
         save(turn, intent, job)
 
 
-def _left_by_agent(turn: Turn, intent: Intent, job: Job, event: AttemptEnded) -> None:
+def _left_by_agent(turn: GateTurn, intent: Intent, job: Job, event: AttemptEnded) -> None:
     """The agent was to run the job itself, and has not reported it, or has not come for its permission.
 
     A parked run may come back late, so the permission is renewed for as long as a request would wait for a person.
@@ -357,7 +360,7 @@ def _left_by_agent(turn: Turn, intent: Intent, job: Job, event: AttemptEnded) ->
         close(turn, intent, job, "withdrawn", "the agent did not come back for its permission, so nothing ran", "gate")
 
 
-def on_incident(turn: Turn, event: Incident) -> None:
+def on_incident(turn: GateTurn, event: Incident) -> None:
     """Record an incident that an operator or monitor reports, and lower the agent's level."""
     checked = turn.checked()
     code, message = checked.code, checked.message
@@ -382,12 +385,12 @@ def on_incident(turn: Turn, event: Incident) -> None:
     forget_at_ms = turn.at_ms + REMEMBERED_MS  # a replay after that is stale
     turn.put(f"incident/{event.incident_id}", Job(phase="closed", job_hash="", forget_at_ms=forget_at_ms))
     turn.retire(f"incident/{event.incident_id}", forget_at_ms)
-    turn.note("incident", f"{event.kind}: {event.note}", event.job_id, event.agent_id)
+    turn.journal(IncidentRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=f"{event.kind}: {event.note}")
     by = None if checked.principal is None else checked.principal.key_id
     trust.lowered(turn, "safety_incident", event.job_id, by)
 
 
-def on_timer(turn: Turn, event: TimerFired) -> None:
+def on_timer(turn: GateTurn, event: TimerFired) -> None:
     """The timer of a held job has fired: judge the job again, or hold it on if its scope is still paused."""
     job_id = event.timer_id.removeprefix("hold/")
     job = job_of(turn, job_id)
@@ -401,7 +404,7 @@ def on_timer(turn: Turn, event: TimerFired) -> None:
     _go_on(turn, intent_of(turn, job), job)
 
 
-def _go_on(turn: Turn, intent: Intent, job: Job) -> None:
+def _go_on(turn: GateTurn, intent: Intent, job: Job) -> None:
     """Grant or judge a job that has waited, unless it is revoked or paused meanwhile."""
     if revoked(turn, intent, job):
         return
@@ -414,7 +417,7 @@ def _go_on(turn: Turn, intent: Intent, job: Job) -> None:
         judge(turn, intent, job, again_after=job.again_after)
 
 
-def unprocessable(turn: Turn, event: Event | None, code: str, message: str) -> None:
+def unprocessable(turn: GateTurn, event: Event | None, code: str, message: str) -> None:
     """Refuse an input that cannot be processed. The agent and its run are told if they can be identified."""
     checked = turn.checked()
     own = checked.principal is not None and checked.principal.kind == "agent" and checked.principal.id == turn.key
@@ -433,7 +436,13 @@ def unprocessable(turn: Turn, event: Event | None, code: str, message: str) -> N
     )
 
 
-HANDLERS: Final[Handlers] = {
+def finish(turn: GateTurn) -> None:
+    """End a turn: say how the agent's score has changed, and tell a workflow run about its job."""
+    trust.journal_scores(turn)
+    tell_run(turn)
+
+
+HANDLERS: Final[Handlers[GateCard]] = {
     ("job.intents", Intent): on_intent,
     ("job.intents", Withdrawal): on_withdrawal,
     ("job.intents", Answer): on_answer,
@@ -443,7 +452,7 @@ HANDLERS: Final[Handlers] = {
     ("job.results", Result): on_result,
     ("job.results", AttemptEnded): on_attempt_ended,
     ("job.results", Quarantined): on_breach,
-    ("job.results", Noted): on_note,
+    ("job.results", AttemptReopened): on_late_report,
     ("agent.incidents", Incident): on_incident,
     ("timer.fired.gate", TimerFired): on_timer,
 }
@@ -453,6 +462,6 @@ PROCESSOR: Final = Processor(
     GateCard,
     HANDLERS,
     addressed=addressed,
-    finish=tell_run,
+    finish=finish,
     unprocessable=unprocessable,
 )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal
+from typing import Final, Literal, TypedDict
 
 import msgspec
 
@@ -16,6 +16,7 @@ from sluicegate.schemas.events import (
     Lapsed,
     Output,
     Progressed,
+    Sealed,
     Started,
     StopAnswered,
 )
@@ -27,8 +28,6 @@ BREACH: Final = "breach"
 """The rule that holds the output of an attempt that broke a constraint."""
 DESTROY: Final = "destroy"
 """The choice to never release a held output."""
-LATE_REPORT: Final = "late_report"
-"""The kind of the note that an agent's report is accepted after its time. Its detail is the grant's id."""
 LEASES_MAX: Final = 32
 """How many running jobs of an agent share one timer for their leases. Each further one has its own."""
 BREACHES_MAX: Final = 20
@@ -46,6 +45,9 @@ class OutputsCard(Card, kw_only=True):
     """When that timer fires; 0 if there is none."""
 
 
+OutputsTurn = Turn[OutputsCard]
+
+
 class Attempt(msgspec.Struct, kw_only=True):
     """The current attempt of a job."""
 
@@ -54,8 +56,10 @@ class Attempt(msgspec.Struct, kw_only=True):
     attempt: int
     job_hash: str
     topic: str
-    pool: str = ""
-    """Empty if an earlier build wrote the entry."""
+    submission_seq: int = 0
+    pool: str
+    title: Sealed | None = None
+    """For the request about a held output, until the attempt has ended."""
     worker_id: str | None = None
     lease_until_ms: int = 0
     report_within_ms: int = 0
@@ -63,7 +67,7 @@ class Attempt(msgspec.Struct, kw_only=True):
     run_id: str | None = None
     correlation_id: str | None = None
     began_by: str | None = None
-    start_by_ms: int = 0
+    start_by_ms: int
     granted_under: int = 0
     """The control offset of the grant. A later revocation ends it."""
     judged_tags: list[str] = []
@@ -80,17 +84,28 @@ def entry_name(job_id: str) -> str:
     return f"job/{job_id}"
 
 
-def ids_of(event: WorkerEvent | Granted) -> dict[str, Any]:
-    """The fields that name an attempt."""
+class AttemptIds(TypedDict):
+    """The fields that name an attempt in the journal."""
+
+    job_id: str
+    agent_id: str
+    submission_seq: int
+    grant_id: str
+    attempt: int
+
+
+def ids_of(event: WorkerEvent | Granted, attempt: Attempt) -> AttemptIds:
+    """The ids of the attempt that an input is about."""
     return {
         "job_id": event.job_id,
         "agent_id": event.agent_id,
+        "submission_seq": attempt.submission_seq,
         "grant_id": event.grant_id,
         "attempt": event.attempt,
     }
 
 
-def refuse(turn: Turn, event: WorkerEvent, code: str, message: str, *, incident: bool = True) -> None:
+def refuse(turn: OutputsTurn, event: WorkerEvent, code: str, message: str, *, incident: bool = True) -> None:
     """Refuse a worker's event, or record the incident that it reports."""
     turn.refuse(
         job_id=event.job_id,
@@ -104,15 +119,16 @@ def refuse(turn: Turn, event: WorkerEvent, code: str, message: str, *, incident:
     )
 
 
-def runs_no_more(turn: Turn, job_id: str) -> None:
+def runs_no_more(turn: OutputsTurn, job_id: str) -> None:
     """The worker is done with the job: no lease needs to be watched."""
     turn.card.leases = tuple(each for each in turn.card.leases if each != job_id)
 
 
-def over(turn: Turn, job_id: str, attempt: Attempt) -> None:
+def over(turn: OutputsTurn, job_id: str, attempt: Attempt) -> None:
     """End the attempt. Later events about it are late."""
     runs_no_more(turn, job_id)
     attempt.phase = "ended"
+    attempt.title = attempt.title if attempt.overdue else None
     attempt.forget_at_ms = turn.at_ms + (LATE_REPORT_MS_MAX if attempt.overdue else REMEMBERED_MS)
     turn.put(entry_name(job_id), attempt)
     turn.retire(entry_name(job_id), attempt.forget_at_ms)

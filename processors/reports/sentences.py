@@ -27,10 +27,13 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "{observed.decision:; only observed, otherwise @}{break_glass:; under emergency access @}",
     ev.Granted: f"the gate grants {JOB}, attempt {{attempt}}, to pool {{pool}}{{constraints: within @}}; "
     "it must start by {start_by_ms}",
-    ev.Titled: f"{JOB} gets its title{{edited:, as edited}}",
-    ev.Repeated: f"{JOB} was submitted again; the first decision {{decision}} still applies{{outcome:, outcome @}}",
-    ev.Held: f"{JOB} is held, because {{scope}} is paused; it is judged again at {{until_ms}}",
+    ev.Repeated: f"{JOB} was submitted again; it is {{state}}{{decision:, and the decision @ still applies}}",
+    ev.Held: f"{JOB} is held, because {{scope}} is paused",
     ev.Closed: f"{JOB} ended: {{outcome}}{{by: by @}}{{reason:, @}}",
+    ev.AttemptLost: f"the worker of {JOB} was lost; request {{request_id}} asks whether to try again",
+    ev.Reopened: f"{JOB} is open again, because its report has come",
+    ev.Answered: "the gate passes on the answer of {agent_id} about job {job_id}",
+    ev.NotWithdrawn: f"{JOB} is not withdrawn: {{reason}}",
     ev.Noted: "noted: {kind}{job_id: of job @}{detail:: @}",
     ev.Grant: "pool {pool} receives the grant of job {job_id}, attempt {attempt}, {topic}{constraints: within @}",
     ev.Started: f"{WORKER} starts {JOB}, attempt {{attempt}}",
@@ -40,11 +43,18 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Ended: f"{WORKER} ended {JOB}, attempt {{attempt}}: {{outcome}}{{detail:, @}}",
     ev.StopAnswered: f"{WORKER} was asked to stop {JOB}, attempt {{attempt}}: {{answer}}{{detail:, @}}",
     ev.AttemptOpened: f"output review waits for attempt {{attempt}} of {JOB}",
+    ev.AttemptStarted: f"output review accepts the start of attempt {{attempt}} of {JOB}",
+    ev.AttemptRenewed: f"the lease of attempt {{attempt}} of {JOB} begins again",
+    ev.AttemptReopened: f"output review accepts the late report of {JOB}",
+    ev.Parked: f"{{event_type}} of {JOB} came early, and waits",
     ev.AttemptEnded: f"attempt {{attempt}} of {JOB} did not finish: {{outcome}}{{detail:, @}}",
     ev.Quarantined: f"the output of {JOB} is held for a person until {{expires_at_ms}}: "
     "{output_safety_decision} by rule {rule}{reason:, @}",
     # trust
     ev.Incident: "incident {kind} of {agent_id}{job_id: in job @}{note:: @}",
+    ev.IncidentRecorded: "the gate records an incident of {agent_id}{job_id: in job @}: {detail}",
+    ev.BreachRecorded: f"the gate records a breach by {JOB}: {{detail}}",
+    ev.ScoreChanged: "the score of {agent_id} has changed",
     ev.LevelChanged: "autonomy level of {agent_id}{domain: in domain @}: {change}, {level_before} to {level}{by:, by @}"
     "{reason:, @}",
     ev.Finding: f"{{by}} finds {JOB} {{finding}}{{error_class: (@)}}{{severity: of severity @}}{{note:: @}}",
@@ -66,7 +76,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Answer: "{agent_id} answers question {question_id} about job {job_id}",
     ev.RequestAnswered: "the desk receives the answer of {agent_id} about job {job_id}",
     ev.RequestTitle: "the desk receives the title for request {request_id}",
-    ev.RequestTitled: "request {request_id} gets its title{edited:, as edited}",
+    ev.RequestTitled: "request {request_id} gets the title of the edited job",
     ev.Compared: f"the gate compares {JOB} with the jobs of other agents",
     ev.Comparison: f"the desk is asked what other agents did, for {JOB}",
     ev.ComparisonAnswered: f"what other agents did, for {JOB}{{same.word:: the same action is @}}"
@@ -175,7 +185,7 @@ _CHOICES: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
     ev.Acknowledged: _acknowledged,
 }
 """Events whose template depends on a field."""
-_WORDS: Final = frozenset(("kind", "outcome", "word", "change", "answer", "code"))
+_WORDS: Final = frozenset(("kind", "outcome", "state", "word", "change", "answer", "code"))
 """Fields that hold words of the schema, whose underscores are printed as spaces."""
 
 

@@ -5,17 +5,12 @@ Only the workflow engine signs as ``workflow/<name>``, so the run that such a jo
 
 from __future__ import annotations
 
-from typing import Final
-
-from sluicegate.processors.turn.turn import Turn
+from sluicegate.processors.turn.turn import Card, Turn
 from sluicegate.schemas.events import Closed, Decision, Event, Granted, Refused, Result
-from sluicegate.schemas.ids import WORKFLOW
-
-OUTPUTS: Final = "outputs"
-"""Closes a job that has a result. The run gets the result itself instead."""
+from sluicegate.schemas.ids import CLOSED_BY_REVIEW, WORKFLOW
 
 
-def tell_run(turn: Turn) -> None:
+def tell_run(turn: Turn[Card]) -> None:
     """Copy this turn's events about a run's job to `workflow.replies`, in the same transaction."""
     if not turn.key.startswith(WORKFLOW):
         return
@@ -24,7 +19,7 @@ def tell_run(turn: Turn) -> None:
             turn.send("workflow.replies", event.run_id or "", event, f"{event_id}/run")  # type: ignore[attr-defined]
 
 
-def beginners(turn: Turn, began_by: str | None) -> list[str]:
+def beginners(turn: Turn[Card], began_by: str | None) -> list[str]:
     """The owner of the agent that began the run of a job. They may not approve it: it would be their own job."""
     owner = turn.control.owner(began_by) if began_by and turn.key.startswith(WORKFLOW) else None
     return [] if owner is None else [owner]
@@ -32,7 +27,7 @@ def beginners(turn: Turn, began_by: str | None) -> list[str]:
 
 def _is_news(event: Event) -> bool:
     if isinstance(event, Closed):
-        return event.run_id is not None and event.by != OUTPUTS
+        return event.run_id is not None and event.by != CLOSED_BY_REVIEW  # the run gets the result itself
     if isinstance(event, Decision):  # an allowed job is granted in the same turn
         return event.run_id is not None and event.decision in ("REQUIRE_APPROVAL", "DENY")
     return isinstance(event, (Granted, Refused, Result)) and event.run_id is not None

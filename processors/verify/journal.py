@@ -19,11 +19,11 @@ from sluicegate.processors.verify.checkpoint import Checkpoint, KeyFolded, Offse
 from sluicegate.processors.verify.control import CLOCKS_APART_MS, ControlHistory
 from sluicegate.processors.verify.draws import Draws
 from sluicegate.processors.verify.payloads import Group, KeyState, Replayer, Turned
-from sluicegate.processors.verify.report import AS_RECORDED, RECOMPUTED, Report, counted, differing
+from sluicegate.processors.verify.report import RECOMPUTED, Report, counted, differing
 from sluicegate.processors.verify.times import JournalTimes
 from sluicegate.schemas.codec import decoder_of
 from sluicegate.schemas.errors import KeysUnavailable, Undecodable
-from sluicegate.schemas.events import EVENT_TYPES, Acknowledged, Event, Titled
+from sluicegate.schemas.events import EVENT_TYPES, Acknowledged, Event
 from sluicegate.streams.contract.engine import Out, Position, Record, position_of
 from sluicegate.streams.contract.partitioner import partition_for
 from sluicegate.streams.contract.topics import APPLICATIONS
@@ -181,11 +181,11 @@ class _Replay:
         step, log = self._step, self._log
         first_record, first = group[0]
         where = position_of(first_record)
-        if any(event.judge != JUDGE for _, event in group):
+        if any(event.logic_version != JUDGE for _, event in group):
             self._report.fault(
-                "judge",
+                "logic_version",
                 where,
-                f"written by version {first.judge} of the steps; this build can only verify version {JUDGE}",
+                f"written by version {first.logic_version} of the steps; this build can only verify version {JUDGE}",
             )
         source = log.records.at(cause) if log.is_new(cause) else self._waiting.get(cause)
         if source is None:
@@ -214,8 +214,7 @@ class _Replay:
                 self._written.append(out.topic, (out.key, out.value, how, fresh, first_record.timestamp_ms))
                 self._result.topics.add(out.topic)
         for out, recorded in zip_longest(journal, group):
-            erased_title = turned.erased and recorded is not None and isinstance(recorded[1], Titled)
-            self._compare(out, recorded, where, AS_RECORDED if erased_title else turned.how)
+            self._compare(out, recorded, where, turned.how)
 
     def _check_erased(self, turned: Turned, record: Record) -> None:
         """Check that the log says who erased a key, and that nothing used its content afterwards."""

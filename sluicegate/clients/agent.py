@@ -27,7 +27,7 @@ from sluicegate.clients.jobs.intents import (
     why_cancelled,
 )
 from sluicegate.clients.jobs.keys import PATIENCE_SEC, keyring_of
-from sluicegate.clients.jobs.outcomes import Handle, OpenQuestion
+from sluicegate.clients.jobs.outcomes import UNKNOWN_PLACE, Handle, OpenQuestion
 from sluicegate.clients.pending import AsyncPending, Pending
 from sluicegate.clients.signing import AsyncClient, SigningClient
 from sluicegate.schemas.errors import BadInput, RecordTooLarge
@@ -119,7 +119,9 @@ class Agent(SigningClient):
             topic: The kind of action, such as `job.deploy.web`.
             payload: Its arguments: any JSON, as a value or as bytes.
             risk_tags: Tags to add to those that the policy sets.
-            job_id: Random by default. Choose your own to submit the same job again after a crash: it never runs twice.
+            job_id: Random by default. Choose your own to submit the same job again after a crash. It does not run twice
+                while it is open, nor for `idempotency_window_sec` after its end (30 days by default). Later the same id
+                is a new job.
             confidence: How sure the agent is, from 0 to 1.
             context: Any JSON that helps a reviewer to decide.
             ask: A question that requests a person's approval even if the policy does not.
@@ -199,12 +201,12 @@ class Agent(SigningClient):
                 f"this handle belongs to agent `{found.agent_id}`, not to `{self.agent_id}`; use that agent's client"
             )
         reader = self._reader()
-        pending = Pending(self, reader, found)
-        reader.rewind(found.decisions_from, found.results_from)
+        pending = Pending(self, reader, found, is_current=found.offset != UNKNOWN_PLACE)
+        reader.rewind(found.decisions_from, found.results_from, pending.caught_up)
         return pending
 
     def find(self, job_id: str) -> Pending:
-        """Wait for a job by its id. Slower than `resume`: it reads the whole history of this agent.
+        """Wait for the latest job with an id. Slower than `resume`: it reads the whole history of this agent.
 
         Args:
             job_id: The id of a job of this agent.

@@ -73,6 +73,7 @@ class GateSettings(TypedDict, total=False):
     unmatched_wait_sec: int
     payload_bytes_max: int
     intents_per_min_max: int
+    idempotency_window_sec: int
     in_flight_max: int
     open_requests_max: int
     topics_per_day_max: int
@@ -352,7 +353,7 @@ class Gate:
         self._command("pause", scope, reason)
 
     def resume(self, scope: str = "everything", reason: str = "resumed in a test") -> None:
-        """End a pause. To have held jobs judged again in any case, call `advance(minutes=1)`.
+        """End a pause. The gate judges held jobs again when time passes: call `advance(seconds=1)`.
 
         Args:
             scope: What was given to `pause`.

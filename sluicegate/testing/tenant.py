@@ -16,8 +16,9 @@ from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_docume
 from sluicegate.processors.desk import step as desk
 from sluicegate.processors.gate import step as gate
 from sluicegate.processors.outputs import step as outputs
+from sluicegate.processors.timers.schedule import is_asleep, may_end_pause
 from sluicegate.processors.turn.control import Control, snapshot_terms
-from sluicegate.processors.turn.turn import SIGNED_BY
+from sluicegate.processors.turn.turn import SIGNED_BY, Processor
 from sluicegate.processors.workflows import step as workflows
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command, Event, SnapshotPublished, TimerFired, TimerRequest
@@ -135,7 +136,12 @@ class Tenant:
         self.fold = ControlFold(CODEC, TENANT, dict(self.trusted), snapshot_terms)
         self.numbers = 0
         self._states: dict[int, ControlState] = {}
-        processors = (gate.PROCESSOR, outputs.PROCESSOR, desk.PROCESSOR, workflows.PROCESSOR)
+        processors: tuple[Processor[Any], ...] = (
+            gate.PROCESSOR,
+            outputs.PROCESSOR,
+            desk.PROCESSOR,
+            workflows.PROCESSOR,
+        )
         self._sources = [Source(self, each.name) for each in processors]
         self.engines = [
             MemoryEngine(self.log, APPLICATIONS[each.name], each.bound(CODEC, TENANT, PARTITIONS), source)
@@ -228,11 +234,20 @@ class Tenant:
         fired = TimerFired(owner=timer.owner, key=timer.key, timer_id=timer.timer_id, fire_at_ms=timer.fire_at_ms)
         self.plain(f"timer.fired.{timer.owner}", timer.key, fired)
 
+    def awake(self, timers: list[TimerRequest]) -> list[TimerRequest]:
+        """Those of these timers that do not wait for a command."""
+        if all(timer.after_control_offset is None for timer in timers):
+            return timers
+        records = reversed(self.log.records(COMMANDS))
+        offsets = (record.offset for record in records if may_end_pause(CODEC.decode_or_none(record.value)))
+        wake_offset = next(offsets, -1)
+        return [timer for timer in timers if not is_asleep(timer.after_control_offset, wake_offset)]
+
     def _next_timer(self, until_ms: int) -> TimerRequest | None:
         requests = [event for _, event in self.placed(TimerRequest)]
         self._timers += requests[self._timers_read :]
         self._timers_read = len(requests)
-        due = min(self._timers, key=lambda timer: timer.fire_at_ms, default=None)
+        due = min(self.awake(self._timers), key=lambda timer: timer.fire_at_ms, default=None)
         if due is None or due.fire_at_ms > until_ms:
             return None
         self._timers = [timer for timer in self._timers if timer != due]

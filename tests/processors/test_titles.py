@@ -39,7 +39,16 @@ from sluicegate.processors.notify.news import Newsroom
 from sluicegate.processors.notify.titles import NewsTitles
 from sluicegate.processors.verify.evidence import evidence_of, with_title
 from sluicegate.schemas.errors import SealingError, Unavailable
-from sluicegate.schemas.events import ApprovalRequest, Cause, RequestTitled, SecondReviewDrawn, Titled
+from sluicegate.schemas.events import (
+    TITLED_EVENTS,
+    ApprovalRequest,
+    Cause,
+    Decision,
+    Event,
+    RequestOpened,
+    RequestTitled,
+    SecondReviewDrawn,
+)
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.safe_text import BLANK
 from sluicegate.schemas.sealing import open_with
@@ -135,7 +144,8 @@ class Office:
         return line_of(found.title)
 
     def of_jobs(self) -> list[str | None]:
-        sealed = [event.title for event in self.world.events("job.decisions", Titled) if event.title]
+        events = self.world.events("job.decisions", Event)
+        sealed = [event.title for event in events if isinstance(event, TITLED_EVENTS) and event.title]
         return list(map(line_of, self.reader.open(sealed)))
 
     def headings(self) -> list[str]:
@@ -169,10 +179,10 @@ def test_every_job_has_a_title_that_the_log_does_not_show(office: Office) -> Non
 
 
 def test_without_a_template_nothing_is_written(tmp_path: Path) -> None:
-    """So the logs of earlier versions are what this one computes."""
+    """No event has a title then."""
     world = erasing(tmp_path)
     quarantined(world)
-    assert not any("title" in repr(CODEC.decode(record.value)).lower() for record in world.records())
+    assert not any(getattr(CODEC.decode(record.value), "title", None) for record in world.records())
 
 
 def test_a_held_output_has_the_title_of_its_job(office: Office) -> None:
@@ -201,8 +211,8 @@ def test_verify_recomputes_titles_and_survives_their_erasure(office: Office) -> 
     pay(world)
     office.edit()
     finish(world, {})
-    first = world.events("job.decisions", Titled)[0].title
-    swapped = changed(world, Titled, lambda event: msgspec.structs.replace(event, title=first))
+    first = world.events("job.decisions", Decision)[0].title
+    swapped = changed(world, Decision, lambda event: msgspec.structs.replace(event, title=first))
     assert [fault.kind for fault in swapped.faults] == ["differs"]
     world.erase("j1")
     assert world.verified().faults == []
@@ -287,7 +297,7 @@ def test_audits_emergencies_and_lost_attempts_have_titles() -> None:
     world.advance(31)
     world.advance(600)
     broken(world)
-    titled = {event.request_id for event in world.events("approval.events", RequestTitled)}
+    titled = {event.request_id for event in world.events("approval.events", RequestOpened) if event.title}
     kinds = {each.kind for each in world.events("approval.requests", ApprovalRequest) if each.request_id in titled}
     assert kinds >= {"audit", "lost_attempt", "break_glass"}
 
@@ -297,14 +307,14 @@ def test_an_edit_under_a_policy_without_titles_ends_the_title(office: Office) ->
     pay(office.world)
     office.world.activate(policy_files())
     office.edit()
-    assert office.world.last("job.decisions", Titled).title is None
+    assert office.world.last("job.decisions", Decision).title is None
 
 
 def test_an_id_that_is_used_again_does_not_keep_its_title(office: Office) -> None:
     """Neither in evidence nor in `job status`."""
     world, fold = office.world, JobFold(Handle.of_job("deployer", "j1"))
     pay(world, amount=999)
-    world.advance(3 * 86_400)
+    world.advance(31 * 86_400)
     world.submit("j1", "job.crm.read")
     for record in world.records():
         if record.topic == "job.decisions":

@@ -22,9 +22,11 @@ if TYPE_CHECKING:
 POLL_SEC = 0.2
 QUIET = (
     *("Progressed", "Noted", "TimerRequest", "TimerFired", "AttemptOpened", "Granted"),
+    *("AttemptStarted", "AttemptRenewed", "AttemptReopened", "Parked", "Answered", "NotWithdrawn"),
+    *("ScoreChanged", "IncidentRecorded", "BreachRecorded"),
     *("Handling", "Duty", "Alarm", "Question", "RequestAnswered"),
     *("Compared", "Comparison", "ComparisonAnswered", "ActionEnded"),
-    *("Titled", "RequestTitle", "RequestTitled", "KeyIssued"),
+    *("RequestTitle", "RequestTitled", "KeyIssued"),
 )
 """Events that are hidden without --all: housekeeping, and what another event says as well."""
 REQUESTS_MAX = 100_000

@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.events import Sealed, Titled
+from sluicegate.schemas.events import TITLED_EVENTS, Compared, Decision, Held, Sealed
 from sluicegate.schemas.titles import UNCONFIRMED_SEC_MAX, Title, TitleReader
 from sluicegate.web.index.search import Job, Marks
 from sluicegate.web.index.store import Area, Index
@@ -20,14 +20,13 @@ SEARCHED_MAX: Final = 250_000
 BATCH: Final = 1_000
 
 
-def _titled(db: Connection, event: Titled) -> None:
-    job = (event.agent_id, event.job_id)
-    # A title comes before all other events of its job.
-    db.execute("INSERT OR IGNORE INTO jobs(agent, job_id, at_ms, outcome) VALUES (?,?,?,'held')", (*job, event.at_ms))
+def _titled(db: Connection, event: Decision | Held | Compared) -> None:
+    """Store a title that is new, or that a job has none any more. The new number tells `Titles` to read it."""
     sealed = msgspec.structs.astuple(event.title) if event.title else (None,) * 4
     db.execute(
-        "REPLACE INTO titles SELECT NULL, id, ?, ?, ?, ? FROM jobs WHERE agent = ? AND job_id = ? AND ended_ms IS NULL",
-        (*sealed, *job),
+        """REPLACE INTO titles SELECT NULL, id, ?, ?, ?, ? FROM jobs WHERE (job_id, agent, submission_seq) = (?, ?, ?)
+        AND (SELECT content FROM titles WHERE job = id) IS NOT ?""",
+        (*sealed, event.job_id, event.agent_id, event.submission_seq, sealed[-1]),
     )
 
 
@@ -35,7 +34,7 @@ AREA: Final = Area(
     """CREATE TABLE titles(
         number INTEGER PRIMARY KEY AUTOINCREMENT, job INTEGER UNIQUE, algorithm TEXT, key_id TEXT, nonce BLOB,
         content BLOB)""",
-    {Titled: _titled},
+    dict.fromkeys(TITLED_EVENTS, _titled),
 )
 
 

@@ -58,7 +58,7 @@ class History:
     def _event(self, made: type[e.Event], at_ms: int, job: dict[str, Any], **more: Any) -> e.Event:
         seq = next(self._numbers)
         cause = e.Cause(topic="job.intents", partition=0, offset=seq)
-        known = {**job, "cause": cause, "at_ms": at_ms, "seq": seq, "control_offset": 0, "judge": 1, **more}
+        known = {**job, "cause": cause, "at_ms": at_ms, "seq": seq, "control_offset": 0, "logic_version": 1, **more}
         return made(**{name: known[name] for name in made.__struct_fields__ if name in known})
 
     def job(
@@ -101,11 +101,10 @@ class History:
         if fate == "refused":
             why = {"subject": "intent", "code": "rate_limited", "message": "too many intents a minute; slow down"}
             return [self._event(e.Refused, at_ms, job, **why, incident=False, authenticated=True)]
-        found = [self._event(e.Decision, at_ms, job, decision=word, mode="enforce")]
         if title:
             pieces = tuple(Piece(text, quoted=bool(at % 2)) for at, text in enumerate(title.split("|")) if text)
             job.update(title=seal_title(Title(pieces), NoKeyring(), ""))
-            found.insert(0, self._event(e.Titled, at_ms, job, edited=False))
+        found = [self._event(e.Decision, at_ms, job, decision=word, mode="enforce")]
         if fate in ASKED:
             found += self._request({**job, "kind": "intent"}, at_ms, waited_ms, fate, person)
             at_ms += waited_ms
@@ -123,7 +122,7 @@ class History:
         outcome = "failed" if fate == "failed" else "succeeded"
         return [
             *found,
-            self._event(e.Closed, at_ms, job, outcome=outcome, by="outputs", reason=None, counts_as=outcome),
+            self._event(e.Closed, at_ms, job, outcome=outcome, by="outputs", reason=None),
         ]
 
     def _request(self, job: dict[str, Any], at_ms: int, waited_ms: int, fate: str, person: str) -> Iterator[e.Event]:
@@ -131,8 +130,6 @@ class History:
         payload = seal(json.dumps({"id": job["job_id"]}).encode(), b"s" * 16)
         sender = {"origin": "gate", "reply_key": job["agent_id"], "desk": "desk"}
         yield self._event(e.ApprovalRequest, at_ms, job, **sender, payload=payload, created_at_ms=at_ms)
-        if "title" in job:
-            yield self._event(e.RequestTitled, at_ms, job)
         yield self._event(e.RequestOpened, at_ms, job)
         at_ms += waited_ms
         if fate in ("approved", "rejected"):

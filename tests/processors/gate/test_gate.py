@@ -17,7 +17,7 @@ from sluicegate.schemas.events import (
     Granted,
     Held,
     Incident,
-    Noted,
+    IncidentRecorded,
     Refused,
     Repeated,
     Result,
@@ -137,8 +137,9 @@ def test_other_content_under_a_used_id_is_an_incident(world: World) -> None:
     assert (refusal(world).code, refusal(world).incident, len(world.grants("j1"))) == ("id_reused", True, 1)
 
 
-def test_a_used_id_is_forgotten_only_after_twice_the_staleness_limit(world: World) -> None:
-    """48 hours after its end an id counts as new; a moment before it does not."""
+def test_a_used_id_is_forgotten_only_after_the_idempotency_window() -> None:
+    """Then an id counts as new; a moment before it does not."""
+    world = World(idempotency_window_sec=48 * 3600)
     world.submit("j1", "job.crm.read")
     grant = world.grants("j1")[0]
     world.start(grant)
@@ -264,14 +265,12 @@ def test_each_limit_refuses_by_its_name(limit: str, jobs: int) -> None:
 
 
 def test_a_paused_scope_holds_and_a_timer_brings_it_back(world: World) -> None:
-    """Held jobs wait with a timer that doubles; after the resume the next firing judges them."""
+    """Held jobs wait with a timer that fires after the resume, and then they are judged."""
     world.command("pause", "agent:deployer")
     world.submit("j1", "job.crm.read")
     assert world.grants("j1") == []
-    for wait in (5, 10, 20, 40, 60, 60):
-        held = world.events("job.decisions", Held)[-1]
-        assert held.until_ms - held.at_ms == wait * 1000
-        world.advance(wait)
+    world.advance(600)
+    assert len(world.events("job.decisions", Held)) == 1
     world.command("resume", "agent:deployer")
     world.advance(60)
     assert len(world.grants("j1")) == 1
@@ -425,7 +424,7 @@ def test_incidents_need_a_monitor_or_an_operator(world: World) -> None:
     world.run()
     codes = [event.code for event in world.events("job.decisions", Refused)]
     assert codes == ["wrong_signer", "repeated", "unknown_key"]
-    assert world.last("job.decisions", Noted).kind == "incident"
+    assert len(world.events("job.decisions", IncidentRecorded)) == 1
 
 
 def test_the_hash_is_over_the_exact_bytes() -> None:

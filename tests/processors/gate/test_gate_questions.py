@@ -13,10 +13,13 @@ from world import PEOPLE, TENANT, World, agent_key, policy_files
 
 from sluicegate.schemas.events import (
     Answer,
+    Answered,
     Ask,
     Closed,
     Decision,
+    Event,
     Handling,
+    IncidentRecorded,
     LevelChanged,
     Noted,
     Permit,
@@ -79,8 +82,9 @@ def test_a_question_reaches_the_agent_and_its_answer_the_desk(world: World) -> N
     told = world.last("approval.requests", RequestAnswered)
     assert (told.question_id, told.request_id, told.desk) == (question.question_id, request_id, "desk")
     assert world.keys.open(told.answer)[0] == b'"it is a holiday"'
-    for journal in ("job.decisions", "approval.events"):
-        assert (world.last(journal, Noted).kind, world.last(journal, Noted).detail) == ("answer", question.question_id)
+    assert world.last("job.decisions", Answered).question_id == question.question_id
+    note = world.last("approval.events", Noted)
+    assert (note.kind, note.detail) == ("answer", question.question_id)
     world.decide("j1", "approve")
     assert len(world.grants("j1")) == 1
     assert world.verified().clean
@@ -151,7 +155,8 @@ def second(world: World, outcome: str, job_id: str = "j1") -> None:
 
 
 def notes(world: World) -> list[str]:
-    return [each.kind for each in world.events("job.decisions", Noted)]
+    events = [event for event in world.events("job.decisions", Event) if isinstance(event, (Noted, IncidentRecorded))]
+    return [event.kind if isinstance(event, Noted) else "incident" for event in events]
 
 
 def test_who_agrees_is_noted(world: World) -> None:
@@ -180,7 +185,8 @@ def test_a_disagreement_is_an_incident_and_ends_what_was_permitted(world: World)
     resolve(world, world.request("j1"), permit=Permit(uses_max=9, lasts_sec=3600))
     second(world, "denied")
     assert notes(world) == ["second_review", "incident"]
-    assert world.last("job.decisions", Noted).detail == "a second reviewer disagrees with the approval: because"
+    incident = world.last("job.decisions", IncidentRecorded)
+    assert incident.detail == "a second reviewer disagrees with the approval: because"
     world.submit("j2", "job.deploy.web")
     assert world.last("job.decisions", Decision).permit_id is None
     world.lapse(world.grants("j1")[0])
@@ -215,7 +221,7 @@ def test_a_disagreement_about_a_job_long_gone_is_still_an_incident(world: World)
     """The gate has forgotten the job; the log has not."""
     request = world.request("j1")
     resolve(world, request, outcome="denied")
-    world.advance(49 * 3600)
+    world.advance(31 * 86_400)
     world.submit("x", "job.crm.read")
     second(world, "denied")
     assert notes(world)[-2:] == ["second_review", "incident"]
