@@ -224,6 +224,7 @@ class Resolved(Journal, kw_only=True):
     queue: Queue | None = None
     tier: TierWord | None = None
     waited_ms: Annotated[int, "time from the request to its end, in milliseconds"] = 0
+    open_since_ms: Annotated[int, "no open request, break or delegation began before this time, ms since the epoch"] = 0
 
 
 class Resolution(Event, kw_only=True):

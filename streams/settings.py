@@ -103,6 +103,8 @@ class Settings(BaseSettings):
     """Address on which the reviewers' page listens; any but loopback needs the TLS files or an https `web_url`."""
     web_port: int = Field(default=0, ge=0, le=65_535)
     """Port of the reviewers' page; 0 takes a free one and keeps it."""
+    web_retention_days: int = Field(default=90, ge=31, le=10_000)
+    """How long the web UI lists a job after it has ended, in days; older jobs are read from ClickHouse by their id."""
     web_tls_cert: Path | None = None
     """PEM file with the page's certificate chain."""
     web_tls_key: Path | None = None

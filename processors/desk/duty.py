@@ -27,6 +27,8 @@ def on_duty(turn: Turn, event: Duty) -> None:
     if fault is not None:
         refuse(turn, "duty", event.duty_id, *fault, None, f"person/{said}")
         return
+    if event.word in ("rest", "delegate"):
+        turn.card.count_duty(event.until_ms or 0)
     turn.journal(
         DutyChanged,
         duty_id=event.duty_id,

@@ -137,7 +137,7 @@ def escalates_at_ms(turn: Turn, request: ApprovalRequest) -> int:
 
 def put_on_desk(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
     """Open a request: it now waits for people, and its timer runs."""
-    turn.card.open += 1
+    turn.card.count_open(entry, 1)
     turn.put(entry_name(request.request_id), entry)
     turn.journal(
         RequestOpened,
@@ -208,6 +208,7 @@ def resolve(
         queue=entry.queue,
         tier=request.tier,
         waited_ms=turn.at_ms - request.created_at_ms,
+        open_since_ms=turn.card.open_since_ms(),  # with this request, because its second review may open next
     )
     resolution = Resolution(
         request_id=request.request_id,
@@ -235,7 +236,7 @@ def resolve(
         of_request_id=entry.of_request_id,
     )
     turn.send("approval.resolutions", request.reply_key, resolution, derived_id("resolution", request.request_id))
-    turn.card.open -= 1
+    turn.card.count_open(entry, -1)
     closed = msgspec.structs.replace(entry, request=b"", votes=[], outcome=outcome, by=by, resolved_at_ms=turn.at_ms)
     closed.forget_at_ms = turn.at_ms + REMEMBERED_MS
     turn.put(entry_name(request.request_id), closed)

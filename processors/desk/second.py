@@ -69,6 +69,7 @@ def looks_afterwards(turn: Turn, entry: Open, request: ApprovalRequest) -> None:
         queues=entry.queues,
         described=entry.described,
         expires_at_ms=second.expires_at_ms,
+        asked_on_day=entry.asked_on_day,
         of_request_id=request.request_id,
     )
     put_on_desk(turn, look, second)

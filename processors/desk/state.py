@@ -9,6 +9,7 @@ import msgspec
 from sluicegate.processors.turn.turn import Card
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import ApprovalRequest, Permit, ResolutionOutcome, VerdictRef
+from sluicegate.streams.contract.topics import DAY_MS
 
 if TYPE_CHECKING:
     from sluicegate.processors.turn.turn import Turn
@@ -36,6 +37,8 @@ class Open(msgspec.Struct, kw_only=True, omit_defaults=True):
     described: bool = False
     """Whether `reviewers.yaml` had its first queue when it came."""
     expires_at_ms: int
+    asked_on_day: int = 0
+    """The day since the epoch on which the request was appended; for a second review, the first request."""
     latest_ms: int = 0
     """How far people may extend its deadline."""
     escalates_at_ms: int = 0
@@ -109,6 +112,30 @@ class DeskCard(Card, kw_only=True):
     """One per desk, of bounded size."""
 
     open: int = 0
+    open_by_day: dict[int, int] = msgspec.field(default_factory=dict)
+    """How many open requests have each `Open.asked_on_day`."""
+    duties_by_day: dict[int, int] = msgspec.field(default_factory=dict)
+    """For each day on which breaks or delegations began, when the last of them ends."""
+    last_asked_on_day: int = 0
+    """The day of the latest request. Those that the desk has not read yet are not older."""
+
+    def count_open(self, entry: Open, change: int) -> None:
+        """Count a request that opens (1) or ends (-1)."""
+        self.open += change
+        count = self.open_by_day.pop(entry.asked_on_day, 0) + change
+        if count > 0:
+            self.open_by_day[entry.asked_on_day] = count
+
+    def count_duty(self, until_ms: int) -> None:
+        """Note a break or delegation that begins now."""
+        day = self.at_ms // DAY_MS
+        self.duties_by_day = {began: end_ms for began, end_ms in self.duties_by_day.items() if end_ms > self.at_ms}
+        self.duties_by_day[day] = max(self.duties_by_day.get(day, 0), until_ms)
+
+    def open_since_ms(self) -> int:
+        """From when on a reader needs the log to know all that is open now, or opens later."""
+        duties = [day for day, until_ms in self.duties_by_day.items() if until_ms > self.at_ms]
+        return min([self.last_asked_on_day, *self.open_by_day, *duties]) * DAY_MS
 
 
 def entry_name(request_id: str) -> str:

@@ -61,6 +61,7 @@ from sluicegate.schemas.events import (
     ViewAccepted,
     Viewed,
 )
+from sluicegate.streams.contract.topics import DAY_MS
 
 # --- requests
 
@@ -97,8 +98,10 @@ def on_request(turn: Turn, request: ApprovalRequest) -> None:
         queues=[request.queue],
         described=request.queue in turn.control.desk.queues,
         expires_at_ms=request.expires_at_ms,
+        asked_on_day=turn.record.timestamp_ms // DAY_MS,
         latest_ms=request.expires_at_ms + request.extension_sec * 1000,
     )
+    turn.card.last_asked_on_day = entry.asked_on_day
     entry.escalates_at_ms = escalates_at_ms(turn, request)
     put_on_desk(turn, entry, light)
     find_somebody(turn, entry, light)

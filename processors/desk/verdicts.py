@@ -223,6 +223,7 @@ def _tire(turn: Turn, person: str, duty: OnDuty) -> None:
     if terms.rests_after_approvals is None or duty.run < terms.rests_after_approvals:
         return
     duty.tired_until_ms = turn.at_ms + terms.rest_ms
+    turn.card.count_duty(duty.tired_until_ms)
     turn.journal(
         DutyChanged,
         duty_id="",

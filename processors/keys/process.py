@@ -8,35 +8,34 @@ from __future__ import annotations
 
 import logging
 import threading
-import time
-from collections import OrderedDict
 from collections.abc import Callable, Collection
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
 from sluicegate.processors.keys.ledger import KeyEvent, Ledger
 from sluicegate.processors.keys.service import KeyAnswers, KeyService
+from sluicegate.processors.turn.turn import DEFAULT_DESK
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.events import ApprovalRequest, KeyIssued, KeysErased, KeysMade, RequestAnswered, ViewAccepted
+from sluicegate.schemas.events import KeyIssued, KeysErased, KeysMade
 from sluicegate.schemas.payload import NONE
-from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.kafka.client import Publisher, Tail, event_headers
 from sluicegate.streams.keys.folder import load_master
 from sluicegate.streams.keys.identity import Keys
 from sluicegate.streams.keys.store import KeyStore, key_store_path
 from sluicegate.streams.keys.tls import server_context
 from sluicegate.streams.process.network import Network
+from sluicegate.streams.views.follower import Follower
+from sluicegate.streams.views.request_sink import RequestsSink
+from sluicegate.streams.views.requests import RequestState, RequestsView
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 log = logging.getLogger(__name__)
 
-POLL_SEC: Final = 0.1
+WATCH_SEC: Final = 0.5
 CATCH_UP_SEC_MAX: Final = 5.0
-REQUESTS_MAX: Final = 100_000
-"""Requests whose keys are known, and views, the latest of each."""
 USER: Final = "keys"
 KEY_EVENTS: Final = "key.events"
 KMS_AGAIN_SEC: Final = 2.0
@@ -45,77 +44,50 @@ KMS_AGAIN_SEC: Final = 2.0
 class Requests:
     """What the log says of requests, read by one thread and asked by many."""
 
-    def __init__(self, settings: Settings, codec: Codec) -> None:
-        self._codec = codec
-        self._tail = Tail(settings, USER, ("approval.requests", "approval.events"), start="beginning")
-        self._known = threading.Condition()
-        self._carried: OrderedDict[str, frozenset[str]] = OrderedDict()
-        self._viewed: OrderedDict[tuple[str, str], None] = OrderedDict()
-        self._wanted = self._reached = 0
-        self.caught_up = False
+    def __init__(self, settings: Settings) -> None:
+        self._view = RequestsView("key_ids")
+        sink = RequestsSink(settings, USER, self._view, DEFAULT_DESK, history=True)
+        self._follower = Follower(settings, USER, sink).start()
+
+    @property
+    def caught_up(self) -> bool:
+        """Whether the log was read to its end at least once."""
+        return self._follower.lag_ms is not None
 
     def carried(self, request_id: str) -> Collection[str]:
-        """The names of the keys of what a request carries; none for one that is not in the log."""
-        self._until(lambda: request_id in self._carried)
-        with self._known:
-            return self._carried.get(request_id, frozenset())
+        """The names of the keys of what a request carries; none for one that is not in the log, or has expired."""
+        with self._follower.changed:
+            state = self._wait_for(request_id, lambda state: state.asked is not None)
+            if state is None or state.of_request_id is not None:  # a second review names the first request
+                return frozenset()
+            return frozenset(envelope.key_id for envelope in state.envelopes if envelope.key_id)
 
     def viewed(self, request_id: str, person_id: str) -> bool:
         """Whether the desk has committed that this person viewed this request."""
-        self._until(lambda: (request_id, person_id) in self._viewed)
-        with self._known:
-            return (request_id, person_id) in self._viewed
+        return self._wait_for(request_id, lambda state: person_id in state.viewers) is not None
 
-    def _until(self, known: Callable[[], bool]) -> None:
-        """Wait until it is known, or all has been read that stood in the log when this was called."""
-        with self._known:
-            if known():
-                return
-            self._wanted += 1
-            ticket = self._wanted
-            if not self._known.wait_for(lambda: known() or self._reached >= ticket, CATCH_UP_SEC_MAX):
+    def _wait_for(self, request_id: str, condition: Callable[[RequestState], bool]) -> RequestState | None:
+        """The request once it meets a condition; None if it does not after all that is in the log now."""
+
+        def matching() -> RequestState | None:
+            state = self._view.get(request_id)
+            return state if state is not None and condition(state) else None
+
+        with self._follower.changed:
+            if not self._follower.wait_until_current(CATCH_UP_SEC_MAX, or_until=matching):
                 raise Unavailable("could not read all approval requests from Kafka in time; try again")
+            return matching()
 
     def run(self, stop: threading.Event) -> None:
-        """Read until told to stop. Raises NotPermitted or Unavailable."""
-        while not stop.is_set():
-            with self._known:
-                ticket = self._wanted
-            behind = not self.caught_up or ticket > self._reached
-            ends = {place: self._tail.span(*place)[1] for place in self._tail.positions()} if behind else {}
-            while not stop.is_set():
-                self._fold(self._tail.poll(POLL_SEC))
-                if all(self._tail.positions()[place] >= end for place, end in ends.items()):
-                    break
-            with self._known:
-                self._reached = max(self._reached, ticket)
-                self.caught_up = True
-                self._known.notify_all()
-
-    def _fold(self, records: list[Record]) -> None:
-        for record in records:
-            event = self._codec.decode_or_none(record.value)
-            with self._known:
-                if isinstance(event, ApprovalRequest) and record.topic == "approval.requests":
-                    held = (event.payload, event.context, event.raw, event.output)
-                    names = frozenset(each.key_id for each in held if each is not None and each.key_id)
-                    self._carried.setdefault(event.request_id, names)
-                elif isinstance(event, RequestAnswered) and record.topic == "approval.requests":
-                    # An answer of the month after the job's is sealed in a unit of its own.
-                    known = self._carried.get(event.request_id, frozenset())
-                    self._carried[event.request_id] = known | ({event.answer.key_id} - {""})
-                elif isinstance(event, ViewAccepted) and record.topic == "approval.events":
-                    self._viewed[event.request_id, event.approver_id] = None
-                else:
-                    continue
-                for memory in (self._carried, self._viewed):
-                    while len(memory) > REQUESTS_MAX:
-                        memory.popitem(last=False)
-                self._known.notify_all()
+        """Wait until told to stop. Raises LoginRefused or NotPermitted, which no retry mends."""
+        while not stop.wait(WATCH_SEC):
+            failure = self._follower.failure
+            if failure is not None and not isinstance(failure, Unavailable):
+                raise failure
 
     def close(self) -> None:
         """Close the connection."""
-        self._tail.close()
+        self._follower.close()
 
 
 class KafkaKeyLog:
@@ -129,11 +101,8 @@ class KafkaKeyLog:
 
     def read(self) -> list[KeyEvent]:
         """As `KeyLog.read`."""
-        end, deadline = self._tail.span(KEY_EVENTS, 0)[1], time.monotonic() + CATCH_UP_SEC_MAX
-        while self._tail.positions()[KEY_EVENTS, 0] < end:
-            if time.monotonic() > deadline:
-                raise Unavailable(f"could not read `{KEY_EVENTS}` from Kafka in time; try again")
-            events = [self._codec.decode_or_none(record.value) for record in self._tail.poll(POLL_SEC)]
+        for records in self._tail.read_to(stall_sec=CATCH_UP_SEC_MAX):
+            events = [self._codec.decode_or_none(record.value) for record in records]
             self._unread += [event for event in events if isinstance(event, (KeysMade, KeysErased))]
         found, self._unread = self._unread, []
         return found
@@ -175,7 +144,7 @@ def serve(
             return
         ledger = Ledger(store, events, settings.tenant, load_master(settings))
         ledger.compare()
-        with closing(Requests(settings, codec)) as requests:
+        with closing(Requests(settings)) as requests:
             answers = KeyAnswers(ledger, settings.tenant, published, requests.viewed, requests.carried)
             with KeyService(answers, settings.run_dir, settings.keys_port, network) as service:
                 service.start()

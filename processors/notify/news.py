@@ -6,7 +6,6 @@ encrypted, and people read it on the web page. Only a channel that asks for titl
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from datetime import UTC, datetime
 from typing import Final
 from urllib.parse import quote
@@ -20,18 +19,18 @@ from sluicegate.schemas.events import (
     Handled,
     RequestEscalated,
     RequestOpened,
-    RequestTitled,
     Resolved,
     Sealed,
     SecondReviewDrawn,
-    VerdictAccepted,
 )
 from sluicegate.schemas.records import RequestKind, TierWord
 from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.streams.process.notify_file import KindWord
+from sluicegate.streams.views.requests import RequestsView
 
-REQUESTS_KEPT_MAX: Final = 20_000
-"""How many requests are remembered, so that later notifications can repeat their details."""
+CLOSED_KEPT_MS: Final = 24 * 3_600_000
+CLOSED_CACHED_MAX: Final = 20_000
+"""How long, and how many, closed requests are kept for notifications that still wait for their channel."""
 NAME_CHARS_MAX: Final = 200
 REASON_CHARS_MAX: Final = 1_000
 
@@ -98,32 +97,26 @@ class Newsroom:
 
     def __init__(self, web_url: str = "") -> None:
         self._web_url = web_url.rstrip("/")
-        self._opened: OrderedDict[str, RequestOpened] = OrderedDict()
-        self._titles: OrderedDict[str, Sealed] = OrderedDict()
+        self._requests = RequestsView("journal", CLOSED_CACHED_MAX)
 
     def see(self, event: Event) -> None:
         """Remember a request."""
-        if isinstance(event, RequestOpened):
-            self._opened[event.request_id] = event
-            self._opened.move_to_end(event.request_id)
-            while len(self._opened) > REQUESTS_KEPT_MAX:
-                self._opened.popitem(last=False)
-        elif isinstance(event, RequestTitled) and not event.edited:
-            self._titles[event.request_id] = event.title
-            while len(self._titles) > REQUESTS_KEPT_MAX:
-                self._titles.popitem(last=False)
-        elif isinstance(event, VerdictAccepted) and event.edited:
-            # The old title was not approved, and the new one would tell a second reviewer what the first one changed.
-            self._titles.pop(event.request_id, None)
+        self._requests.see(event)
 
     def opened_at_ms(self, news: News) -> int:
         """When the request of a notification was opened, in ms since the epoch; 0 if that is not known."""
-        opened = self._opened.get(news.request_id or "")
+        opened = self._opening_of(news.request_id or "")
         return 0 if opened is None else opened.at_ms
 
     def sealed_title(self, news: News) -> Sealed | None:
         """The encrypted title for a notification, if that names its job."""
-        return self._titles.get(news.request_id or "") if news.topic else None
+        state = self._requests.get(news.request_id or "") if news.topic else None
+        # After an edit the old title was not approved, and the new one would tell a second reviewer what was changed.
+        return None if state is None or state.is_edited else state.title
+
+    def _opening_of(self, request_id: str) -> RequestOpened | None:
+        state = self._requests.get(request_id)
+        return None if state is None else state.opened
 
     def news(self, event: Event, cause: Cause) -> News | None:
         """The notification for an event; None for most events. ``cause`` is the offset of the event."""
@@ -136,6 +129,7 @@ class Newsroom:
                 found = self._about(event.request_id, "escalated", cause, title, expires=event.expires_at_ms)
                 return msgspec.structs.replace(found, queue=strip_to_line(event.queue, NAME_CHARS_MAX), kind=event.kind)
             case Resolved():
+                self._requests.expire(event.at_ms - CLOSED_KEPT_MS)
                 return self._resolved(event, cause)
             case Handled(word="move"):  # the people of the other queue do not know it yet
                 queue = strip_to_line(event.queue, NAME_CHARS_MAX)
@@ -157,7 +151,7 @@ class Newsroom:
                 return None
 
     def _resolved(self, event: Resolved, cause: Cause) -> News:
-        opened = self._opened.get(event.request_id)
+        opened = self._opening_of(event.request_id)
         kind = event.kind or (opened.kind if opened is not None else None)
         # A second reviewer must not learn the first verdict, and the other way round.
         outcome = "done" if kind == "second_review" else event.outcome
@@ -172,7 +166,7 @@ class Newsroom:
         )
 
     def _about(self, request_id: str, subject: KindWord, cause: Cause, title: str, expires: int | None = None) -> News:
-        opened = self._opened.get(request_id)
+        opened = self._opening_of(request_id)
         found = News(
             subject=subject,
             cause=cause,

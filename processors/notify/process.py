@@ -28,6 +28,7 @@ from sluicegate.processors.notify.channels import Answer, Channel, channels_of
 from sluicegate.processors.notify.ledger import BEGIN, CHANNEL, WARNING, Ledger, notice_id
 from sluicegate.processors.notify.news import News, Newsroom
 from sluicegate.processors.notify.titles import NewsTitles
+from sluicegate.processors.turn.turn import DEFAULT_DESK
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable, Undecodable
 from sluicegate.schemas.events import Cause, Notice
@@ -43,12 +44,13 @@ from sluicegate.streams.engines.faust_app import (
     make_app,
 )
 from sluicegate.streams.engines.faust_process import STOP_SEC_MAX, serve
-from sluicegate.streams.kafka.client import POLL_SEC, Tail, event_headers
+from sluicegate.streams.kafka.client import Tail, event_headers
 from sluicegate.streams.kafka.connection import await_broker
 from sluicegate.streams.keys.folder import service_signer
 from sluicegate.streams.keys.logins import kafka_config
 from sluicegate.streams.keys.titles import title_reader
 from sluicegate.streams.process.notify_file import ChannelEntry, NotifyDocument, RetryEntry, load_notify, notify_path
+from sluicegate.streams.views.request_sink import find_open_since_ms
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -388,6 +390,7 @@ def read_record(settings: Settings, codec: Codec, ledger: Ledger, newsroom: News
     """
     since_ms = time.time_ns() // 1_000_000 - RECORD_DAYS * 24 * 3_600_000
     _fold_all(settings, NOTICES, lambda value: _fold_notice(codec, ledger, value), since_ms)
+    since_ms = min(since_ms, find_open_since_ms(settings, "notify", DEFAULT_DESK))
     return _fold_all(settings, EVENTS, lambda value: _see(codec, newsroom, value), since_ms)
 
 
@@ -405,13 +408,10 @@ def _see(codec: Codec, newsroom: Newsroom, value: bytes) -> None:
 def _fold_all(settings: Settings, topic: str, fold: Callable[[bytes], None], since_ms: int) -> dict[int, int]:
     """Read a topic from a time to its current end; returns the end of each partition."""
     with contextlib.closing(Tail(settings, "notify", (topic,), start="end")) as tail:
-        ends = {place: tail.span(*place)[1] for place in tail.positions()}
+        ends = tail.positions()
         tail.rewind_to(since_ms)
-        deadline = time.monotonic() + CATCH_UP_SEC_MAX
-        while any(at < ends[place] for place, at in tail.positions().items()):
-            if time.monotonic() > deadline:
-                raise Unavailable(f"could not read `{topic}` within {CATCH_UP_SEC_MAX:g} s; notify tries again")
-            for record in tail.poll(POLL_SEC):
+        for records in tail.read_to(ends, CATCH_UP_SEC_MAX):
+            for record in records:
                 fold(record.value)
         return {partition: end for (_, partition), end in ends.items()}
 

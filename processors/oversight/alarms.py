@@ -76,7 +76,7 @@ def unserved_queues(levels: ServiceLevels, staff: Staff, now_ms: int) -> Iterato
     near = Counter(
         each.queue
         for each in levels.open.values()
-        if each.kind in QUEUED_FOR and now_ms < each.expires_at_ms <= now_ms + NEAR_MS
+        if each.opening.kind in QUEUED_FOR and now_ms < each.expires_at_ms <= now_ms + NEAR_MS
     )
     for queue, count in sorted(near.items()):
         if not staff.serving(queue):

@@ -20,6 +20,7 @@ from sluicegate.schemas.ids import derived_id
 from sluicegate.streams.control.fold import is_used
 from sluicegate.streams.control.scopes import job_scope
 from sluicegate.streams.kafka.client import Tail
+from sluicegate.streams.views.request_sink import find_open_since_ms
 
 if TYPE_CHECKING:
     from sluicegate.processors.turn.control import Control
@@ -29,8 +30,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 EVENTS: Final = "approval.events"
-LOOK_BACK_MS: Final = 8 * DAY_MS
-"""How far back the journal is read at the start. Older requests are unknown until they are decided."""
+LOOK_BACK_MS: Final = 2 * DAY_MS
+"""How far back the journal is read at the start, for waits and disagreements; further if a request is older."""
 ANSWER_MS_MAX: Final = 60_000
 """How long to wait for the desk's answer before sending more."""
 AGAIN_MS: Final = 60_000
@@ -112,7 +113,7 @@ class DeskOversight:
 
 
 class DeskJournal:
-    """Reads the journal of the desk from some days ago on."""
+    """Reads the journal of the desk from its oldest open request on, and at least that of the last days."""
 
     def __init__(self, settings: Settings, codec: Codec, user: str, now_ms: int) -> None:
         """Raises LoginRefused, NotPermitted or Unavailable."""
@@ -124,11 +125,10 @@ class DeskJournal:
             (partition,) = (partition for _, partition in self._end)
             # Inputs and journal have the same partitions, so the key has the same number in both.
             self.inputs_end = self._tail.span(VERDICTS, partition)[1]
-            self._tail.rewind_to(now_ms - LOOK_BACK_MS)
+            self._tail.rewind_to(min(now_ms - LOOK_BACK_MS, find_open_since_ms(settings, user, DEFAULT_DESK)))
         except BaseException:
             self._tail.close()
             raise
-        self._caught_up = False
 
     def read(self, wait_sec: float) -> Iterable[Event]:
         """New events; waits at most this long."""
@@ -140,9 +140,7 @@ class DeskJournal:
     @property
     def caught_up(self) -> bool:
         """Whether it was read up to where it ended at the start."""
-        now = self._tail.positions()
-        self._caught_up = self._caught_up or all(now[place] >= end for place, end in self._end.items())
-        return self._caught_up
+        return self._tail.has_reached(self._end)
 
     def close(self) -> None:
         """Close the connection."""

@@ -25,7 +25,6 @@ from sluicegate.processors.oversight.queue_metrics import QueueMetrics
 from sluicegate.processors.oversight.service_levels import VERDICTS
 from sluicegate.processors.turn.turn import DEFAULT_DESK
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Alarm, AuditDrawn, Command, Event, Handling
 from sluicegate.streams.control.epochs import REVEAL_AFTER_MS, Epoch, commitment_of, epoch_key
 from sluicegate.streams.control.scopes import EVERYTHING
@@ -48,7 +47,6 @@ MARGIN_MS: Final = 5_000
 """A safety margin before an epoch's key is revealed, because clocks differ."""
 AGAIN_MS: Final = 60_000
 """The pause after a refused command."""
-READ_SEC_MAX: Final = 60.0
 ONE: Final = "1"
 
 
@@ -199,11 +197,5 @@ def _drawn_since(settings: Settings, codec: Codec, since_ms: int) -> Iterable[Ev
     """The events in `agent.audits` since a time. Raises Unavailable."""
     with closing(Tail(settings, USER, (AUDITS,), start="end")) as tail:
         tail.rewind_to(since_ms)
-        deadline = time.monotonic() + READ_SEC_MAX
-        while not tail.at_end():
-            for record in tail.poll(TICK_SEC):
-                event = codec.decode_or_none(record.value)
-                if event is not None:
-                    yield event
-            if time.monotonic() > deadline:
-                raise Unavailable(f"could not read all of `{AUDITS}` within {READ_SEC_MAX:g} s; try again")
+        for records in tail.read_to():
+            yield from filter(None, (codec.decode_or_none(record.value) for record in records))

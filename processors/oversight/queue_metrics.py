@@ -26,9 +26,9 @@ class QueueMetrics:
         """The gauges. A queue without requests has none."""
         counts, ages_sec, now_ms = Counter[tuple[str, str, str]](), dict[str, float](), self._now_ms()
         for request in list(self._levels.open.values()) if self.complete else ():
-            queue, age_sec = request.queue, (now_ms - request.opened_at_ms) / 1000
-            counts[queue, request.kind, next(name for name, most in AGES_SEC.items() if age_sec < most)] += 1
-            if request.kind in QUEUED_FOR:
+            queue, age_sec = request.queue, (now_ms - request.opening.at_ms) / 1000
+            counts[queue, request.opening.kind, next(name for name, most in AGES_SEC.items() if age_sec < most)] += 1
+            if request.opening.kind in QUEUED_FOR:
                 ages_sec[queue] = max(ages_sec.get(queue, 0), age_sec)
         text = "Approval requests that wait for a person."
         waiting = GaugeMetricFamily("sluicegate_open_requests", text, labels=["queue", "kind", "age"])

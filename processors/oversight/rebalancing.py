@@ -13,12 +13,13 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sluicegate.processors.oversight.service_levels import HOUR_MS, QUEUED_FOR, OpenRequest
+from sluicegate.processors.oversight.service_levels import HOUR_MS, QUEUED_FOR
 from sluicegate.schemas.ids import derived_id
 
 if TYPE_CHECKING:
     from sluicegate.processors.oversight.service_levels import ServiceLevels
     from sluicegate.processors.oversight.staff import Staff
+    from sluicegate.streams.views.requests import RequestState
 
 MOVES_MAX: Final = 10
 """How many requests are moved before the desk must answer."""
@@ -50,8 +51,8 @@ def moves(
         return []
     crowd = _Crowd(levels, staff, behind, now_ms)
     found: list[Move] = []
-    for request in sorted(crowd.movable, key=lambda each: each.opened_at_ms):
-        queue = crowd.better_place(request, owner_of(request.agent_id))
+    for request in sorted(crowd.movable, key=lambda each: each.opening.at_ms):
+        queue = crowd.better_place(request, owner_of(request.opening.agent_id))
         if queue is None:
             continue
         handling_id = derived_id("handling", request.request_id, request.moved_at_ms)
@@ -79,18 +80,18 @@ class _Crowd:
             each
             for each in waiting
             if each.queue in pressed
-            and each.kind in QUEUED_FOR
-            and each.tier not in (None, "high")
+            and each.opening.kind in QUEUED_FOR
+            and each.opening.tier not in (None, "high")
             and each.expires_at_ms > now_ms
             and (not each.moved_at_ms or each.moved_at_ms + STAYS_MS <= now_ms)
         ]
 
-    def better_place(self, request: OpenRequest, owner: str | None) -> str | None:
+    def better_place(self, request: RequestState, owner: str | None) -> str | None:
         """The least crowded queue that can take a request; None if it should stay.
 
         Queues for escalations come last, because they are for requests that nobody else decides.
         """
-        alike = (request.queue, request.home, owner, request.heard)
+        alike = (request.queue, request.opening.queue, owner, request.voters)
         if alike in self._stuck:
             return None
         here = self._crowding(self._waiting[request.queue], self._staff.free(request.queue))

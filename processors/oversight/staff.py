@@ -10,7 +10,8 @@ from sluicegate.processors.oversight.working_hours import works
 
 if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
-    from sluicegate.processors.oversight.service_levels import OpenRequest, ServiceLevels
+    from sluicegate.processors.oversight.service_levels import ServiceLevels
+    from sluicegate.streams.views.requests import RequestState
 
 
 class Staff:
@@ -27,7 +28,7 @@ class Staff:
             if works(person.hours, now_ms)
             and not terms.is_away(person.id, now_ms)
             and not terms.must_log_in(person.id, now_ms)
-            and not levels.rests(person.id, now_ms)
+            and not levels.people.rests(person.id, now_ms)
         )
         self._serving: dict[str, frozenset[str]] = {}
 
@@ -35,7 +36,7 @@ class Staff:
         """The available people who may decide requests of a queue, themselves or as a deputy."""
         if queue not in self._serving:
             members = self.terms.members(queue)
-            acting = {to for member in members for to in self._levels.acting_for(member, queue, self._now_ms)}
+            acting = {to for member in members for to in self._levels.people.acting_for(member, queue, self._now_ms)}
             deputies = {self.terms.deputy_of(member, self._now_ms) for member in members}
             self._serving[queue] = self._here & {*members, *acting, *deputies}
         return self._serving[queue]
@@ -59,10 +60,12 @@ class Staff:
             higher = self.terms.above(higher)
         return found
 
-    def helpers(self, request: OpenRequest, queue: str, owner: str | None) -> frozenset[str]:
+    def helpers(self, request: RequestState, queue: str, owner: str | None) -> frozenset[str]:
         """Who in another queue could take a request, and does not see it in its current queue."""
         return frozenset(
             person
             for person in self.free(queue) - self.serving(request.queue)
-            if person != owner and person not in request.heard and self.terms.serves(person, queue, request.home)
+            if person != owner
+            and person not in request.voters
+            and self.terms.serves(person, queue, request.opening.queue)
         )

@@ -13,11 +13,12 @@ from typing import Final
 import msgspec
 
 from sluicegate.policies.people.terms import REST_GAP_MS
-from sluicegate.processors.oversight.service_levels import HOUR_MS, ended_by_person, person_of
+from sluicegate.processors.oversight.service_levels import HOUR_MS, ended_by_person
 from sluicegate.processors.reports.impact import Place, place_of, share_of
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Decision, Handled, RequestOpened, Resolved, VerdictAccepted
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.views.requests import person_of
 
 NEEDED: Final = ("job.decisions", "approval.events")
 """The topics that this needs."""

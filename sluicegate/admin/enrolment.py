@@ -63,6 +63,7 @@ SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     "audit_epoch_sec": ("oversight",),
     **dict.fromkeys(("clickhouse_dsn", "clickhouse_cluster", "clickhouse_retention_days"), ("projector",)),
     "web_url": ("web", "notify"),
+    "web_retention_days": ("web",),
 }
 """Settings, and the roles that get them. Folders, and the addresses to listen on, are each host's own."""
 HEADER: Final = "# Made by `sluicegate enrol`. It holds secrets: keep its mode at 0600, or 0440 in Kubernetes.\n"

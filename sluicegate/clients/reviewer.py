@@ -61,7 +61,9 @@ class Reviewer(Deskwork):
         payload_fault: Callable[[str, Any], str | None] | None = None,
     ) -> None:
         signer = signer or person_signer(settings, person_id)
-        desk_view = view or DeskView(settings, desk=desk, user=user, titles=title_reader(settings, lambda: signer))
+        desk_view = view or DeskView(
+            settings, desk=desk, user=user, titles=title_reader(settings, lambda: signer), history=False
+        )
         super().__init__(desk_view, person_id, signer)
         self.desk = self.desk_view.desk
         self._owns_view = view is None
@@ -106,7 +108,9 @@ class Reviewer(Deskwork):
         return request
 
     def _found(self, request_id: str, *, texts: bool = True) -> Request:
-        found = self.desk_view.find(request_id, self.keys if texts else None, reader=self.person_id)
+        keys = self.keys if texts else None
+        found = self.desk_view.find(request_id, keys, reader=self.person_id)
+        found = found or self.desk_view.recall(request_id).find(request_id, keys, reader=self.person_id)
         if found is None:
             raise BadInput(f"no request `{request_id}` at desk `{self.desk}`; see `sluicegate approvals list`")
         return found
@@ -190,7 +194,7 @@ class Reviewer(Deskwork):
             desk=self.desk,
             approver_id=self.person_id,
         )
-        raw = self.desk_view.raw(request_id)
+        raw = self.desk_view.recall(request_id).raw(request_id)
         if raw is None:
             raise BadInput(f"nothing in request `{request_id}` is masked; `show` returns all of it")
         answer = self._send(viewed, viewed.view_id, request_id, at_ms, timeout_sec)
@@ -316,7 +320,7 @@ class Reviewer(Deskwork):
             return self._rings[request_id]
 
     def _sealed(self, request_id: str, edits: Mapping[str, Any]) -> Sealed:
-        key_id = self.desk_view.key_id(request_id)
+        key_id = self.desk_view.recall(request_id).key_id(request_id)
         return self.keys(request_id).seal(json_bytes(dict(edits)), os.urandom(SALT_BYTES), key_id)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar
 
@@ -39,6 +39,8 @@ TRY_SEC: Final = 1.0
 """After so long without an answer, a client asks whether another broker has taken over."""
 AGAIN_SEC: Final = 0.2
 RECORDS_PER_POLL_MAX: Final = 500
+STALL_SEC_MAX: Final = 30.0
+"""How long a reader waits for an open transaction, which Kafka aborts after 10 s."""
 
 _REFUSED: Final = {
     KafkaError.TOPIC_AUTHORIZATION_FAILED,
@@ -218,7 +220,9 @@ class Publisher:
         self._producer.flush(DELIVERY_TIMEOUT_SEC)
 
 
-Start = Literal["beginning", "end"] | Mapping[tuple[str, int], int]
+Offsets = Mapping[tuple[str, int], int]
+"""An offset by logical topic and partition."""
+Start = Literal["beginning", "end"] | Offsets
 """Where a tail starts: at the beginning or end of all partitions, or at offsets of the given ones only."""
 
 
@@ -316,11 +320,9 @@ class Tail:
         self._next: dict[tuple[str, int], int] = dict(start) if not isinstance(start, str) else {}
         self._at_end: set[tuple[str, int]] = set()
         try:
-            for topic in topics if isinstance(start, str) else ():
-                count = self.partition_count(topic)
-                for partition in range(count) if key is None else (partition_for(key, count),):
-                    low, high = self.span(topic, partition)
-                    self._next[topic, partition] = low if start == "beginning" else high
+            for place in self.partitions_of(topics if isinstance(start, str) else (), key):
+                low, high = self.span(*place)
+                self._next[place] = low if start == "beginning" else high
         except SluicegateError:
             self.consumer.close()
             raise
@@ -347,6 +349,20 @@ class Tail:
     def partition_count(self, topic: str) -> int:
         """Partitions of a logical topic."""
         return partition_count(self.consumer, self._kafka(topic), self._errors.user)
+
+    def partitions_of(self, topics: Iterable[str], key: bytes | None = None) -> list[tuple[str, int]]:
+        """All partitions of logical topics, or in each only the one of ``key``."""
+        places: list[tuple[str, int]] = []
+        for topic in topics:
+            count = self.partition_count(topic)
+            places += [(topic, number) for number in (range(count) if key is None else (partition_for(key, count),))]
+        return places
+
+    def cluster_id(self, topic: str) -> str:
+        """The id of the cluster. Name a logical topic that the login may read."""
+        asking, name = self._free(), self._kafka(topic)
+        metadata = patiently(asking, [name], self._errors.user, lambda sec: asking.list_topics(name, timeout=sec))
+        return str(metadata.cluster_id)
 
     def span(self, topic: str, partition: int) -> tuple[int, int]:
         """The first available offset and the end of the partition, as Kafka says now."""
@@ -380,24 +396,65 @@ class Tail:
         """The next offset to be read, by logical topic and partition."""
         return dict(self._next)
 
-    def rewind(self, topic: str, partition: int, offset: int) -> None:
-        """Read this partition again from ``offset`` if that is before the current position."""
-        if offset < self._next[topic, partition]:
-            self._next[topic, partition] = offset
+    def ends(self) -> dict[tuple[str, int], int]:
+        """Where the partitions that are read end now."""
+        return {place: self.span(*place)[1] for place in self._next}
+
+    def has_reached(self, ends: Offsets) -> bool:
+        """Whether everything before these offsets was read."""
+        return all(offset >= ends[place] for place, offset in self._next.items())
+
+    def read_to(self, ends: Offsets | None = None, stall_sec: float = STALL_SEC_MAX) -> Iterator[list[Record]]:
+        """Read until the tail is current.
+
+        Args:
+            ends: How far to read; by default to where the partitions end now.
+            stall_sec: How long to wait while nothing arrives.
+
+        Yields:
+            The records of each poll, perhaps none. They may include some from beyond ``ends``.
+
+        Raises:
+            Unavailable: Nothing arrived for ``stall_sec``; other errors as `poll`.
+        """
+        ends = self.ends() if ends is None else ends
+        positions, moved_at = self.positions(), time.monotonic()
+        while not self.has_reached(ends):
+            yield self.poll(POLL_SEC)
+            if self._next != positions:
+                positions, moved_at = self.positions(), time.monotonic()
+            elif time.monotonic() - moved_at > stall_sec:
+                raise Unavailable(
+                    f"the log could not be read to its end: no record arrived for {stall_sec:g} s, perhaps because a "
+                    "writer keeps a transaction open; try again"
+                )
+
+    def assign(self, offsets: Offsets) -> None:
+        """Read these partitions from these offsets, and no others."""
+        if self._next:
             # A seek fails while a partition is still being opened, and assigning it again at that moment triggers an
             # assertion in librdkafka that aborts the process. So this uses a new consumer.
             old, self.consumer = self.consumer, self._open()
             old.close()
-            self._assign()
+        self._next = dict(offsets)
+        self._assign()
+
+    def rewind(self, topic: str, partition: int, offset: int) -> None:
+        """Read this partition again from ``offset`` if that is before the current position."""
+        if offset < self._next[topic, partition]:
+            self.assign({**self._next, (topic, partition): offset})
+
+    def offsets_at(self, places: Iterable[tuple[str, int]], at_ms: int) -> dict[tuple[str, int], int]:
+        """The first record that was appended at or after a time, in the partitions with one. Raises Unavailable."""
+        wanted = [TopicPartition(self._kafka(topic), partition, at_ms) for topic, partition in places]
+        asking, topics = self._free(), [each.topic for each in wanted]
+        found = patiently(asking, topics, self._errors.user, lambda sec: asking.offsets_for_times(wanted, timeout=sec))
+        return {(logical(self._tenant, each.topic), each.partition): each.offset for each in found if each.offset >= 0}
 
     def rewind_to(self, at_ms: int) -> None:
         """Read every partition again from the first record that was appended at or after a time. Raises Unavailable."""
-        wanted = [TopicPartition(self._kafka(topic), partition, at_ms) for topic, partition in self._next]
-        asking, topics = self._free(), [each.topic for each in wanted]
-        found = patiently(asking, topics, self._errors.user, lambda sec: asking.offsets_for_times(wanted, timeout=sec))
-        for each in found:
-            if each.offset >= 0:
-                self.rewind(logical(self._tenant, each.topic), each.partition, each.offset)
+        for place, offset in self.offsets_at(self._next, at_ms).items():
+            self.rewind(*place, offset)
 
     def close(self) -> None:
         """Close the connections."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import closing
 from itertools import chain
@@ -30,8 +29,6 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 POLL_SEC: Final = 0.2
-STALL_SEC_MAX: Final = 30.0
-"""How long reading may make no progress. An open transaction is aborted after 10 s."""
 KEYED: Final = "job.decisions"
 Place = tuple[str, int]
 R_co = TypeVar("R_co", bound=Iterable[Record], covariant=True)
@@ -195,20 +192,11 @@ def spans(
 
 
 def _to_ends(tail: Tail, ends: Mapping[Place, int], progress: Callable[[int], Any]) -> Iterator[Record]:
-    count, moved_at = 0, time.monotonic()
-    before = tail.positions()
-    while any(at < ends[place] for place, at in before.items()):
-        for record in tail.poll(POLL_SEC):
+    count = 0
+    for records in tail.read_to(ends):
+        for record in records:
             # Newer records are left out: their causes on other topics may not have been read.
             if record.offset < ends[record.topic, record.partition]:
                 count += 1
                 yield record
         progress(count)
-        now = tail.positions()
-        if now != before:
-            before, moved_at = now, time.monotonic()
-        elif time.monotonic() - moved_at > STALL_SEC_MAX:
-            raise Unavailable(
-                f"the log could not be read to its end: no record arrived for {STALL_SEC_MAX:g} s, perhaps because a "
-                "writer keeps a transaction open; try again"
-            )

@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from bench import desk, door, figures, gate, jobs, latency, projection, review, trust, verify
+from bench import age, desk, door, figures, gate, jobs, latency, projection, review, trust, verify
 from bench.figures import Findings
 from bench.honest import alterations
 from bench.page import times as page
@@ -39,6 +39,7 @@ class Size(msgspec.Struct, frozen=True):
     jobs: int
     idle_sec: float
     against: str
+    age: age.Load
 
 
 WHOLE: Final = Size(
@@ -51,6 +52,7 @@ WHOLE: Final = Size(
     jobs=800,
     idle_sec=15.0,
     against="3d25004",
+    age=age.Load(),
 )
 QUICK: Final = Size(
     rounds=1,
@@ -62,6 +64,7 @@ QUICK: Final = Size(
     jobs=12,
     idle_sec=2.0,
     against=".",
+    age=age.Load(days=2, requests=30, reviewers=2, processes=("keys",)),
 )
 
 Measure = Callable[[Stage, Findings, Size], None]
@@ -94,6 +97,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "page": lambda stage, found, size: page.measure(
         stage, found, load=page.LARGE if size.rounds > 1 else page.SMALL, count=size.jobs // 8
     ),
+    "age": lambda stage, found, size: age.measure(stage, found, rounds=size.rounds, load=size.age),
     "trust": lambda _, found, size: trust.measure(found, trust.WHOLE if size.rounds > 1 else trust.TINY),
 }
 
@@ -126,11 +130,13 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="a few hundred records, once: no figures")
     parser.add_argument("--json", action="store_true", help="print JSON")
     parser.add_argument("--against", metavar="COMMIT", help=f"or an installed folder; default {WHOLE.against}")
+    parser.add_argument("--days", type=int, help=f"how old the log of `age` is; default {WHOLE.age.days}")
     asked = parser.parse_args()
     if unknown := [name for name in asked.names if name not in MEASUREMENTS]:
         parser.error(f"no measurement is called `{unknown[0]}`; there are {', '.join(MEASUREMENTS)}")
     size = QUICK if asked.quick else WHOLE
     size = msgspec.structs.replace(size, against=asked.against or size.against)
+    size = msgspec.structs.replace(size, age=size.age._replace(days=asked.days or size.age.days))
     found = measure(asked.names or tuple(MEASUREMENTS), size, printing=not asked.json)
     if asked.json:
         print(msgspec.json.encode(found).decode())

@@ -10,8 +10,6 @@ import pytest
 from clients_events import approval_request, journal, place, refused, request_opened, resolved
 from world import CODEC, PEOPLE, World, policy_files
 
-from sluicegate.clients.desk import fold as desk_fold
-from sluicegate.clients.desk import record as reviewer_record
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.request import Claim, Request, with_texts
 from sluicegate.clients.reviewer import Reviewer
@@ -33,6 +31,8 @@ from sluicegate.schemas.ids import derived_id
 from sluicegate.schemas.payload import seal
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.streams.settings import Settings
+from sluicegate.streams.views import requests as requests_view
+from sluicegate.streams.views import reviewers as reviewer_record
 
 HOUR_MS = 3_600_000
 
@@ -215,8 +215,7 @@ def test_verdict_answers_for_what_came_with_it() -> None:
 
 def test_memory_is_bounded(monkeypatch: Any) -> None:
     """Ended requests are forgotten by number and by size, also those whose request is read later."""
-    monkeypatch.setattr(desk_fold, "CLOSED_KEPT_MAX", 2)
-    fold = DeskFold()
+    fold = DeskFold(closed_cached_max=2)
     for number in range(5):
         fold.see(request_opened(f"r{number}"))
         fold.see(resolved(f"r{number}"))
@@ -224,7 +223,7 @@ def test_memory_is_bounded(monkeypatch: Any) -> None:
         fold.see(approval_request(f"r{number}"))
     assert [request.request_id for request in fold.closed()] == ["r4", "r3"]
     assert fold.find("r0") is None
-    monkeypatch.setattr(desk_fold, "CLOSED_BYTES_MAX", 40)
+    monkeypatch.setattr(requests_view, "CLOSED_BYTES_MAX", 40)
     fold.see(request_opened("r9"))
     fold.see(approval_request("r9"))
     fold.see(resolved("r9"))

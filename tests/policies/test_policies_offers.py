@@ -13,10 +13,11 @@ from clients_events import approval_request
 from world import CODEC, PEOPLE, World, policy_files
 
 from sluicegate.clients.desk.fold import DeskFold
-from sluicegate.clients.desk.request import Claim, Request, Vote
+from sluicegate.clients.desk.request import Claim, Request
 from sluicegate.policies.people.offers import has_room, may_decide, offered
 from sluicegate.processors.turn.control import Control
 from sluicegate.schemas.events import Duty, Handled, Handling, Threshold
+from sluicegate.streams.views.requests import Vote
 
 HOUR_MS = 3_600_000
 PAYMENTS = {"members": ["ken", "mia"], "skills": ["money"], "escalates_to": "leads"}

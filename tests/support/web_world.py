@@ -19,7 +19,6 @@ from starlette.testclient import TestClient
 from sluicegate.admin.policy_folder import shipped_policies
 from sluicegate.clients.auditor import Table
 from sluicegate.clients.desk.fold import DeskFold
-from sluicegate.clients.desk.record import ReviewerRecord
 from sluicegate.clients.desk.request import Request, VerdictAnswer, with_texts
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents, read_folder
 from sluicegate.schemas.events import (
@@ -40,6 +39,7 @@ from sluicegate.schemas.payload import seal
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitles
 from sluicegate.streams.control.scopes import covers, scope_fault
+from sluicegate.streams.views.reviewers import ReviewerRecord
 from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import KEY_BYTES, Sessions

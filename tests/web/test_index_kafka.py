@@ -9,13 +9,14 @@ from fixtures_kafka import TenantFactory
 from waiting import until
 from world import CODEC
 
-from bench.page.history import History
+from bench.page.history import DAY_MS, History
 from bench.page.times import write
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitles
 from sluicegate.web.index.store import Index
 from sluicegate.web.services.index_feed import fed_index
+from sluicegate.web.site.world import now_ms
 
 pytestmark = pytest.mark.kafka
 
@@ -25,6 +26,17 @@ def jobs(index: Index) -> list[str]:
         if not index.progress.catching_up:
             return [row[0] for row in index.rows("SELECT job_id || ' ' || basis FROM jobs ORDER BY id")]
     return []
+
+
+def test_the_index_keeps_jobs_as_long_as_the_setting_says(tenant: TenantFactory) -> None:
+    """Here they expire at the next start."""
+    settings, reader = tenant(services=("web",)), KeyringTitles(NoKeyring())
+    history = History()
+    write(settings, CODEC, [*history.job("old", at_ms=now_ms() - 40 * DAY_MS), *history.job("new")])
+    with fed_index(settings, reader) as (index, _):
+        assert until(lambda: jobs(index)) == ["old policy", "new policy"]
+    with fed_index(settings.model_copy(update={"web_retention_days": 31}), reader) as (index, _):
+        until(lambda: jobs(index) == ["new policy"])
 
 
 def test_each_job_is_there_once_after_a_restart_and_after_the_file_is_lost(tenant: TenantFactory) -> None:

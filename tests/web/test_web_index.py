@@ -12,13 +12,14 @@ from pathlib import Path
 import pytest
 from house import ROOT
 
-from bench.page.history import History
+from bench.page.history import DAY_MS, History
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Event, Sealed
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitles, Title
-from sluicegate.web.index import store
+from sluicegate.streams.views import store
 from sluicegate.web.index.areas import AREAS
+from sluicegate.web.index.retention import delete_expired
 from sluicegate.web.index.search import Wanted, search
 from sluicegate.web.index.store import Area, Index
 from sluicegate.web.index.titles import Titles
@@ -64,7 +65,7 @@ def test_the_index_leaves_room_for_decisions(index: Index, monkeypatch: pytest.M
 def test_after_a_kill_rows_and_offsets_agree(index: Index, tmp_path: Path) -> None:
     """The next page gets the same file, with every whole batch and nothing of a half one."""
     index.close()
-    done = subprocess.run([sys.executable, "-c", KILLED, str(tmp_path)], cwd=ROOT, check=False, timeout=60)
+    done = subprocess.run([sys.executable, "-c", KILLED, str(tmp_path)], cwd=ROOT / "tests", check=False, timeout=60)
     assert done.returncode == -signal.SIGKILL
     with closing(Index(tmp_path, AREAS, int)) as again:
         assert state(again) == (6, ["first", "whole"])
@@ -120,6 +121,22 @@ def test_events_that_kafka_deleted_unread_are_missed_for_ever(index: Index) -> N
         index.see([], index.resume("log", {PLACE: (first, 9)}))
         gaps.append(index.progress.gaps)
     assert gaps == [False, True, True]
+
+
+def test_jobs_that_ended_long_ago_expire_with_all_their_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """What is open or ended later stays, however old. It works on a full disk, and the sums of rules stay."""
+    history = History()
+    with closing(Index(tmp_path, AREAS, int)) as index:
+        for fate in ("allowed", "refused", "approved", "quarantined", "waiting"):
+            index.see(history.job(fate, fate=fate, at_ms=DAY_MS, title="A title"))
+        index.see(history.job("slow", fate="approved", at_ms=DAY_MS, waited_ms=9 * DAY_MS, title="A title"))
+        index.see(history.job("recent", at_ms=9 * DAY_MS, title="A title"))
+        monkeypatch.setattr(store, "FREE_BYTES_MIN", 2**70)
+        assert not delete_expired(index, 5 * DAY_MS)
+        assert [row[0] for row in index.rows("SELECT job_id FROM jobs ORDER BY id")] == ["waiting", "slow", "recent"]
+        counts = {"titles": 3, "judgements": 3, "job_rules": 3, "rule_jobs": 3, "requests": 2, "verdicts": 1}
+        assert {table: index.rows(f"SELECT count(*) FROM {table}")[0][0] for table in counts} == counts
+        assert index.rows("SELECT sum(held + allowed) FROM rule_days")[0][0] == 6
 
 
 def test_two_pages_have_a_file_each(index: Index, tmp_path: Path) -> None:

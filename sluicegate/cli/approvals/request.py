@@ -12,8 +12,9 @@ from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.wording import left, when
 
 if TYPE_CHECKING:
-    from sluicegate.clients.desk.request import Chain, Moment, Request, Told
+    from sluicegate.clients.desk.request import Chain, Request, Told
     from sluicegate.schemas.events import Threshold
+    from sluicegate.streams.views.requests import Moment
 
 _BLOCKS: Final = {"output": "output, masked", "level": "the agent's record"}
 """The name of a request's payload, where it is not what would run."""

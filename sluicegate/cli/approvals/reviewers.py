@@ -21,8 +21,8 @@ from sluicegate.schemas.wording import left
 from sluicegate.web.login_link import login_link
 
 if TYPE_CHECKING:
-    from sluicegate.clients.desk.record import ReviewerRecord
     from sluicegate.policies.people.terms import DeskTerms
+    from sluicegate.streams.views.reviewers import ReviewerRecord
 
 app = typer.Typer(no_args_is_help=True, help="See who decides, and let reviewers log in to the page.")
 

@@ -78,19 +78,15 @@ def tail(
     wanted = Filter(agent, queue, everything)
     start: Literal["beginning", "end"] = "beginning" if from_beginning or not follow else "end"
     topics = [name for name in log_topics(found) if name not in COPIES]  # a journal holds the same events
-    waiting: list[Record] = []
     with closing(Tail(found, READER, topics, start=start, once=not follow)) as reader, suppress(KeyboardInterrupt):
         if out.on_terminal and follow:
             out.note("following the log; press Ctrl-C to stop")
-        while follow or not reader.at_end():
-            came = reader.poll(POLL_SEC)
-            if not follow:
-                waiting += came  # past events are sorted by time; live ones are shown as they arrive
-                continue
-            for record in sorted(came, key=by_time):
+        while True:  # past events are sorted by time; live ones are shown as they arrive
+            records = reader.poll(POLL_SEC) if follow else [record for batch in reader.read_to() for record in batch]
+            for record in sorted(records, key=by_time):
                 _show(out, codec, wanted, record)
-        for record in sorted(waiting, key=by_time):
-            _show(out, codec, wanted, record)
+            if not follow:
+                return
 
 
 def _show(out: Output, codec: Codec, wanted: Filter, record: Record) -> None:

@@ -10,34 +10,18 @@ import msgspec
 
 from sluicegate.schemas.codec import converted
 from sluicegate.schemas.errors import SealingError, Unavailable
-from sluicegate.schemas.events import Permit, RedactionDetail, Sealed, Threshold, TierWord, TimeoutWord, VerdictWord
+from sluicegate.schemas.events import Permit, RedactionDetail, Sealed, Threshold, TierWord, TimeoutWord
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.safe_text import escape_text
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import Title
+from sluicegate.streams.views.requests import Inquiry, Moment, Vote
 
 DEFAULT_DESK: Final = "desk"
 VERDICTS: Final = "approval.verdicts"
 LINE_CHARS_MAX: Final = 100
 """A longer value of a result is split into lines."""
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")
-
-
-class Moment(msgspec.Struct, frozen=True, kw_only=True):
-    """One entry in the history of a request. ``note`` is safe text.
-
-    ``what`` is `opened`, `approve`, `deny`, `view`, `second_review`, `alarm`, `answered`, `resolved`, or a word of
-    `Handling` such as `claim`.
-    """
-
-    at_ms: int
-    what: str
-    by: str | None = None
-    """A person's id, or `oversight/NAME`, `monitor/NAME`; None for the desk itself."""
-    to: str | None = None
-    note: str | None = None
-    until_ms: int | None = None
-    queue: str | None = None
 
 
 class Claim(msgspec.Struct, frozen=True):
@@ -55,32 +39,6 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
     shown_ms: int = 0
     whole: bool = False
     """Whether they were given all its texts."""
-
-
-class Vote(msgspec.Struct, frozen=True, kw_only=True):
-    """An accepted verdict."""
-
-    person: str
-    verdict: VerdictWord
-    at_ms: int
-    reason: str | None = None
-    choice: str | None = None
-    acting_for: str | None = None
-    shown_whole: bool | None = None
-    batch_id: str | None = None
-    edited: tuple[str, ...] = ()
-    """The paths of the payload that it changed."""
-
-
-class Inquiry(msgspec.Struct, frozen=True, kw_only=True):
-    """A question to the agent. ``answer`` is safe text, not verified; None if there is none or it is encrypted."""
-
-    question_id: str
-    by: str
-    at_ms: int
-    text: str
-    answered: bool = False
-    answer: str | None = None
 
 
 class Told(msgspec.Struct, frozen=True):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import threading
 import time
 from collections.abc import Callable
@@ -10,31 +9,26 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, Self
 
 from sluicegate.clients.desk.fold import DeskFold
-from sluicegate.clients.desk.record import ReviewerRecord
 from sluicegate.clients.desk.request import DEFAULT_DESK, VERDICTS, Request, VerdictAnswer, with_texts
 from sluicegate.clients.desk.titles import DeskTitles
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import SluicegateError, Unavailable, Undecodable
+from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.events import Alarmed, Event, Sealed
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.titles import KeyringTitles, TitleReader
-from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.kafka.client import POLL_SEC, Published, Publisher, Start, Tail
+from sluicegate.streams.kafka.client import STALL_SEC_MAX, Published, Publisher
 from sluicegate.streams.keys.identity import Signer
+from sluicegate.streams.views.follower import Follower
+from sluicegate.streams.views.request_sink import RequestsSink
+from sluicegate.streams.views.reviewers import ReviewerRecord
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-TOPICS: Final = ("approval.requests", "approval.events")
-CATCH_UP_SEC_MAX: Final = 15.0
-"""How long a list waits for an open transaction of the desk, which Kafka aborts after 10 s."""
-AGAIN_SEC: Final = 1.0
-"""The pause after an error before the log is opened again."""
 CLOSED_SHOWN_MAX: Final = 50
 Keys = Callable[[str], Keyring]
 """Returns the keyring for a request's encrypted texts."""
-_LOGGER: Final = logging.getLogger("sluicegate.clients")
 
 
 class DeskView:
@@ -44,26 +38,32 @@ class DeskView:
     view keeps its last state and reconnects; `failure` has the error, and only `refresh` raises it.
 
     Requests have their titles only with ``titles``, from `sluicegate.streams.keys.titles.title_reader`.
+
+    Closed requests are known for 30 days. Without ``history`` a new view starts at the oldest open request, and reads
+    those days only when `recall` needs them; its figures of reviewers then leave them out.
     """
 
     def __init__(
-        self, settings: Settings, *, desk: str = DEFAULT_DESK, user: str = "reviewer", titles: TitleReader | None = None
+        self,
+        settings: Settings,
+        *,
+        desk: str = DEFAULT_DESK,
+        user: str = "reviewer",
+        titles: TitleReader | None = None,
+        history: bool = True,
     ) -> None:
         self.desk = desk
-        self._settings, self._user = settings, user
+        self._settings, self._user, self._title_reader, self._has_history = settings, user, titles, history
         self._codec = Codec(registry_for(settings.registry_url))
         self._publisher = Publisher(settings, user)
         self._titles = DeskTitles(titles or KeyringTitles(NoKeyring()), self._titles_changed)
-        self._fold = DeskFold(self._titles.add)
-        self._changed = threading.Condition()
-        self._closing = threading.Event()
-        self._version = 0
-        self._wanted = self._reached = 0
-        """Counts the calls of `refresh`, and how many of them the thread has served."""
-        self.failure: SluicegateError | None = None
-        self._tail = self._open("beginning")
-        self._thread = threading.Thread(target=self._run, name=f"desk {desk}", daemon=True)
-        self._thread.start()
+        self._fold = DeskFold(self._titles.add) if history else DeskFold(self._titles.add, CLOSED_SHOWN_MAX)
+        self._follower = Follower(settings, user, RequestsSink(settings, user, self._fold, desk, history=history))
+        self._changed = self._follower.changed
+        self._titles_version = 0
+        self._history: DeskView | None = None
+        self._opening_history = threading.Lock()
+        self._follower.start()
         self._decrypting = threading.Thread(target=self._titles.run, name=f"titles {desk}", daemon=True)
         self._decrypting.start()
 
@@ -75,111 +75,59 @@ class DeskView:
 
     def close(self) -> None:
         """Close the connections; everyone who waits returns."""
-        self._closing.set()
-        with self._changed:
-            self._changed.notify_all()
+        self._follower.close()
         self._titles.close()
-        self._thread.join()
         self._decrypting.join()
         self._publisher.close()
+        with self._opening_history:
+            if self._history is not None:
+                self._history.close()
 
-    # --- the thread
+    @property
+    def failure(self) -> SluicegateError | None:
+        """Why the log cannot be read at the moment."""
+        return self._follower.failure
 
-    def _open(self, start: Start) -> Tail:
-        return Tail(self._settings, self._user, TOPICS, start=start, key=self.desk.encode())
-
-    def _run(self) -> None:
-        tail = self._tail
-        try:
-            while not self._closing.is_set():
-                try:
-                    self._follow(tail)
-                except SluicegateError as error:
-                    _LOGGER.warning("cannot read desk `%s`, trying again: %s", self.desk, error)
-                    self._fail(error)
-                    self._closing.wait(AGAIN_SEC)
-                    tail = self._reopened(tail)
-        finally:  # nobody must wait for a thread that has ended
-            self._closing.set()
-            with self._changed:
-                self._changed.notify_all()
-            tail.close()
-
-    def _reopened(self, tail: Tail) -> Tail:
-        try:
-            found = self._open(tail.positions())
-        except SluicegateError:  # keep the old one; it fails again and is replaced then
-            return tail
-        tail.close()
-        return found
-
-    def _fail(self, error: SluicegateError) -> None:
-        with self._changed:
-            self.failure, self._reached = error, self._wanted
-            self._changed.notify_all()
-
-    def _follow(self, tail: Tail) -> None:
-        """Process new records, and serve calls of `refresh`."""
-        with self._changed:
-            wanted, asked = self._wanted, self._wanted > self._reached
-        if asked:
-            self._catch_up(tail)
-        else:
-            self._see(tail.poll(POLL_SEC))
-        if asked or self.failure is not None:
-            with self._changed:
-                self._reached, self.failure = wanted, None
-                self._changed.notify_all()
-
-    def _catch_up(self, tail: Tail) -> None:
-        ends = {place: tail.span(*place)[1] for place in tail.positions()}
-        patient_until = time.monotonic() + CATCH_UP_SEC_MAX
-        while any(at < ends[place] for place, at in tail.positions().items()):
-            if self._see(tail.poll(POLL_SEC)):
-                patient_until = time.monotonic() + CATCH_UP_SEC_MAX
-            if self._closing.is_set() or time.monotonic() > patient_until:
-                return
-
-    def _see(self, records: list[Record]) -> bool:
-        """Process records; returns whether there were any of this desk."""
-        events: list[tuple[Event, int]] = []
-        for record in records:
-            if record.key == self.desk.encode():
-                try:
-                    events.append((self._codec.decode(record.value), record.timestamp_ms))
-                except Undecodable:  # an event of a newer version; skip it
-                    continue
-        if events:
-            with self._changed:
-                for event, appended_at_ms in events:
-                    self._fold.see(event, appended_at_ms)
-                self._version += 1
-                self._changed.notify_all()
-        return bool(events)
+    @property
+    def _version(self) -> int:
+        return self._follower.version + self._titles_version
 
     def _titles_changed(self) -> None:
         with self._changed:
-            self._version += 1
+            self._titles_version += 1
             self._changed.notify_all()
 
     # --- those who wait
 
     def refresh(self) -> None:
         """Wait until the view is up to date. Raises Unavailable or another error if the log cannot be read."""
-        with self._changed:
-            self._wanted += 1
-            mine = self._wanted
-            self._changed.wait_for(lambda: self._reached >= mine or self._closing.is_set())
-            if self._closing.is_set():
-                raise Unavailable(f"the view of desk `{self.desk}` is closed; create a new one")
-            if self.failure is not None:
-                raise self.failure
+        version = self._follower.version
+        while not self._follower.wait_until_current(STALL_SEC_MAX):
+            if version == self._follower.version:
+                raise Unavailable(f"desk `{self.desk}` cannot be read to its end; check that Kafka runs, and try again")
+            version = self._follower.version
         self._titles.wait()
+
+    def recall(self, request_id: str) -> DeskView:
+        """The view to ask about a request: this one, or one with ``history`` if this one lacks both.
+
+        Call `refresh` first. Raises as that does.
+        """
+        with self._changed:
+            if self._has_history or self._fold.find(request_id) is not None:
+                return self
+        with self._opening_history:
+            if self._follower.closed:
+                return self
+            if self._history is None:
+                self._history = DeskView(self._settings, desk=self.desk, user=self._user, titles=self._title_reader)
+        self._history.refresh()
+        return self._history
 
     def await_change(self, since: int, timeout_sec: float) -> int:
         """Wait up to ``timeout_sec`` for a version after ``since``; returns the current version. They start at 0."""
         with self._changed:
-            self._changed.wait_for(lambda: self._version > since or self._closing.is_set(), timeout_sec)
+            self._changed.wait_for(lambda: self._version > since or self._follower.closed, timeout_sec)
             return self._version
 
     def say(self, signer: Signer, event: Event, event_id: str, issued_at_ms: int) -> Published:
@@ -194,7 +142,7 @@ class DeskView:
             return self._fold.answer(place.partition, place.offset)
 
         with self._changed:
-            self._changed.wait_for(lambda: answer() is not None or self._closing.is_set(), timeout_sec)
+            self._changed.wait_for(lambda: answer() is not None or self._follower.closed, timeout_sec)
             return answer()
 
     # --- reading
@@ -220,6 +168,10 @@ class DeskView:
 
     def find(self, request_id: str, keys: Keys | None = None, *, reader: str | None = None) -> Request | None:
         """One request, open or closed; with ``keys``, such as `Reviewer.keys`, also its texts."""
+        with self._changed:
+            from_store = self._fold.get_cached(request_id) is None and self._fold.get(request_id) is not None
+        if from_store and keys is not None:
+            self._titles.wait()
         with self._changed:
             view = self._fold.find(request_id, now_ms=now_ms(), reader=reader)
             texts = self._fold.texts(request_id)

@@ -103,7 +103,7 @@ class Titles:
         if generation != self._generation:
             self._forget()
         self._generation, self._confirmed_ms = generation, self._clock()
-        first = last - SEARCHED_MAX + 1 if last > SEARCHED_MAX else 0
+        first = max(self._first, last - SEARCHED_MAX + 1 if last > SEARCHED_MAX else 0)  # titles expire
         wanted = "SELECT * FROM titles WHERE number > ? AND +job >= ? ORDER BY number LIMIT ?"
         rows = self._index.rows(wanted, (self._number, first, BATCH))
         found = self._opened(rows)

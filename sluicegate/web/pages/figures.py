@@ -10,9 +10,9 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.clients.desk.record import ReviewerRecord
 from sluicegate.clients.desk.request import Request
 from sluicegate.policies.trust.statistics import upper_bound
+from sluicegate.streams.views.reviewers import ReviewerRecord
 from sluicegate.web.site.language import N_
 from sluicegate.web.site.people import ActivePolicy
 

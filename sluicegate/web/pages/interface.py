@@ -14,11 +14,11 @@ from typing import Any, Final
 import msgspec
 from starlette.responses import Response
 
-from sluicegate.clients.desk.record import ReviewerRecord
 from sluicegate.clients.desk.request import Request, VerdictAnswer
 from sluicegate.policies.authoring.explain import Explanation
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.schemas.codec import converted
+from sluicegate.streams.views.reviewers import ReviewerRecord
 from sluicegate.web.jobs import job_page, list_page
 from sluicegate.web.pages import control_pages, people_pages
 from sluicegate.web.pages.figures import Load, QueueLoad, Wait

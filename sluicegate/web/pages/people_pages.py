@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 from starlette.responses import Response
 
-from sluicegate.clients.desk.record import READING_FLOOR_MS
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.codec import converted
 from sluicegate.schemas.errors import BadInput
+from sluicegate.streams.views.reviewers import READING_FLOOR_MS
 from sluicegate.web.pages.figures import load_of, loads, queue_loads, waits
 from sluicegate.web.review.actions import ANSWER_SEC_MAX
 from sluicegate.web.review.queue_page import proposals

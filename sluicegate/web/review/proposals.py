@@ -10,9 +10,9 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.clients.desk.record import Acting
 from sluicegate.clients.desk.request import Request
 from sluicegate.policies.people.offers import has_room, may_decide, offered
+from sluicegate.streams.views.reviewers import Acting
 from sluicegate.web.site.language import _
 from sluicegate.web.site.people import ActivePolicy, Person
 

@@ -8,7 +8,8 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from sluicegate.clients.desk.request import Moment, Request, VerdictAnswer
+from sluicegate.clients.desk.request import Request, VerdictAnswer
+from sluicegate.streams.views.requests import Moment
 from sluicegate.web.site.language import N_, _, ngettext, number
 
 

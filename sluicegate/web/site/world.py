@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol
 
 import msgspec
 
-from sluicegate.clients.desk.record import ReviewerRecord
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.events import Alarmed
+from sluicegate.streams.views.reviewers import ReviewerRecord
 from sluicegate.web.site.commands import Commands
 
 if TYPE_CHECKING:

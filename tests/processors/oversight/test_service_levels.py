@@ -65,11 +65,11 @@ def test_an_open_request_is_where_the_journal_says_and_held_until_the_lease_ends
     assert request.held_by(day.now_ms) == []
     day.handle("r", "claim", "person/ole")
     day.hear("r", "ole")
-    assert (request.held_by(day.now_ms), request.heard) == ([], ("ole",))
+    assert (request.held_by(day.now_ms), request.voters) == ([], ("ole",))
     day.handle("r", "extend", "person/oda", for_sec=900)
     assert request.expires_at_ms == day.now_ms + 900_000
     day.escalate("r", "leads")
-    assert (request.queue, request.home, request.expires_at_ms) == ("leads", "ops", day.now_ms + 3_600_000)
+    assert (request.queue, request.opening.queue, request.expires_at_ms) == ("leads", "ops", day.now_ms + 3_600_000)
 
 
 def test_who_is_there_follows_from_hours_absence_and_rest() -> None:
@@ -115,8 +115,7 @@ def test_whoever_holds_as_many_as_the_contract_lets_has_no_room() -> None:
 
 
 def test_memory_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The oldest open request is forgotten, and queues beyond the limit count in all only."""
-    monkeypatch.setattr(service_levels, "OPEN_MAX", 3)
+    """No open request is forgotten, and queues beyond the limit count in all only."""
     monkeypatch.setattr(service_levels, "QUEUES_MAX", 2)
     monkeypatch.setattr(service_levels, "REMEMBERED_MAX", 2)
     day = Day()
@@ -124,7 +123,7 @@ def test_memory_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
         day.open(f"r{number}")
         day.end(f"other{number}", 1, queue=f"q{number}")
         day.end(f"second{number}", kind="second_review", outcome="denied")
-    assert list(day.levels.open) == ["r2", "r3", "r4"]
+    assert list(day.levels.open) == ["r0", "r1", "r2", "r3", "r4"]
     assert list(day.levels.waits) == [ALL, "q0", "q1"]
     assert day.levels.waits[ALL].last() == Spread(5, 1_000, 1_000)
     assert list(day.levels.disagreements) == ["second3", "second4"]

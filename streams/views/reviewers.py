@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import statistics
-from collections import deque
 from collections.abc import Iterable
 from typing import Final
 
@@ -56,23 +55,27 @@ class ReviewerRecord(msgspec.Struct, frozen=True, kw_only=True):
     """How often a second person reviewed their approvals, and how often that person disagreed."""
 
 
-class _Person:
+class _Person(msgspec.Struct):
     """The state of one person."""
 
-    def __init__(self) -> None:
-        self.tired_until_ms = self.away_until_ms = 0
-        """The end of a break from the desk, and of one that they took."""
-        self.decisions = self.approvals = self.run = self.longest_run = self.approved_at_ms = 0
-        self.second_reviews = self.disagreements = 0
-        self.times: deque[int] = deque(maxlen=TIMES_KEPT_MAX)
+    tired_until_ms: int = 0
+    away_until_ms: int = 0
+    """The end of a break from the desk, and of one that they took."""
+    decisions: int = 0
+    approvals: int = 0
+    run: int = 0
+    longest_run: int = 0
+    approved_at_ms: int = 0
+    second_reviews: int = 0
+    disagreements: int = 0
+    times: list[int] = []
 
 
-class People:
+class People(msgspec.Struct):
     """Everybody's status and decisions."""
 
-    def __init__(self) -> None:
-        self._people: dict[str, _Person] = {}
-        self._acting: dict[tuple[str, str], Acting] = {}
+    _people: dict[str, _Person] = {}
+    _acting: list[Acting] = []
 
     def duty(self, event: DutyChanged) -> None:
         """Process a break or a delegation."""
@@ -84,11 +87,28 @@ class People:
                 found.away_until_ms = event.until_ms or 0
             case "back":
                 found.away_until_ms = 0
-            case "delegate":
-                acting = Acting(event.person, event.to or "", tuple(event.queues), event.until_ms or 0)
-                self._acting[acting.absent, acting.person] = acting
-            case "undelegate":
-                self._acting.pop((event.person, event.to or ""), None)
+            case "delegate" | "undelegate":
+                self._acting = [
+                    acting
+                    for acting in self._acting
+                    if acting.until_ms > event.at_ms and (acting.absent, acting.person) != (event.person, event.to)
+                ]
+                if event.word == "delegate":
+                    self._people.setdefault(event.to or "", _Person())
+                    self._acting.append(Acting(event.person, event.to or "", tuple(event.queues), event.until_ms or 0))
+
+    def rests(self, person: str, now_ms: int) -> bool:
+        """Whether a person is on a break at a time: their own, or one from a lead or from the desk."""
+        state = self._people.get(person)
+        return state is not None and max(state.tired_until_ms, state.away_until_ms) > now_ms
+
+    def acting_for(self, absent: str, queue: str, now_ms: int) -> list[str]:
+        """The people to whom a person has delegated a queue."""
+        return [
+            acting.person
+            for acting in self._acting
+            if acting.absent == absent and acting.until_ms > now_ms and (not acting.queues or queue in acting.queues)
+        ]
 
     def decided(self, event: VerdictAccepted, reading_ms: int | None) -> None:
         """Process an accepted verdict, with the reading time if it is known."""
@@ -96,6 +116,7 @@ class People:
         found.decisions += 1
         if reading_ms is not None:
             found.times.append(reading_ms)
+            del found.times[:-TIMES_KEPT_MAX]
         if event.verdict != "approve":
             return
         found.approvals += 1
@@ -113,7 +134,7 @@ class People:
         """The record of one person now; empty if they never did anything."""
         found = self._people.get(person) or _Person()
         rests_until_ms = max(found.tired_until_ms, found.away_until_ms)
-        lasting = [each for each in self._acting.values() if each.until_ms > now_ms]
+        lasting = [each for each in self._acting if each.until_ms > now_ms]
         return ReviewerRecord(
             person=person,
             rests_until_ms=rests_until_ms if rests_until_ms > now_ms else None,
@@ -133,5 +154,4 @@ class People:
 
     def records(self, now_ms: int) -> list[ReviewerRecord]:
         """The records of everybody, by name."""
-        names = {*self._people, *(person for pair in self._acting for person in pair)}
-        return [self.record(person, now_ms) for person in sorted(names)]
+        return [self.record(person, now_ms) for person in sorted(self._people)]

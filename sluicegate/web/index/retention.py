@@ -1,0 +1,51 @@
+"""Deletes old jobs and requests from the index. What is open stays, and so do the sums and the levels of agents."""
+
+from __future__ import annotations
+
+import json
+from typing import Final
+
+from sluicegate.web.index.store import HOUR_MS, Index
+
+BATCH: Final = 5_000
+"""How many jobs, and how many requests, one transaction deletes."""
+# The last row stays, because SQLite would give its id to the next job.
+_OLD_JOBS: Final = """SELECT id FROM jobs j
+WHERE at_ms < :before AND ended_ms < :before AND id < (SELECT max(id) FROM jobs) AND NOT EXISTS (
+    SELECT 1 FROM requests r WHERE r.job_id = j.job_id AND r.agent = j.agent AND r.opened_ms < :before
+    AND coalesce(r.ended_ms, :before) >= :before)
+LIMIT :count"""
+_OLD_REQUESTS: Final = """SELECT request_id FROM requests r
+WHERE opened_ms < :before AND ended_ms < :before AND NOT EXISTS (
+    SELECT 1 FROM jobs j WHERE j.job_id = r.job_id AND j.agent = r.agent AND j.at_ms < :before)
+LIMIT :count"""
+_IDS: Final = "(SELECT value FROM json_each(?))"
+_LAST_USE: Final = "NOT EXISTS (SELECT 1 FROM jobs j WHERE j.job_id = old.job_id AND j.agent = old.agent)"
+
+
+def delete_expired(index: Index, before_ms: int) -> bool:
+    """Delete a batch of the jobs and requests that ended before a time; a job and its requests go together.
+
+    It also works on a disk that is too full for new events.
+
+    Returns:
+        Whether there may be more to delete.
+
+    Raises:
+        Unavailable: The index cannot be written.
+    """
+    limits = {"before": before_ms, "count": BATCH}
+    with index.connection() as db, db:
+        jobs = [row[0] for row in db.execute(_OLD_JOBS, limits)]
+        if jobs:
+            ids = (json.dumps(jobs),)
+            names = db.execute(f"SELECT agent, job_id FROM jobs WHERE id IN {_IDS}", ids).fetchall()
+            for table, column in (("job_rules", "job"), ("judgements", "job"), ("titles", "job"), ("jobs", "id")):
+                db.execute(f"DELETE FROM {table} WHERE {column} IN {_IDS}", ids)
+            for table in ("rule_jobs", "rule_answers"):
+                db.executemany(f"DELETE FROM {table} AS old WHERE agent = ? AND job_id = ? AND {_LAST_USE}", names)
+        requests = db.execute(_OLD_REQUESTS, limits).fetchall()
+        for table in ("verdicts", "requests"):
+            db.executemany(f"DELETE FROM {table} WHERE request_id = ?", requests)
+        db.execute("DELETE FROM agent_troubles WHERE hour < ?", (before_ms // HOUR_MS,))
+    return BATCH in (len(jobs), len(requests))

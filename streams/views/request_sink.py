@@ -1,0 +1,243 @@
+"""Connects a `RequestsView` to a follower: where it starts to read, and how it is stored between runs."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from sluicegate.schemas.codec import Codec, decoder_of
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.events import Alarmed, Event, Resolved
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.log_format import log_format
+from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.kafka.client import Offsets, Tail
+from sluicegate.streams.views.follower import Source
+from sluicegate.streams.views.requests import CLOSED_BYTES_MAX, CLOSED_KEPT_MS, RequestState, RequestsView
+from sluicegate.streams.views.reviewers import People
+from sluicegate.streams.views.store import SqliteStore
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+log = logging.getLogger(__name__)
+
+EVENTS: Final = "approval.events"
+HOUR_MS: Final = 3_600_000
+CLOCK_SKEW_MS_MAX: Final = HOUR_MS
+"""By how much the clocks of the brokers may differ without a view missing the start of an open request."""
+SAVE_SEC: Final = 5.0
+UNSAVED_MAX: Final = 500
+"""The view is saved after so long, or after so many changed requests. What a crash loses is read again."""
+BACKLOG_MAX: Final = 10_000
+"""With more unread records than this, it is worth asking whether a new start has less to read."""
+_VERSION: Final = 1
+"""Raise it when the fold changes: stored views are then made again."""
+_TABLES: Final = """
+CREATE TABLE requests(request_id TEXT PRIMARY KEY, ended_ms INTEGER, unopened_ms INTEGER, state BLOB);
+CREATE INDEX requests_by_end ON requests(ended_ms);
+CREATE INDEX requests_unopened ON requests(unopened_ms) WHERE unopened_ms IS NOT NULL;
+CREATE TABLE desk(state BLOB);
+"""
+
+
+class _DeskState(msgspec.Struct):
+    """What is stored besides the requests."""
+
+    at_ms: int
+    people: People
+    alarms: list[Alarmed]
+    last_record: tuple[str, int, int, int] | None
+    """Topic, partition, offset and append time of the last record of the journal."""
+
+
+def find_open_since_ms(settings: Settings, user: str, desk: str) -> int:
+    """Find from when on the log tells all about the open requests, breaks and delegations of a desk.
+
+    Returns:
+        A time in ms since the epoch; 0 if no request has ended yet.
+
+    Raises:
+        SluicegateError: LoginRefused, NotPermitted or Unavailable.
+    """
+    codec, key = Codec(registry_for(settings.registry_url)), desk.encode()
+    with closing(Tail(settings, user, (), start={}, once=True)) as tail:
+        (place,) = tail.partitions_of((EVENTS,), key)
+        (first, end), count = tail.span(*place), 200
+        while end > first:
+            start = max(first, end - count)
+            tail.assign({place: start})
+            records = [record for batch in tail.read_to({place: end}) for record in batch if record.key == key]
+            for record in reversed(records):
+                if isinstance(event := codec.decode_or_none(record.value), Resolved):
+                    return max(0, event.open_since_ms - CLOCK_SKEW_MS_MAX)
+            end, count = start, min(8 * count, BACKLOG_MAX)
+    return 0
+
+
+class RequestsSink:
+    """The `Sink` of a view of requests, stored under `state/requests` in the run folder.
+
+    The store is a cache. Without it, or if it fails, the view works from memory: people must be able to decide on a
+    full disk.
+
+    Args:
+        settings: Where Kafka and the run folder are.
+        user: The Kafka login.
+        view: An empty view.
+        desk: The name of the desk.
+        history: Whether a new view also reads the closed requests of `CLOSED_KEPT_MS`. If not, it starts at the
+            oldest open request.
+    """
+
+    topics: Final = ("approval.requests", EVENTS)
+
+    def __init__(self, settings: Settings, user: str, view: RequestsView, desk: str, *, history: bool) -> None:
+        self._settings, self._user, self._view, self._desk, self._history = settings, user, view, desk, history
+        self.key = desk.encode()
+        self._store: SqliteStore | None = None
+        self._offsets: Offsets = {}
+        self._saved_offsets: Offsets = {}
+        self._last_record: tuple[str, int, int, int] | None = None
+        self._saved_at, self._expired_at_ms = time.monotonic(), 0
+
+    def resume(self, source: Source) -> Offsets:
+        """As `Sink.resume`."""
+        if not self._offsets:
+            self._offsets = self._saved_offsets = self._restore(source) or self._find_start(source)
+        return self._offsets
+
+    def apply(self, events: Sequence[tuple[Event, Record]], offsets: Offsets) -> None:
+        """As `Sink.apply`."""
+        for event, record in events:
+            self._view.see(event, record.timestamp_ms)
+            if record.topic == EVENTS:
+                self._last_record = (record.topic, record.partition, record.offset, record.timestamp_ms)
+        self._offsets = offsets
+
+    def maintain(self, now_ms: int, current_at_ms: int) -> None:
+        """As `Sink.maintain`."""
+        # By the desk's time: while the desk stands still or its journal is being read, a request may still be opened.
+        at_ms = min(now_ms, self._view.at_ms)
+        if current_at_ms and at_ms >= self._expired_at_ms + HOUR_MS:
+            self._expired_at_ms = at_ms
+            self._view.expire(at_ms - CLOSED_KEPT_MS)
+            self._save()
+        elif len(self._view.unsaved) >= UNSAVED_MAX or time.monotonic() >= self._saved_at + SAVE_SEC:
+            self._save()
+
+    def close(self) -> None:
+        """As `Sink.close`."""
+        self._save()
+        self._close_store()
+
+    def _find_start(self, source: Source) -> Offsets:
+        since_ms = find_open_since_ms(self._settings, self._user, self._desk)
+        if self._history:
+            since_ms = min(since_ms, time.time_ns() // 1_000_000 - CLOSED_KEPT_MS)
+        return source.offsets_at(since_ms)
+
+    def _restore(self, source: Source) -> Offsets:
+        """Open the store and fill the view from it; returns the offsets to go on from, if it had any."""
+        if not self._settings.run_dir.is_dir():  # a client leaves no folder behind wherever it is started
+            return {}
+        name = f"{self._settings.tenant}.{self._user}.{'history' if self._history else 'open'}"
+        layout = (_VERSION, log_format(), self._view.detail, RequestState.__struct_fields__)
+        try:
+            self._store = store = SqliteStore(self._settings.run_dir / "state" / "requests" / name, _TABLES, layout)
+            offsets = store.resume(source.name, source.spans)
+            desk, states = self._read_store(store)
+            if desk is not None and not self._is_useful(desk, offsets, source):
+                store.clear(source.name)
+                desk = None
+        except (OSError, Unavailable, msgspec.DecodeError) as error:
+            self._give_up_store(error)
+            return {}
+        self._view.load = self._load
+        if desk is None:
+            return {}
+        self._view.at_ms, self._view.people, self._last_record = desk.at_ms, desk.people, desk.last_record
+        self._view.latest_alarms.extend(desk.alarms)
+        for state in sorted(states, key=_journal_order):
+            self._view.restore(state)
+        return offsets
+
+    def _read_store(self, store: SqliteStore) -> tuple[_DeskState | None, list[RequestState]]:
+        decode = decoder_of(RequestState).decode
+        with store.connection() as db:
+            desks = [decoder_of(_DeskState).decode(row[0]) for row in db.execute("SELECT state FROM desk")]
+            states = [decode(row[0]) for row in db.execute("SELECT state FROM requests WHERE ended_ms IS NULL")]
+            latest, size = "SELECT state FROM requests WHERE ended_ms IS NOT NULL ORDER BY ended_ms DESC LIMIT ?", 0
+            with closing(db.execute(latest, (self._view.closed_cached_max,))) as rows:
+                for (encoded,) in rows:
+                    if (size := size + len(encoded)) > CLOSED_BYTES_MAX:
+                        break
+                    states.append(decode(encoded))
+        return next(iter(desks), None), states
+
+    def _is_useful(self, desk: _DeskState, offsets: Offsets, source: Source) -> bool:
+        if desk.last_record is not None:
+            topic, partition, offset, appended_at_ms = desk.last_record
+            if source.offsets_at(appended_at_ms + 1)[topic, partition] <= offset:
+                return False  # Kafka was restored from a backup, and has grown past the stored offsets since
+        if sum(end for _, end in source.spans.values()) - sum(offsets.values()) <= BACKLOG_MAX:
+            return True
+        return sum(self._find_start(source).values()) <= sum(offsets.values())
+
+    def _load(self, request_id: str) -> RequestState | None:
+        if self._store is None:
+            return None
+        try:
+            with self._store.connection() as db:
+                rows = db.execute("SELECT state FROM requests WHERE request_id = ?", (request_id,)).fetchall()
+            return decoder_of(RequestState).decode(rows[0][0]) if rows else None
+        except (Unavailable, msgspec.DecodeError) as error:
+            self._give_up_store(error)
+            return None
+
+    def _save(self) -> None:
+        view, self._saved_at = self._view, time.monotonic()
+        if self._store is None or self._offsets == self._saved_offsets:
+            return
+        desk = _DeskState(view.at_ms, view.people, list(view.latest_alarms), self._last_record)
+        before_ms = self._expired_at_ms - CLOSED_KEPT_MS
+        try:
+            with self._store.transaction(self._offsets) as db:
+                db.executemany("REPLACE INTO requests VALUES (?, ?, ?, ?)", map(_row_of, view.unsaved.values()))
+                db.execute("REPLACE INTO desk(rowid, state) VALUES (1, ?)", (msgspec.msgpack.encode(desk),))
+                db.execute("DELETE FROM requests WHERE ended_ms < ?", (before_ms,))
+                db.execute("DELETE FROM requests WHERE unopened_ms < ?", (before_ms,))
+        except Unavailable as error:
+            self._give_up_store(error)
+        self._saved_offsets = self._offsets
+        view.unsaved.clear()
+
+    def _give_up_store(self, error: Exception) -> None:
+        log.warning("going on without the stored requests, so older closed ones are unknown until a restart: %s", error)
+        if self._store is not None and (self._store.damaged or isinstance(error, msgspec.DecodeError)):
+            with suppress(OSError):
+                self._store.path.unlink()
+        self._close_store()
+
+    def _close_store(self) -> None:
+        if self._store is not None:
+            self._store.close()
+        self._store = self._view.load = None
+        self._view.unsaved.clear()
+
+
+def _row_of(state: RequestState) -> tuple[str, int | None, int | None, bytes]:
+    """A row with neither time never expires."""
+    ended_ms = None if state.ended is None or state.is_blind else state.ended.at_ms
+    unopened_ms = state.changed_at_ms if state.opened is None and state.ended is None else None
+    return state.request_id, ended_ms, unopened_ms, msgspec.msgpack.encode(state)
+
+
+def _journal_order(state: RequestState) -> tuple[int, int]:
+    event = state.ended or state.opened
+    return (0, 0) if event is None else (event.at_ms, event.seq)

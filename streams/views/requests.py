@@ -1,0 +1,563 @@
+"""The state of approval requests, from the desk's journal and the requests themselves. Pure.
+
+Reviewers' clients, the web UI, oversight, notifications and the key service all use this one fold. It holds texts and
+titles only as the log does, encrypted. It hides nothing: `sluicegate.clients.desk` decides what each reader may see.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Callable
+from typing import Final, Literal
+
+import msgspec
+
+from sluicegate.schemas.errors import InvariantBroken
+from sluicegate.schemas.events import (
+    Alarmed,
+    ApprovalRequest,
+    DutyChanged,
+    Event,
+    Handled,
+    RequestAnswered,
+    RequestEscalated,
+    RequestOpened,
+    RequestTitled,
+    Resolved,
+    Sealed,
+    SecondReviewDrawn,
+    VerdictAccepted,
+    VerdictWord,
+    ViewAccepted,
+)
+from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.records import Journal
+from sluicegate.schemas.safe_text import escape_text
+from sluicegate.streams.views.reviewers import People
+
+HISTORY_MAX: Final = 200
+"""How many history entries are kept for one request."""
+ALARMS_KEPT_MAX: Final = 200
+CLOSED_KEPT_MS: Final = 30 * 24 * 3_600_000
+"""How long a closed request is kept; as long as the desk remembers it."""
+CLOSED_CACHED_MAX: Final = 2_000
+"""How many of the latest closed requests are in memory by default. Older ones are read from the store."""
+CLOSED_BYTES_MAX: Final = 256 * 1024 * 1024
+"""How much memory their encrypted texts may use."""
+RECALLED_MAX: Final = 100
+"""How many requests stay in memory after they were read from the store."""
+Detail = Literal["texts", "key_ids", "journal"]
+"""What a view keeps of `approval.requests`: all, all but the content of envelopes, or nothing: it does not read it."""
+
+
+def person_of(key_id: str) -> str:
+    """The person's id in a key id; other key ids stay as they are."""
+    return key_id.removeprefix("person/")
+
+
+def _safe(text: str | None) -> str | None:
+    return None if text is None else escape_text(text)
+
+
+class Moment(msgspec.Struct, frozen=True, kw_only=True):
+    """One entry in the history of a request. ``note`` is safe text.
+
+    ``what`` is `opened`, `approve`, `deny`, `view`, `second_review`, `alarm`, `answered`, `resolved`, or a word of
+    `Handling` such as `claim`.
+    """
+
+    at_ms: int
+    what: str
+    by: str | None = None
+    """A person's id, or `oversight/NAME`, `monitor/NAME`; None for the desk itself."""
+    to: str | None = None
+    note: str | None = None
+    until_ms: int | None = None
+    queue: str | None = None
+
+
+class Vote(msgspec.Struct, frozen=True, kw_only=True):
+    """An accepted verdict."""
+
+    person: str
+    verdict: VerdictWord
+    at_ms: int
+    reason: str | None = None
+    choice: str | None = None
+    acting_for: str | None = None
+    shown_whole: bool | None = None
+    batch_id: str | None = None
+    edited: tuple[str, ...] = ()
+    """The paths of the payload that it changed."""
+
+
+class Inquiry(msgspec.Struct, frozen=True, kw_only=True):
+    """A question to the agent. ``answer`` is safe text, not verified; None if there is none or it is encrypted."""
+
+    question_id: str
+    by: str
+    at_ms: int
+    text: str
+    answered: bool = False
+    answer: str | None = None
+
+
+class Reading(msgspec.Struct):
+    """How long one person has read a request."""
+
+    claimed_at_ms: int = 0
+    looked_at_ms: int = 0
+    """When they first opened it."""
+    opened_at_ms: int = 0
+    """When they opened it the last time, if it is still open; else 0."""
+    shown_ms: int = 0
+    """How long they had it open before that."""
+    whole: bool = False
+    """Whether they were given all its texts."""
+
+    def until(self, at_ms: int) -> int | None:
+        """How long they have read it until a time; None if unknown."""
+        if self.looked_at_ms:
+            return self.shown_ms + (at_ms - self.opened_at_ms if self.opened_at_ms else 0)
+        taken_ms = at_ms - self.claimed_at_ms if self.claimed_at_ms else 0
+        return taken_ms or None  # a claim that comes together with the verdict says nothing
+
+
+class RequestState(msgspec.Struct, omit_defaults=True):
+    """One request, and everything that happened to it so far. Times are in ms since the epoch."""
+
+    request_id: str
+    asked: ApprovalRequest | None = None
+    opened: RequestOpened | None = None
+    ended: Resolved | None = None
+    title: Sealed | None = None
+    edited_title: Sealed | None = None
+    """The title as it was asked, and after a reviewer's edit."""
+    queues: list[str] = []
+    """The queues it has been in; the last one is the current one."""
+    expires_at_ms: int = 0
+    escalates_at_ms: int | None = None
+    escalations: int = 0
+    moved_at_ms: int = 0
+    """When oversight last moved it to another queue."""
+    claims: dict[str, int] = {}
+    snoozed: dict[str, int] = {}
+    """Who has claimed it, and who has snoozed it, each until when."""
+    readings: dict[str, Reading] = {}
+    viewers: list[str] = []
+    """Who may see its masked content, because the desk has recorded that they do."""
+    votes: list[Vote] = []
+    still_needed: tuple[str, ...] = ()
+    inquiries: dict[str, Inquiry] = {}
+    answers: dict[str, Sealed] = {}
+    history: list[Moment] = []
+    second_look: bool = False
+    """Whether enough people have approved it, and a second reviewer decides in this same request."""
+    second_request_id: str | None = None
+    awaits_second_request: bool = False
+    """Its second review, if that is a separate request, and whether that is still open."""
+    of_request_id: str | None = None
+    drawn: SecondReviewDrawn | None = None
+    """For a second review: the request that was approved, and the event that started the review."""
+    judged: tuple[str, ...] = ()
+    """The people whose approvals a second person reviews."""
+    barred: tuple[str, ...] = ()
+    """The same people and those they acted for: none of them may be the second person."""
+    changed_at_ms: int = 0
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it waits for a decision."""
+        return self.opened is not None and self.ended is None
+
+    @property
+    def is_blind(self) -> bool:
+        """Whether the next reviewer must not see earlier verdicts."""
+        return (self.second_look and self.ended is None) or self.awaits_second_request
+
+    @property
+    def is_edited(self) -> bool:
+        """Whether a verdict has changed its payload."""
+        return any(vote.edited for vote in self.votes)
+
+    @property
+    def opening(self) -> RequestOpened:
+        """The event that opened it. Raises InvariantBroken if that was not read; an open request always has it."""
+        if self.opened is None:
+            raise InvariantBroken(f"request `{self.request_id}` is not open; please report this")
+        return self.opened
+
+    @property
+    def queue(self) -> str:
+        """The current queue of a request that was opened."""
+        return self.queues[-1]
+
+    @property
+    def voters(self) -> tuple[str, ...]:
+        """Who has given a verdict."""
+        return tuple(vote.person for vote in self.votes)
+
+    @property
+    def envelopes(self) -> list[Sealed]:
+        """Its encrypted texts, with the agent's answers."""
+        asked = self.asked
+        parts = () if asked is None else (asked.payload, asked.context, asked.raw, asked.output)
+        return [part for part in (*parts, *self.answers.values()) if part is not None]
+
+    def held_by(self, at_ms: int) -> list[str]:
+        """Who has a claim on it at a time."""
+        return [person for person, until_ms in self.claims.items() if until_ms > at_ms]
+
+    def see(self, event: Event, appended_at_ms: int = 0) -> None:
+        """Process one event about this request."""
+        match event:
+            case ApprovalRequest():
+                self.asked = self.asked or event  # as at the desk, only the first one counts
+            case RequestOpened():
+                self.opened = event
+                self.queues, self.expires_at_ms = [event.queue], event.expires_at_ms
+                self.escalates_at_ms = event.escalates_at_ms
+                self._add_history(event.at_ms, "opened", None, queue=event.queue, until_ms=event.expires_at_ms)
+            case RequestTitled(edited=True):
+                self.edited_title = event.title
+            case RequestTitled():
+                self.title = event.title
+            case Handled():
+                self._see_handled(event, person_of(event.by))
+            case RequestEscalated():
+                self._see_escalated(event)
+            case VerdictAccepted():
+                self._see_verdict(event)
+            case ViewAccepted():
+                self.viewers = sorted({*self.viewers, event.approver_id})
+                self._add_history(event.at_ms, "view", event.approver_id)
+            case SecondReviewDrawn(drawn=True):
+                self.second_look, self.second_request_id = event.before_grant, event.second_request_id
+                self.awaits_second_request = event.second_request_id is not None
+                self.judged = tuple(vote.person for vote in self.votes if vote.verdict == "approve")
+                self.barred = tuple(name for vote in self.votes for name in (vote.person, vote.acting_for) if name)
+                self._add_history(event.at_ms, "second_review", None, queue=event.queue)
+            case Alarmed():
+                if event.code == "top_of_ladder":
+                    self.escalates_at_ms = None
+                self._add_history(event.at_ms, "alarm", event.person, event.message, queue=event.queue)
+            case RequestAnswered() if event.question_id not in self.answers:
+                self.answers[event.question_id] = event.answer  # may be read before the question, in another topic
+                self._add_history(appended_at_ms, "answered", event.agent_id)
+            case Resolved():
+                self.ended = event
+                self.claims, self.snoozed = {}, {}
+                self._add_history(event.at_ms, "resolved", event.by, event.outcome)
+            case _:
+                pass
+
+    def copy_first_request(self, first: ApprovalRequest | None) -> None:
+        """For a second review: copy the first request, as the desk does."""
+        if first is None or self.drawn is None or self.asked is not None:
+            return
+        self.asked = msgspec.structs.replace(
+            first,
+            request_id=self.request_id,
+            kind="second_review",
+            excluded=sorted({*first.excluded, *self.barred}),
+            thresholds=[],
+            on_timeout=None,
+            editable=[],
+            permit=None,
+            extension_sec=0,
+            created_at_ms=self.drawn.at_ms,
+            expires_at_ms=self.drawn.expires_at_ms or first.expires_at_ms,
+        )
+
+    def _enter(self, queue: str) -> None:
+        self.queues = [*[earlier for earlier in self.queues if earlier != queue], queue]
+
+    def _add_history(
+        self,
+        at_ms: int,
+        what: str,
+        by: str | None,
+        note: str | None = None,
+        *,
+        to: str | None = None,
+        until_ms: int | None = None,
+        queue: str | None = None,
+    ) -> None:
+        moment = Moment(at_ms=at_ms, what=what, by=by, to=to, note=_safe(note), until_ms=until_ms, queue=queue)
+        self.history.append(moment)
+        del self.history[:-HISTORY_MAX]
+
+    def _see_escalated(self, event: RequestEscalated) -> None:
+        self._enter(event.queue)
+        self.expires_at_ms, self.escalates_at_ms = event.expires_at_ms, event.escalates_at_ms
+        self.escalations = event.number
+        by = None if event.by is None else person_of(event.by)
+        self._add_history(event.at_ms, "escalate", by, event.note, queue=event.queue, until_ms=event.expires_at_ms)
+
+    def _see_handled(self, event: Handled, by: str) -> None:
+        until_ms = event.until_ms or 0
+        match event.word:
+            case "claim":
+                renewed = self.claims.get(by, 0) > event.at_ms
+                self._claim(by, event)
+                reading = self.readings.setdefault(by, Reading())
+                reading.claimed_at_ms = reading.claimed_at_ms if renewed else event.at_ms
+                if renewed:  # every few minutes while a page is open
+                    return
+            case "release":
+                self.claims.pop(event.to or by, None)
+            case "hand_over":
+                holders = self.held_by(event.at_ms)
+                if holders:  # a lead hands over somebody else's claim
+                    del self.claims[by if by in holders else holders[0]]
+                self._claim(event.to or "", event)
+            case "snooze":
+                self.claims.pop(by, None)
+                self.snoozed[by] = until_ms
+            case "look":
+                self._see_look(event, by)
+                return
+            case "extend":
+                self.expires_at_ms = until_ms or self.expires_at_ms
+            case "ask":
+                question_id = derived_id("question", event.request_id, len(self.inquiries) + 1)  # as the desk does
+                inquiry = Inquiry(question_id=question_id, by=by, at_ms=event.at_ms, text=_safe(event.note) or "")
+                self.inquiries[question_id] = inquiry
+            case "move":
+                self._enter(event.queue)
+                self.moved_at_ms = event.at_ms
+            case "escalate":  # `RequestEscalated` has the details
+                self.claims.pop(by, None)
+                return
+            case _:
+                pass
+        self._add_history(
+            event.at_ms, event.word, by, event.note, to=event.to, until_ms=event.until_ms, queue=event.queue
+        )
+
+    def _claim(self, person: str, event: Handled) -> None:
+        # In the desk's order, because a lead hands over the first claim.
+        lasting = {holder: self.claims[holder] for holder in self.held_by(event.at_ms)}
+        self.claims = {**lasting, person: event.until_ms or 0}
+
+    def _see_look(self, event: Handled, by: str) -> None:
+        reading = self.readings.setdefault(by, Reading())
+        reading.looked_at_ms = reading.looked_at_ms or event.at_ms
+        reading.whole = reading.whole or event.whole
+        if event.shown_ms is None:
+            reading.opened_at_ms = event.at_ms
+        else:
+            reading.opened_at_ms, reading.shown_ms = 0, reading.shown_ms + event.shown_ms
+
+    def _see_verdict(self, event: VerdictAccepted) -> None:
+        vote = Vote(
+            person=event.approver_id,
+            verdict=event.verdict,
+            at_ms=event.at_ms,
+            reason=_safe(event.reason),
+            choice=event.choice,
+            acting_for=event.acting_for,
+            shown_whole=event.shown_whole,
+            batch_id=event.batch_id,
+            edited=tuple(event.edited),
+        )
+        self.votes.append(vote)
+        self.still_needed = tuple(event.still_needed)
+        self.claims.pop(event.approver_id, None)
+        self._add_history(event.at_ms, event.verdict, event.approver_id, event.reason)
+
+
+class RequestsView:
+    """The requests, reviewers and alarms of one desk. The two topics may be read in any order.
+
+    An open request is never dropped, nor the request that an open second review is about. Closed ones expire by age;
+    only the latest ``closed_cached_max`` of them are in memory, so without a store the others are gone sooner.
+    """
+
+    def __init__(self, detail: Detail = "texts", closed_cached_max: int = CLOSED_CACHED_MAX) -> None:
+        self.detail, self.closed_cached_max = detail, closed_cached_max
+        self.open_requests: dict[str, RequestState] = {}
+        """By id, the oldest first."""
+        self.closed_requests: OrderedDict[str, RequestState] = OrderedDict()
+        """Those in memory by id, in the order in which they ended."""
+        self.blind_requests: dict[str, RequestState] = {}
+        """The requests whose verdicts a second reviewer must not see."""
+        self.people = People()
+        self.latest_alarms: deque[Alarmed] = deque(maxlen=ALARMS_KEPT_MAX)
+        self.at_ms = 0
+        """The time of the desk's latest event."""
+        self.load: Callable[[str], RequestState | None] | None = None
+        """Reads a request from the store, if there is one."""
+        self.unsaved: dict[str, RequestState] = {}
+        """The requests that the store has to write. The store empties this."""
+        self._incomplete: dict[str, RequestState] = {}
+        """Those that the desk has neither opened nor ended, as far as its journal was read."""
+        self._recalled: OrderedDict[str, RequestState] = OrderedDict()
+        self._sizes: dict[str, int] = {}
+        self._closed_bytes = 0
+        self._dropped_unread: dict[str, int] = {}
+        """When each closed request ended that was dropped before the request itself was read."""
+
+    def get(self, request_id: str) -> RequestState | None:
+        """A request, open or closed; None if it is unknown or has expired."""
+        state = self.get_cached(request_id)
+        if state is None and self.load is not None:
+            state = self.unsaved.get(request_id) or self.load(request_id)
+            if state is not None:
+                self._recalled[request_id] = state
+                self._on_cached(state)
+                if len(self._recalled) > RECALLED_MAX:
+                    self._release(self._recalled.popitem(last=False)[0])
+        return state
+
+    def get_cached(self, request_id: str) -> RequestState | None:
+        """As `get`, but only from memory."""
+        return (
+            self.open_requests.get(request_id)
+            or self.closed_requests.get(request_id)
+            or self._incomplete.get(request_id)
+            or self.blind_requests.get(request_id)
+            or self._recalled.get(request_id)
+        )
+
+    def see(self, event: Event, appended_at_ms: int = 0) -> None:
+        """Process one event of this desk from `approval.requests` or `approval.events`."""
+        if isinstance(event, Journal):
+            self.at_ms = max(self.at_ms, event.at_ms)
+        if isinstance(event, Alarmed):
+            self.latest_alarms.append(event)
+        match event:
+            case ApprovalRequest():
+                self._see_request(event, appended_at_ms)
+            case RequestOpened() | RequestTitled():
+                self._update(self._get_or_add(event.request_id), event)
+            case SecondReviewDrawn(drawn=True):
+                self._see_draw(event)
+            case VerdictAccepted():
+                self._see_verdict(event)
+            case Resolved():
+                self._see_resolved(event)
+            case DutyChanged():
+                self.people.duty(event)
+            case Handled() | RequestEscalated() | ViewAccepted() | RequestAnswered() | Alarmed():
+                if event.request_id and (state := self.get(event.request_id)) is not None:
+                    self._update(state, _strip_texts(event) if self.detail == "key_ids" else event, appended_at_ms)
+            case _:
+                pass
+
+    def restore(self, state: RequestState) -> None:
+        """Put a stored request into memory. Restore them in the order in which they ended, or were opened."""
+        if state.ended is not None:
+            self.closed_requests[state.request_id] = state
+        self._file(state)
+
+    def expire(self, before_ms: int) -> None:
+        """Drop from memory what ended before a time, and what the desk had not opened by then."""
+        while (oldest := next(iter(self.closed_requests.values()), None)) and oldest.ended:
+            if oldest.ended.at_ms >= before_ms:
+                break
+            self._evict_oldest()
+        for state in [state for state in self._incomplete.values() if state.changed_at_ms < before_ms]:
+            del self._incomplete[state.request_id]
+            self._release(state.request_id)
+        for request_id in [name for name, state in self._recalled.items() if state.changed_at_ms < before_ms]:
+            del self._recalled[request_id]
+            self._release(request_id)
+        self._dropped_unread = {name: at_ms for name, at_ms in self._dropped_unread.items() if at_ms >= before_ms}
+
+    def _on_cached(self, state: RequestState) -> None:
+        """For subclasses: a request came into memory, or has changed."""
+
+    def _on_evicted(self, request_id: str) -> None:
+        """For subclasses: a request has left memory."""
+
+    def _get_or_add(self, request_id: str) -> RequestState:
+        return self.get(request_id) or RequestState(request_id)
+
+    def _update(self, state: RequestState, event: Event, appended_at_ms: int = 0) -> None:
+        state.see(event, appended_at_ms)
+        self._commit(state, appended_at_ms)
+
+    def _commit(self, state: RequestState, appended_at_ms: int = 0) -> None:
+        state.changed_at_ms = max(self.at_ms, appended_at_ms)
+        if self.load is not None:
+            self.unsaved[state.request_id] = state
+        self._file(state)
+
+    def _file(self, state: RequestState) -> None:
+        request_id = state.request_id
+        for states, belongs in (
+            (self.open_requests, state.is_open),
+            (self._incomplete, state.opened is None and state.ended is None),
+            (self.blind_requests, state.is_blind),
+        ):
+            if belongs:
+                states[request_id] = state
+            else:
+                states.pop(request_id, None)
+        self._on_cached(state)
+        if request_id in self.closed_requests:
+            size = sum(len(envelope.content) for envelope in state.envelopes)
+            self._closed_bytes += size - self._sizes.get(request_id, 0)
+            self._sizes[request_id] = size
+        while len(self.closed_requests) > self.closed_cached_max or self._closed_bytes > CLOSED_BYTES_MAX:
+            self._evict_oldest()
+        self._release(request_id)
+
+    def _evict_oldest(self) -> None:
+        request_id, state = self.closed_requests.popitem(last=False)
+        self._closed_bytes -= self._sizes.pop(request_id, 0)
+        if state.asked is None and self.load is None and self.detail != "journal" and not state.is_blind:
+            self._dropped_unread[request_id] = state.changed_at_ms
+        self._release(request_id)
+
+    def _release(self, request_id: str) -> None:
+        if self.get_cached(request_id) is None:
+            self._on_evicted(request_id)
+
+    def _see_request(self, request: ApprovalRequest, appended_at_ms: int) -> None:
+        if self._dropped_unread.pop(request.request_id, None) is not None:
+            return
+        state = self._get_or_add(request.request_id)
+        self._update(state, _strip_texts(request) if self.detail == "key_ids" else request, appended_at_ms)
+        if state.second_request_id and (second := self.get(state.second_request_id)) is not None:
+            second.copy_first_request(state.asked)
+            self._commit(second)
+
+    def _see_draw(self, event: SecondReviewDrawn) -> None:
+        """If the second review is a separate request, fill it from the first one."""
+        first = self._get_or_add(event.request_id)
+        first.see(event)
+        if event.second_request_id is not None:
+            second = self._get_or_add(event.second_request_id)
+            second.of_request_id, second.judged, first.judged = event.request_id, first.judged, ()
+            second.drawn, second.barred, second.title = event, first.barred, first.title
+            second.copy_first_request(first.asked)
+            self._commit(second)
+        self._commit(first)
+
+    def _see_verdict(self, event: VerdictAccepted) -> None:
+        state = self._get_or_add(event.request_id)
+        reading = state.readings.get(event.approver_id)
+        self.people.decided(event, None if reading is None else reading.until(event.at_ms))
+        if state.judged:
+            self.people.judged(state.judged, disagreed=event.verdict == "deny")
+            state.judged = ()
+        self._update(state, event)
+
+    def _see_resolved(self, event: Resolved) -> None:
+        state = self.closed_requests[event.request_id] = self._get_or_add(event.request_id)
+        self._update(state, event)
+        if state.of_request_id and (first := self.get(state.of_request_id)) is not None:
+            first.awaits_second_request = False
+            self._commit(first)
+
+
+def _strip_texts(event: Event) -> Event:
+    """The event without the content of its envelopes."""
+    envelopes = {
+        name: msgspec.structs.replace(value, content=b"", nonce=b"")
+        for name in event.__struct_fields__
+        if isinstance(value := getattr(event, name), Sealed)
+    }
+    return msgspec.structs.replace(event, **envelopes)

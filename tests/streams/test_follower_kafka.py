@@ -1,0 +1,180 @@
+"""The follower and the stored view of requests, on a real log."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+
+import msgspec
+import pytest
+from clients_events import approval_request, journal, request_opened, resolved
+from clients_world import WAIT_SEC, now_ms
+from fixtures_kafka import TenantFactory
+from waiting import until
+from world import CODEC
+
+from sluicegate.clients.reviewer import Reviewer
+from sluicegate.processors.keys.process import Requests
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.events import Event, Sealed, ViewAccepted
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.kafka.client import Offsets, Publisher
+from sluicegate.streams.keys import folder as keys
+from sluicegate.streams.settings import Settings
+from sluicegate.streams.views import request_sink, store
+from sluicegate.streams.views.follower import Follower
+from sluicegate.streams.views.request_sink import RequestsSink
+from sluicegate.streams.views.requests import CLOSED_KEPT_MS, RequestsView
+
+pytestmark = pytest.mark.kafka
+
+
+class Log:
+    """Writes what gate and desk would."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        self.gate, self.desk = Publisher(settings, "gate"), Publisher(settings, "desk")
+
+    def open(self, request_id: str, key_id: str = "") -> int:
+        """Returns when the request was appended."""
+        request = approval_request(request_id)
+        if key_id:
+            request.payload = Sealed(algorithm="AES-256-GCM", key_id=key_id, nonce=b"n", content=b"c")
+        place = self.gate.publish("approval.requests", b"desk", CODEC.encode(request), ())
+        self.journal(request_opened(request_id))
+        return place.timestamp_ms
+
+    def journal(self, event: Event, **fields: int) -> None:
+        """Returns after Kafka's clock has moved on, so that no later record has the same time."""
+        encoded = CODEC.encode(msgspec.structs.replace(event, **fields))
+        place = self.desk.publish("approval.events", b"desk", encoded, ())
+        until(lambda: now_ms() > place.timestamp_ms)
+
+
+class CountingSink(RequestsSink):
+    """Counts its events, and fails as often as it is told to."""
+
+    count = failures = 0
+
+    def apply(self, events: Sequence[tuple[Event, Record]], offsets: Offsets) -> None:
+        if self.failures:
+            self.failures -= 1
+            raise Unavailable("not now")
+        self.count += len(events)
+        super().apply(events, offsets)
+
+
+@pytest.fixture
+def log(tenant: TenantFactory) -> Log:
+    return Log(tenant(services=("gate", "desk", "reviewer", "keys")))
+
+
+@contextmanager
+def following(log: Log, *, history: bool = True) -> Iterator[tuple[RequestsView, CountingSink, Follower]]:
+    """A current view that keeps no closed request in memory."""
+    view = RequestsView(closed_cached_max=0)
+    sink = CountingSink(log.settings, "reviewer", view, "desk", history=history)
+    with Follower(log.settings, "reviewer", sink).start() as follower:
+        assert follower.wait_until_current(WAIT_SEC)
+        assert follower.lag_ms is not None
+        yield view, sink, follower
+    until(lambda: view.load is None)  # the store is closed
+
+
+def test_a_restart_reads_only_what_is_new(log: Log) -> None:
+    """Open requests come back in their order, and closed ones are read from the store."""
+    for request_id in ("r1", "r2", "r3"):
+        log.open(request_id)
+    log.journal(resolved("r2"))
+    with following(log) as (_, sink, _):
+        assert sink.count == 7
+    log.open("r4")
+    with following(log) as (view, sink, follower), follower.changed:
+        closed = view.get("r2")
+        assert (sink.count, list(view.open_requests)) == (2, ["r1", "r3", "r4"])
+        assert closed is not None
+        assert (closed.asked, closed.ended) == (approval_request("r2"), resolved("r2"))
+
+
+def test_a_stored_request_expires_by_age_unless_it_is_open(log: Log) -> None:
+    """By the desk's time."""
+    for request_id in ("open", "old", "recent"):
+        log.open(request_id)
+    log.journal(resolved("old"), at_ms=now_ms() - CLOSED_KEPT_MS - 60_000)
+    log.journal(resolved("recent"), at_ms=now_ms())
+    with following(log) as (view, _, follower):
+
+        def known() -> list[str]:
+            with follower.changed:
+                return [name for name in ("open", "old", "recent") if view.get(name)]
+
+        until(lambda: known() == ["open", "recent"])
+
+
+def test_a_new_reviewer_starts_at_the_oldest_open_request(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An older one is still found when somebody asks for it."""
+    monkeypatch.setattr(request_sink, "CLOCK_SKEW_MS_MAX", 0)
+    log.open("old")
+    log.journal(resolved("old"), at_ms=now_ms())
+    since_ms = log.open("open")
+    log.open("recent")
+    log.journal(resolved("recent"), at_ms=now_ms(), open_since_ms=since_ms)
+    with following(log, history=False) as (view, sink, _):
+        assert (sink.count, list(view.open_requests)) == (5, ["open"])
+    keys.new_person(log.settings, "rosa")
+    with Reviewer(log.settings, "rosa") as rosa:
+        assert rosa.show("old", texts=False).outcome == "approved"
+
+
+def test_after_an_error_it_reconnects_and_misses_nothing(log: Log) -> None:
+    """Meanwhile it says why it is behind."""
+    with following(log) as (view, sink, follower):
+        sink.failures = 1 << 30
+        log.open("r1")
+        with pytest.raises(Unavailable, match="not now"):
+            follower.wait_until_current(WAIT_SEC)
+        with follower.changed:
+            sink.failures = 0
+        until(lambda: follower.failure is None)
+        assert (sink.count, list(view.open_requests)) == (2, ["r1"])
+
+
+def test_a_full_disk_stops_no_reviewer(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The view goes on in memory, and the store keeps rows and offsets that agree."""
+    log.open("r1")
+    with following(log):
+        pass
+    log.open("r2")
+    with monkeypatch.context() as patch:
+        patch.setattr(store, "FREE_BYTES_MIN", 2**70)
+        patch.setattr(request_sink, "SAVE_SEC", 0)
+        with following(log) as (view, _, follower):
+            until(lambda: view.load is None)
+            log.open("r3")
+            assert follower.wait_until_current(WAIT_SEC)
+            assert list(view.open_requests) == ["r1", "r2", "r3"]
+    with following(log) as (view, sink, _):
+        assert (sink.count, list(view.open_requests)) == (4, ["r1", "r2", "r3"])
+
+
+def test_a_store_is_not_used_after_kafka_was_restored_and_has_grown(log: Log) -> None:
+    """Its offsets look right then, but the record there is a later one."""
+    log.open("r1")
+    with following(log) as (_, sink, _):
+        sink._last_record = sink._last_record and (*sink._last_record[:3], 1)
+        sink._saved_offsets = {}
+    with following(log) as (view, sink, _):
+        assert (sink.count, list(view.open_requests)) == (2, ["r1"])
+
+
+def test_the_key_service_knows_requests_and_views_after_a_restart(log: Log) -> None:
+    """Only the desk can say that somebody has viewed a request."""
+    log.open("r1", key_id="k1")
+    views = [ViewAccepted(**journal(), request_id="r1", job_id="j1", view_id="v", approver_id=name) for name in "ab"]
+    log.journal(views[0])
+    log.gate.publish("approval.requests", b"desk", CODEC.encode(views[1]), ())
+    for _ in range(2):
+        with closing(Requests(log.settings)) as requests:
+            assert (set(requests.carried("r1")), set(requests.carried("r2"))) == ({"k1"}, set())
+            assert (requests.viewed("r1", "a"), requests.viewed("r1", "b")) == (True, False)

@@ -1,0 +1,170 @@
+"""The view of requests says what the desk's own state says, drops nothing that is open, and survives its store."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import msgspec
+import pytest
+from clients_events import approval_request, request_opened, resolved
+from desk_machine import DeskMachine, tried
+from desk_world import CONTRACT, Desk, changed
+from hypothesis.stateful import invariant, run_state_machine_as_test
+from world import CODEC
+
+from sluicegate.processors.desk.resolve import REMEMBERED_MS
+from sluicegate.processors.desk.state import OnDuty, Open
+from sluicegate.processors.notify.news import Newsroom
+from sluicegate.schemas.events import Cause, Event, Resolved
+from sluicegate.streams.contract.topics import APPLICATIONS, DAY_MS
+from sluicegate.streams.views.requests import CLOSED_KEPT_MS, RequestState, RequestsView
+from sluicegate.web.index.areas import AREAS
+from sluicegate.web.index.store import Index
+
+TOPICS = ("approval.events", "approval.requests")
+
+
+def events_since(desk: Desk, since_ms: int, topics: tuple[str, ...] = TOPICS) -> Iterator[Event]:
+    for topic in topics:
+        yield from (CODEC.decode(record.value) for record in desk.log.records(topic) if record.timestamp_ms >= since_ms)
+
+
+def fold(events: Iterator[Event], view: RequestsView) -> RequestsView:
+    for event in events:
+        view.see(event)
+    return view
+
+
+def stored(desk: Desk, prefix: str) -> dict[str, bytes]:
+    """The entries of the desk step's own state."""
+    (entries,) = desk.log.group(APPLICATIONS["desk"]).state.values()
+    return {name.removeprefix(prefix): value for name, value in entries.items() if name.startswith(prefix)}
+
+
+def compare(state: RequestState, entry: Open, now_ms: int) -> None:
+    assert (state.queues, state.expires_at_ms, state.escalations) == (
+        entry.queues[-len(state.queues) :] if entry.of_request_id else entry.queues,
+        entry.expires_at_ms,
+        entry.escalations,
+    )
+    assert (state.of_request_id, len(state.inquiries)) == (entry.of_request_id, entry.questions)
+    assert state.held_by(now_ms) == list(entry.held_by(now_ms))
+    if entry.outcome is None:
+        assert (state.escalates_at_ms or 0, state.second_look) == (entry.escalates_at_ms, entry.second_look)
+        assert state.voters == tuple(vote.ref.approver_id for vote in entry.votes)
+    ended = state.ended
+    assert (ended and (ended.outcome, ended.by)) == (entry.outcome and (entry.outcome, entry.by))
+
+
+class ComparedDesk(DeskMachine):
+    """After every step, views of the log are held against the step's state."""
+
+    @invariant()
+    def views_agree(self) -> None:
+        """A whole view, and one of the journal only that starts where the desk says and keeps nothing closed."""
+        if not hasattr(self, "desk"):
+            return
+        now_ms = self.desk.log.clock_ms
+        entries = {name: msgspec.msgpack.decode(raw, type=Open) for name, raw in stored(self.desk, "request/").items()}
+        ends = self.desk.events("approval.events", Resolved)
+        late_start = events_since(self.desk, ends[-1].open_since_ms if ends else 0, TOPICS[:1])
+        whole, least = fold(events_since(self.desk, 0), RequestsView()), fold(late_start, RequestsView("journal", 0))
+        for view in (whole, least):
+            assert view.open_requests.keys() == {name for name, entry in entries.items() if entry.outcome is None}
+            for state in (*view.open_requests.values(), *view.closed_requests.values()):
+                compare(state, entries[state.request_id], now_ms)
+            for person, raw in stored(self.desk, "person/").items():
+                duty, record = msgspec.msgpack.decode(raw, type=OnDuty), view.people.record(person, now_ms)
+                assert (record.rests_until_ms or 0) == duty.rests_until_ms(now_ms)
+                lasting = {acting.person for acting in duty.acts_for if acting.until_ms > now_ms}
+                assert {acting.absent for acting in record.acts_for} == lasting
+        assert len(whole.open_requests) + len(whole.closed_requests) == len(entries)
+
+    def teardown(self) -> None:
+        """The web index agrees, too."""
+        if not hasattr(self, "desk"):
+            return
+        entries = {name: msgspec.msgpack.decode(raw, type=Open) for name, raw in stored(self.desk, "request/").items()}
+        with tempfile.TemporaryDirectory() as folder, closing(Index(Path(folder), AREAS, int)) as index:
+            index.see(events_since(self.desk, 0, TOPICS[:1]))
+            rows = {
+                row[0]: (row[1], row[2]) for row in index.rows("SELECT request_id, outcome, ended_by FROM requests")
+            }
+        assert rows == {name: (entry.outcome or "", entry.by) for name, entry in entries.items()}
+
+
+def test_the_view_agrees_with_the_desk_whatever_people_do() -> None:
+    """Queues, deadlines, claims, verdicts, second reviews, breaks and delegations."""
+    assert CLOSED_KEPT_MS == REMEMBERED_MS
+    run_state_machine_as_test(ComparedDesk, settings=tried(15, 30))
+
+
+@pytest.mark.campaign
+def test_the_same_for_long() -> None:
+    """Many more runs."""
+    run_state_machine_as_test(ComparedDesk, settings=tried(300, 60))
+
+
+def test_a_request_at_the_top_of_the_ladder_escalates_no_more() -> None:
+    """The desk says so only in an alarm."""
+    desk = Desk()
+    desk.ask("r1", queue="leads", due_sec=86_400)
+    desk.advance(7_200)
+    assert fold(events_since(desk, 0), RequestsView()).open_requests["r1"].escalates_at_ms is None
+
+
+def open_since_after_a_request(desk: Desk) -> int:
+    """Let two days pass; then how many days back the desk sends a new reader."""
+    desk.log.advance(2 * DAY_MS)
+    request_id = desk.ask(desk.number("request")).request_id
+    assert desk.judge(request_id, "deny", "ann") is None
+    return desk.log.clock_ms // DAY_MS - desk.last("approval.events", Resolved).open_since_ms // DAY_MS
+
+
+def test_the_desk_journals_where_its_oldest_open_request_is() -> None:
+    """A second review needs the first request, and a delegation counts as long as it lasts."""
+    desk = Desk(changed(CONTRACT, sampled_second_review_rate=1.0))
+    desk.ask("old", due_sec=30 * 86_400)
+    assert open_since_after_a_request(desk) == 2
+    assert desk.judge("old", "approve", "bob") is None
+    assert open_since_after_a_request(desk) == 4
+    (second,) = fold(events_since(desk, 0), RequestsView()).open_requests
+    assert desk.judge(second, "approve", "cleo") is None
+    assert open_since_after_a_request(desk) == 0
+    assert desk.duty("delegate", "bob", to="dan", until_ms=desk.log.clock_ms + 3 * DAY_MS) is None
+    assert [open_since_after_a_request(desk) for _ in range(2)] == [2, 0]
+
+
+def test_what_is_open_stays_and_what_is_closed_expires() -> None:
+    """The request of an open second review counts as open, and stays hidden from the second reviewer."""
+    desk = Desk(changed(CONTRACT, sampled_second_review_rate=1.0))
+    for request_id in ("open", "reviewed", "denied"):
+        desk.ask(request_id)
+    desk.judge("reviewed", "approve", "ann")
+    desk.judge("denied", "deny", "ann")
+    view = fold(events_since(desk, 0), RequestsView())
+    view.expire(desk.log.clock_ms - 60_000)
+    assert view.get("denied") is not None
+    view.expire(desk.log.clock_ms + 1)
+    assert [view.get(name) is not None for name in ("open", "reviewed", "denied")] == [True, True, False]
+    assert list(view.blind_requests) == ["reviewed"]
+
+
+def test_no_number_of_newer_requests_pushes_an_open_one_out() -> None:
+    """Notify forgot it after 20,000."""
+    newsroom, newer = Newsroom(), request_opened()
+    newsroom.see(request_opened("first"))
+    for number in range(20_001):
+        newsroom.see(msgspec.structs.replace(newer, request_id=f"r{number}"))
+    news = newsroom.news(resolved("first"), Cause(topic="approval.events", partition=0, offset=0))
+    assert news is not None
+    assert news.topic == "job.deploy.prod"
+
+
+def test_the_key_service_keeps_no_texts() -> None:
+    """It needs only the names of their keys."""
+    view = fold(iter([approval_request(), request_opened()]), RequestsView("key_ids"))
+    assert {envelope.content for envelope in view.open_requests["r1"].envelopes} == {b""}

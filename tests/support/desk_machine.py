@@ -1,0 +1,263 @@
+"""Whatever people do in whatever order: what must hold of a desk holds. A machine tries, a second account checks.
+
+The account is kept from the journal alone, by rules written down here a second time, plainly.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any
+
+from desk_world import CONTRACT, NAMES, OVERSIGHT, RULE, Desk, changed, people
+from hypothesis import HealthCheck, settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
+from world import CODEC
+
+from sluicegate.schemas.events import (
+    ApprovalRequest,
+    DutyChanged,
+    Handled,
+    RequestEscalated,
+    RequestOpened,
+    Resolution,
+    Resolved,
+    SecondReviewDrawn,
+    Threshold,
+    VerdictAccepted,
+)
+
+LIMIT = 2
+TIRED_AFTER = 2
+QUEUES = ("ops-approvers", "finance-approvers", "security-approvers", "leads")
+WAYS: tuple[list[Threshold], ...] = (
+    [],
+    [Threshold(layer="safety", rule="hold", approve=2)],
+    [Threshold(layer="safety", rule="hold", groups="lead")],
+)
+PERSON = st.sampled_from(["ann", "ann", "bob", "bob", "cleo", "dan", "eva"])
+PICK = st.integers(0, 30)
+
+
+class Account:
+    """What the journal says, held against the rules."""
+
+    def __init__(self, desk: Desk) -> None:
+        self.desk = desk
+        self.asked: dict[str, ApprovalRequest] = {}
+        self.holds: dict[str, dict[str, int]] = defaultdict(dict)
+        self.rests: dict[str, int] = {}
+        self.said: dict[str, list[VerdictAccepted]] = defaultdict(list)
+        self.deadline: dict[str, int] = {}
+        self.second: set[str] = set()
+        self.ended: dict[str, Resolved] = {}
+        self.read = 0
+
+    def check(self) -> None:
+        """Take up what is new; each event is held against what was known before it."""
+        records = self.desk.log.records("approval.events")
+        for record in records[self.read :]:
+            self._see(CODEC.decode(record.value))
+        self.read = len(records)
+
+    def _see(self, event: Any) -> None:
+        if isinstance(event, (RequestOpened, RequestEscalated)):
+            self.deadline[event.request_id] = event.expires_at_ms
+        elif isinstance(event, Handled):
+            self._handled(event)
+        elif isinstance(event, DutyChanged) and event.word == "rest" and event.by is None:
+            self.rests[event.person] = event.until_ms or 0
+        elif isinstance(event, SecondReviewDrawn) and event.before_grant and event.drawn:
+            self.second.add(event.request_id)
+        elif isinstance(event, VerdictAccepted):
+            self._accepted(event)
+        elif isinstance(event, Resolved):
+            assert event.request_id not in self.ended, "one resolution per request"
+            self.ended[event.request_id] = event
+            for held in self.holds.values():
+                held.pop(event.request_id, None)
+            self._resolved(event)
+
+    def _handled(self, event: Handled) -> None:
+        who = event.by.removeprefix("person/")
+        if event.word in ("claim", "hand_over"):
+            taker = who if event.word == "claim" else event.to or ""
+            if event.word == "hand_over":
+                for name, held in self.holds.items():
+                    if name != taker:
+                        held.pop(event.request_id, None)
+            renewed = self.holds[taker].get(event.request_id, 0) > event.at_ms
+            self.holds[taker][event.request_id] = event.until_ms or 0
+            live = [until for until in self.holds[taker].values() if until > event.at_ms]
+            assert len(live) <= LIMIT, f"{taker} holds {len(live)}"
+            assert renewed or self.rests.get(taker, 0) <= event.at_ms, f"{taker} rests and took something new"
+        elif event.word in ("release", "snooze"):
+            self.holds[event.to or who].pop(event.request_id, None)
+        elif event.word == "escalate":
+            self.holds[who].pop(event.request_id, None)  # it is another queue's now
+        elif event.word == "extend":
+            self.deadline[event.request_id] = event.until_ms or 0
+
+    def _accepted(self, event: VerdictAccepted) -> None:
+        asked = self.desk.asked.get(event.request_id)
+        appended = self.desk.log.records("approval.verdicts")
+        verdict = next(each for each in appended if (each.partition, each.offset) == place(event))
+        if asked is not None:
+            late = verdict.timestamp_ms >= self.deadline[event.request_id]
+            spared = event.verdict == "deny" and asked.on_timeout == "approve"  # silence would let it run
+            assert not late or spared or asked.on_timeout == "escalate", "a verdict counts before the deadline"
+            assert event.approver_id not in (asked.agent_owner, asked.on_behalf_of, *asked.excluded)
+        members = {name for said in self.said[event.request_id] for name in (said.approver_id, said.acting_for)}
+        assert event.approver_id not in members, "nobody counts twice"
+        held = self.holds[event.approver_id].pop(event.request_id, 0) > event.at_ms
+        if event.verdict == "approve":
+            assert held or self.rests.get(event.approver_id, 0) <= event.at_ms, "who rests approves only what they hold"
+        self.said[event.request_id].append(event)
+
+    def _resolved(self, event: Resolved) -> None:
+        said = self.said[event.request_id]
+        approvers = {each.acting_for or each.approver_id for each in said if each.verdict == "approve"}
+        asked = self.desk.asked.get(event.request_id)
+        if event.outcome == "approved" and (event.by or "").startswith("policy:"):
+            assert asked is not None
+            assert asked.on_timeout == "approve"
+            assert (said, event.at_ms >= self.deadline[event.request_id]) == ([], True)
+        elif event.outcome == "approved":
+            needed = max([way.approve for way in asked.thresholds] if asked else [], default=1)
+            assert len(approvers) >= needed + (event.request_id in self.second), "enough different people agree"
+        elif event.outcome == "denied":
+            assert said[-1].verdict == "deny"
+        elif event.outcome == "expired":
+            assert event.at_ms >= self.deadline[event.request_id], "nothing expires early"
+
+
+def place(event: Any) -> tuple[int, int]:
+    """Where the cause of an event stands."""
+    return event.cause.partition, event.cause.offset
+
+
+class DeskMachine(RuleBasedStateMachine):
+    """Requests come, people do what they like, time passes."""
+
+    @initialize(rate=st.sampled_from([0.0, 0.5, 1.0]), balanced=st.booleans())
+    def begin(self, rate: float, balanced: bool) -> None:
+        """A desk whose limits are reached soon."""
+        contract = changed(
+            CONTRACT,
+            max_open_requests_per_reviewer=LIMIT,
+            cooldown_after_approvals=TIRED_AFTER,
+            cooldown_sec=60,
+            sampled_second_review_rate=rate,
+            auto_rebalance=balanced,
+        )
+        self.desk = Desk(contract, people())
+        self.account = Account(self.desk)
+        self.ids: list[str] = []
+        for number in range(10):
+            ways, silence = WAYS[number % 5 == 4], (None, "escalate", "approve")[number % 3]
+            self.ask("ops-approvers", ("medium", "high", "low")[number % 3], silence, ways, None, 3600)
+
+    def _one(self, pick: int) -> str:
+        """Mostly a request that is open; now and then one that is not."""
+        opened = [each.request_id for each in self.desk.events("approval.events", RequestOpened)]
+        still = [each for each in opened if each not in self.account.ended]
+        ids = still if still and pick % 8 else opened
+        return ids[pick % len(ids)]
+
+    @rule(
+        queue=st.sampled_from(QUEUES),
+        tier=st.sampled_from(["high", "medium", "low"]),
+        silence=st.sampled_from([None, "deny", "escalate", "approve"]),
+        ways=st.sampled_from(WAYS),
+        owner=st.sampled_from([None, *NAMES]),
+        due_sec=st.sampled_from([60, 900, 3600]),
+    )
+    def ask(self, queue: str, tier: Any, silence: Any, ways: Any, owner: Any, due_sec: int) -> None:
+        """A request comes."""
+        number = f"r{len(self.ids)}"
+        self.desk.ask(
+            number,
+            queue=queue,
+            tier=tier,
+            on_timeout=silence,
+            thresholds=ways,
+            agent_owner=owner,
+            due_sec=due_sec,
+            extension_sec=600,
+            rules=[RULE],
+        )
+        self.ids.append(number)
+
+    @rule(picks=st.lists(PICK, min_size=1, max_size=4), person=PERSON, word=st.sampled_from(["approve"] * 5 + ["deny"]))
+    def decide(self, picks: list[int], person: str, word: str) -> None:
+        """Somebody decides a few."""
+        for pick in picks:
+            self.desk.judge(self._one(pick), word, person)
+            self.account.check()
+
+    @rule(picks=st.lists(PICK, min_size=1, max_size=4), person=PERSON)
+    def claim(self, picks: list[int], person: str) -> None:
+        """Somebody takes a few."""
+        for pick in picks:
+            self.desk.do("claim", self._one(pick), person)
+
+    @rule(
+        pick=PICK,
+        person=PERSON,
+        other=PERSON,
+        word=st.sampled_from(["release", "hand_over", "hand_over", "snooze", "extend", "escalate", "ask", "look"]),
+        later_sec=st.sampled_from([10, 400, 1000]),
+    )
+    def handle(self, pick: int, person: str, other: str, word: Any, later_sec: int) -> None:
+        """Somebody does something short of deciding."""
+        request_id = self._one(pick)
+        to = other if word == "hand_over" else None
+        until_ms = self.desk.log.clock_ms + later_sec * 1000 if word in ("snooze", "extend") else None
+        self.desk.do(word, request_id, person, to=to, until_ms=until_ms, note="so")
+
+    @rule(person=PERSON, other=PERSON, word=st.sampled_from(["rest", "back", "delegate", "undelegate"]))
+    def duty(self, person: str, other: str, word: Any) -> None:
+        """Somebody rests, comes back, or has another one act for them."""
+        until_ms = self.desk.log.clock_ms + (20_000 if word == "rest" else 600_000)
+        self.desk.duty(word, person, to=other if word.endswith("delegate") else None, until_ms=until_ms)
+
+    @rule(pick=PICK, queue=st.sampled_from(QUEUES))
+    def move(self, pick: int, queue: str) -> None:
+        """Oversight balances."""
+        self.desk.program(OVERSIGHT, "move", self._one(pick), to=queue)
+
+    @rule(sec=st.sampled_from([1, 20, 20, 60, 60, 300, 900]), watched=st.sampled_from([True, True, False]))
+    def wait(self, sec: int, watched: bool) -> None:
+        """Time passes; the watch fires what is due, or is away."""
+        if watched:
+            self.desk.advance(sec)
+        else:
+            self.desk.log.advance(sec * 1000)
+
+    @invariant()
+    def holds(self) -> None:
+        """The account agrees after every step."""
+        if hasattr(self, "account"):
+            self.account.check()
+
+    def teardown(self) -> None:
+        """In the end every request has ended, each by one resolution."""
+        if not hasattr(self, "account"):
+            return
+        for _ in range(12):
+            self.desk.advance(4 * 3600)
+        self.account.check()
+        opened = {each.request_id for each in self.desk.events("approval.events", RequestOpened)}
+        resolutions = [each.request_id for each in self.desk.events("approval.resolutions", Resolution)]
+        assert sorted(opened) == sorted(resolutions)
+
+
+def tried(examples: int, steps: int) -> settings:
+    """How long the machine tries; seeded, so that a failure comes again."""
+    return settings(
+        max_examples=examples,
+        stateful_step_count=steps,
+        deadline=None,
+        derandomize=True,
+        suppress_health_check=list(HealthCheck),
+    )
