@@ -429,7 +429,9 @@ class RequestsView:
         match event:
             case ApprovalRequest():
                 self._see_request(event, appended_at_ms)
-            case RequestOpened() | RequestTitled():
+            case RequestOpened():
+                self._update(self._get_current(event.request_id, event.at_ms), event)
+            case RequestTitled():
                 self._update(self._get_or_add(event.request_id), event)
             case SecondReviewDrawn(drawn=True):
                 self._see_draw(event)
@@ -473,6 +475,17 @@ class RequestsView:
 
     def _get_or_add(self, request_id: str) -> RequestState:
         return self.get(request_id) or RequestState(request_id)
+
+    def _get_current(self, request_id: str, at_ms: int) -> RequestState:
+        """As `_get_or_add`, but an id that the desk has forgotten by then names a new request."""
+        state = self._get_or_add(request_id)
+        if state.ended is None or at_ms < state.ended.at_ms + CLOSED_KEPT_MS:
+            return state
+        self.closed_requests.pop(request_id, None)
+        self._recalled.pop(request_id, None)
+        self._closed_bytes -= self._sizes.pop(request_id, 0)
+        self._on_evicted(request_id)
+        return RequestState(request_id)
 
     def _update(self, state: RequestState, event: Event, appended_at_ms: int = 0) -> None:
         state.see(event, appended_at_ms)
@@ -518,7 +531,7 @@ class RequestsView:
     def _see_request(self, request: ApprovalRequest, appended_at_ms: int) -> None:
         if self._dropped_unread.pop(request.request_id, None) is not None:
             return
-        state = self._get_or_add(request.request_id)
+        state = self._get_current(request.request_id, request.created_at_ms)
         self._update(state, _strip_texts(request) if self.detail == "key_ids" else request, appended_at_ms)
         if state.second_request_id and (second := self.get(state.second_request_id)) is not None:
             second.copy_first_request(state.asked)

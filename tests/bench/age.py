@@ -36,6 +36,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.streams.contract.topics import BY_NAME, physical
 from sluicegate.streams.control.scopes import EVERYTHING
+from sluicegate.streams.control.state import Snapshot
 from sluicegate.streams.kafka.client import PARTITIONER, signed_headers
 from sluicegate.streams.keys.folder import operator_signer
 from sluicegate.streams.keys.identity import Ed25519Signer, Signer
@@ -108,6 +109,8 @@ def _allow_logins(folder: Path) -> None:
     path = folder / "reviewers.yaml"
     oidc = {"issuer": ISSUER, "client_id": "sluicegate", "groups": {"ops": {"queues": ["ops-approvers"]}}}
     reviewers = {**yaml.safe_load(path.read_text("utf-8")), "pages": {"page": {"oidc": True}}, "oidc": oidc}
+    for person in reviewers["people"]:
+        person["subject"] = "none"
     path.write_text(yaml.safe_dump(reviewers), "utf-8")
 
 
@@ -118,12 +121,16 @@ def _write_logins(writer: Writer, at_ms: int, reviewers: int) -> None:
         writer.write("control.commands", f"login:{subject}", login, at_ms, PAGE)
 
 
-def _write_policy(writer: Writer, at_ms: int, documents: dict[str, Any], operator: Signer) -> str:
-    """Publish and activate a policy with one more rule; returns its digest."""
+def _write_policy(writer: Writer, at_ms: int, active: Snapshot, operator: Signer) -> Snapshot:
+    """Publish and activate a policy with another daily rule, and return it."""
     rule = {"id": f"day-{at_ms}", "match": {"topics": ["job.none"]}, "decision": "deny"}
-    snapshot = snapshot_of(parse_documents({**documents, "daily.yaml": {"rules": [rule]}}))
+    snapshot = snapshot_of(parse_documents({**msgspec.json.decode(active.documents), "daily.yaml": {"rules": [rule]}}))
     published = e.SnapshotPublished(
-        name=snapshot.name, digest=snapshot.digest, documents=snapshot.documents, publisher=operator.key_id
+        name=snapshot.name,
+        digest=snapshot.digest,
+        documents=snapshot.documents,
+        publisher=operator.key_id,
+        git_dirty=False,
     )
     activation = e.Command(
         command_id=f"activate-{at_ms}",
@@ -132,11 +139,12 @@ def _write_policy(writer: Writer, at_ms: int, documents: dict[str, Any], operato
         by=operator.key_id,
         policy_snapshot=snapshot.name,
         policy_digest=snapshot.digest,
+        previous=active.name,
         settings=msgspec.json.encode(writer.settings.step_settings(), order="sorted").decode(),
     )
     writer.write("policy.snapshots", snapshot.digest, published, at_ms, operator)
     writer.write("control.commands", EVERYTHING, activation, at_ms, operator)
-    return snapshot.digest
+    return snapshot
 
 
 def _write_requests(writer: Writer, from_ms: int, count: int, open_count: int) -> None:
@@ -165,19 +173,21 @@ def generate(stage: Stage, name: str, load: Load) -> Settings:
     settings = stage.tenant(name, change=_allow_logins)
     writer, operator = Writer(settings, stage.codec), operator_signer(settings, OPERATOR)
     active = folded_control(settings, terms_of=snapshot_terms).active
-    documents, began_ms = msgspec.json.decode(active.documents if active else "{}"), now_ms() - load.days * DAY_MS
+    if active is None:
+        raise InvariantBroken(f"tenant `{name}` has no active policy; nothing is measured")
+    began_ms = now_ms() - load.days * DAY_MS
     page = {"member_id": MEMBER, "role": "web", "name": "page", "public_key": base64.b64encode(PAGE.public()).decode()}
     with _backdating(settings):
         enrolled = e.MemberEnrolled(command_id=MEMBER, **page, consent=b"", by=operator.key_id)
         writer.write("control.commands", f"member:{MEMBER}", enrolled, began_ms, operator)
         for day in range(load.days):
             at_ms = began_ms + day * DAY_MS + 1
-            digest = _write_policy(writer, at_ms, documents, operator)
+            active = _write_policy(writer, at_ms, active, operator)
             _write_logins(writer, at_ms, load.reviewers)
             _write_requests(writer, at_ms, load.requests, OPEN if day == load.days - 1 else 0)
             writer.flush()
     state = folded_control(settings, terms_of=snapshot_terms)
-    if state.active is None or state.active.digest != digest or len(state.logins) != load.reviewers:
+    if state.active is None or state.active.digest != active.digest or len(state.logins) != load.reviewers:
         raise InvariantBroken(f"the generated policies or logins were refused ({state.last}); nothing is measured")
     return settings
 

@@ -168,3 +168,16 @@ def test_the_key_service_keeps_no_texts() -> None:
     """It needs only the names of their keys."""
     view = fold(iter([approval_request(), request_opened()]), RequestsView("key_ids"))
     assert {envelope.content for envelope in view.open_requests["r1"].envelopes} == {b""}
+
+
+@pytest.mark.parametrize("topics", [TOPICS, TOPICS[::-1]])
+def test_an_id_that_the_desk_has_forgotten_names_a_new_request(topics: tuple[str, ...]) -> None:
+    """Also for a view that has not expired the old one yet."""
+    desk = Desk()
+    desk.ask("r1")
+    desk.judge("r1", "deny", "ann")
+    view = fold(events_since(desk, 0), RequestsView())
+    desk.log.advance(REMEMBERED_MS + 1_000)
+    since_ms, request = desk.log.clock_ms, desk.ask("r1")
+    state = fold(events_since(desk, since_ms, topics), view).open_requests["r1"]
+    assert (state.asked, state.votes, view.closed_requests) == (request, [], {})
