@@ -68,6 +68,7 @@ def looks_afterwards(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> N
         queues=entry.queues,
         described=entry.described,
         expires_at_ms=second.expires_at_ms,
+        asked_on_day=entry.asked_on_day,
         of_request_id=request.request_id,
     )
     put_on_desk(turn, look, second)
