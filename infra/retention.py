@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING, Final
 
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
 
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.topics import FOR_EVER, logical, spec_of
 from sluicegate.streams.log.segments import Segments
 
@@ -29,7 +29,7 @@ def is_archived(settings: Settings, client: AdminClient, topic: str, found: str)
         return False
     segments = Segments(settings.archive_path)
     partitions = client.list_topics(topic, timeout=ANSWER_SEC_MAX).topics[topic].partitions
-    younger = OffsetSpec.for_timestamp(max(0, int(time.time() * 1000) - found_ms))
+    younger = OffsetSpec.for_timestamp(max(0, wall_clock.now_ms() - found_ms))
     starts, due, ends = (
         _offsets(client, topic, partitions, spec) for spec in (OffsetSpec.earliest(), younger, OffsetSpec.latest())
     )

@@ -31,13 +31,13 @@ from sluicegate.streams.contract.engine import EngineStatus, Out, Record
 from sluicegate.streams.contract.native_paths import make_plain
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.services import SERVICES, holders_of
-from sluicegate.streams.contract.topics import APPLICATIONS
+from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS
 from sluicegate.streams.control.accepted import CommandHistory
 from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.control.epochs import epoch_key
 from sluicegate.streams.control.members import until_revoked
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
-from sluicegate.streams.control.state import COMMANDS, ControlState
+from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.connection import pinging, session_timeout_ms
 from sluicegate.streams.keys.client import key_client
 from sluicegate.streams.keys.folder import (

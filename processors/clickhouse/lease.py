@@ -17,8 +17,7 @@ from typing import Final
 from confluent_kafka import OFFSET_END, Consumer, KafkaException, TopicPartition
 
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.control.state import SNAPSHOTS
+from sluicegate.streams.contract.topics import SNAPSHOTS, physical
 from sluicegate.streams.kafka.client import BrokerErrors, error_for
 from sluicegate.streams.kafka.connection import LOGGER, session_timeout_ms
 

@@ -23,6 +23,7 @@ from sluicegate.processors.clickhouse.lease import Lease
 from sluicegate.processors.clickhouse.projection import Batch
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import logical, physical, spec_of
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
@@ -147,7 +148,7 @@ class Projector:
         Raises Unavailable when the broker does not answer or the projector has ended.
         """
         deadline = time.monotonic() + timeout_sec
-        asked_at_ms = int(time.time() * 1000)
+        asked_at_ms = wall_clock.now_ms()
         wanted = self._wanted(deadline)
         with self._changed:
             self._due["discover"] = 0.0
@@ -236,7 +237,7 @@ class Projector:
         self._batch = Batch()
         self._due["write"], self._due["latest"] = time.monotonic() + WRITE_EVERY_SEC, 0.0
         with self._changed:
-            self._written_at_ms = int(time.time() * 1000)
+            self._written_at_ms = wall_clock.now_ms()
             self._counts["events"] += len(batch.events)
             self._counts["undecodable"] += batch.undecodable
         self._reach()
@@ -253,7 +254,7 @@ class Projector:
         now = time.monotonic()
         if now >= self._due["ends"]:
             self._due["ends"] = now + WRITE_EVERY_SEC
-            asked_at_ms = int(time.time() * 1000)
+            asked_at_ms = wall_clock.now_ms()
             try:
                 ends = self._log_ends(list(self._read))
                 self._broker_answers = True
@@ -271,7 +272,7 @@ class Projector:
         fresh = [place for place, pair in state.items() if self._recorded.get(place) != pair]
         if fresh:
             self._due["record"] = time.monotonic() + WRITE_EVERY_SEC
-            at_ms = int(time.time() * 1000)
+            at_ms = wall_clock.now_ms()
             rows: list[tuple[Any, ...]] = [(*place, *state[place], at_ms) for place in fresh]
             names = ["topic", "partition", "projected_to", "log_end", "measured_at"]
             self._room.insert(LOG_ENDS, names, list(zip(*rows, strict=True)))
@@ -357,7 +358,7 @@ class Projector:
         known = self._room.identity()
         if not known:
             names = ["cluster_id", "tenant", "recorded_at"]
-            self._room.insert(LOG_IDENTITY, names, [[cluster], [self._tenant], [int(time.time() * 1000)]])
+            self._room.insert(LOG_IDENTITY, names, [[cluster], [self._tenant], [wall_clock.now_ms()]])
         elif known != [(cluster, self._tenant)]:
             raise InvariantBroken(
                 f"the audit database belongs to cluster `{known[0][0]}`, tenant `{known[0][1]}`, not to `{cluster}`, "

@@ -34,8 +34,8 @@ from sluicegate.schemas.events import (
     RuleRef,
 )
 from sluicegate.schemas.ids import derived_id
+from sluicegate.streams.contract.topics import AUDITS
 
-AUDITS: Final = "agent.audits"
 CHOICES: Final[tuple[FindingWord, ...]] = ("correct", "wrong", "harmful")
 """What an auditor may choose."""
 DUE_SEC: Final = 86_400

@@ -32,13 +32,14 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import derived_id
 from sluicegate.schemas.payload import SALT_BYTES, job_hash, seal
+from sluicegate.streams.contract.topics import AUTONOMY
 
 ENTRY: Final = "trust"
 ERRORS_FOUND_MAX: Final = 10
 """How many of the last errors the request for a promotion lists."""
 SIGN_OFF_SEC: Final = 24 * 3600
 """How long people have to sign off a promotion. After that it counts as refused."""
-TOPIC: Final = "agent.autonomy"
+TOPIC: Final = AUTONOMY
 _FOUND: Final[dict[FindingWord, Word]] = {
     "correct": "found_correct",
     "wrong": "found_wrong",

@@ -14,7 +14,6 @@ from __future__ import annotations
 import hmac
 import logging
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, Protocol
@@ -26,6 +25,7 @@ from sluicegate.schemas.events import KeyIssued, KeysErased, KeysMade
 from sluicegate.schemas.key_ids import KeyId, job_key, month_of
 from sluicegate.schemas.payload import framed
 from sluicegate.streams.contract.topics import DAY_MS
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.identity import AHEAD_MAX_MS
 from sluicegate.streams.keys.request import ErasedUnit, Erasure, Seed, StoreStatus
 from sluicegate.streams.keys.store import KeyStore, check_erasure, never_made
@@ -55,11 +55,6 @@ class KeyLog(Protocol):
     def write(self, event: KeyEvent | KeyIssued) -> None:
         """Add an event, and wait until it is stored."""
         ...
-
-
-def now_ms() -> int:
-    """This machine's clock, in ms since the epoch."""
-    return time.time_ns() // 1_000_000
 
 
 class Ledger:

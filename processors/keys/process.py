@@ -19,6 +19,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.events import KeyIssued, KeysErased, KeysMade
 from sluicegate.schemas.payload import NONE
+from sluicegate.streams.contract.topics import KEY_EVENTS
 from sluicegate.streams.kafka.client import Publisher, Tail, event_headers
 from sluicegate.streams.keys.folder import load_master
 from sluicegate.streams.keys.identity import Keys
@@ -37,7 +38,6 @@ log = logging.getLogger(__name__)
 WATCH_SEC: Final = 0.5
 CATCH_UP_SEC_MAX: Final = 5.0
 USER: Final = "keys"
-KEY_EVENTS: Final = "key.events"
 KMS_AGAIN_SEC: Final = 2.0
 
 

@@ -21,12 +21,13 @@ from typing import Final
 import msgspec
 from prometheus_client import Counter, Histogram
 
-from sluicegate.processors.keys.ledger import Ledger, now_ms
+from sluicegate.processors.keys.ledger import Ledger
 from sluicegate.schemas.errors import BadInput, KeyErased, NoSuchKey, SealingError, SluicegateError
 from sluicegate.schemas.events import KeyIssued
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.key_ids import KeyId, month_of, parse_key_id, request_digits
 from sluicegate.schemas.titles import title_key
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.identity import AHEAD_MAX_MS, MEMBER_MARK, STALE_AFTER_MS, Keys, principal_of
 from sluicegate.streams.keys.request import (

@@ -33,9 +33,10 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable, Undecodable
 from sluicegate.schemas.events import Cause, Notice
 from sluicegate.schemas.records import NoticeWord
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.native_paths import make_plain
 from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import APPLICATIONS, physical
+from sluicegate.streams.contract.topics import APPLICATIONS, APPROVAL_EVENTS, NOTICES, physical
 from sluicegate.streams.engines.faust_app import (
     SEND_SEC_MAX,
     SESSION_TIMEOUT_SEC,
@@ -57,8 +58,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-EVENTS: Final = "approval.events"
-NOTICES: Final = "approval.notices"
+EVENTS: Final = APPROVAL_EVENTS
 WAITING_MAX: Final = 20_000
 """How many events can wait for one channel before reading stops for all channels."""
 INBOX_MAX: Final = 1_000
@@ -388,7 +388,7 @@ def read_record(settings: Settings, codec: Codec, ledger: Ledger, newsroom: News
 
     Raises Unavailable if they cannot be read completely, because notifications could then be sent twice.
     """
-    since_ms = time.time_ns() // 1_000_000 - RECORD_DAYS * 24 * 3_600_000
+    since_ms = wall_clock.now_ms() - RECORD_DAYS * 24 * 3_600_000
     _fold_all(settings, NOTICES, lambda value: _fold_notice(codec, ledger, value), since_ms)
     since_ms = min(since_ms, find_open_since_ms(settings, "notify", DEFAULT_DESK))
     return _fold_all(settings, EVENTS, lambda value: _see(codec, newsroom, value), since_ms)

@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING, Final
 
 from sluicegate.processors.oversight.alarms import Alarms, disagreements, late_queues, unserved_queues
 from sluicegate.processors.oversight.rebalancing import moves
-from sluicegate.processors.oversight.service_levels import DAY_MS, VERDICTS, ServiceLevels
+from sluicegate.processors.oversight.service_levels import DAY_MS, ServiceLevels
 from sluicegate.processors.oversight.staff import Staff
 from sluicegate.processors.turn.turn import DEFAULT_DESK
 from sluicegate.schemas.events import Alarm, Command, Event, Handling
 from sluicegate.schemas.ids import derived_id
+from sluicegate.streams.contract.topics import APPROVAL_EVENTS, VERDICTS
 from sluicegate.streams.control.fold import is_used
 from sluicegate.streams.control.scopes import job_scope
 from sluicegate.streams.kafka.client import Tail
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-EVENTS: Final = "approval.events"
+EVENTS: Final = APPROVAL_EVENTS
 LOOK_BACK_MS: Final = 2 * DAY_MS
 """How far back the journal is read at the start, for waits and disagreements; further if a request is older."""
 ANSWER_MS_MAX: Final = 60_000

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import logging
 import threading
-import time
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterable
@@ -19,16 +18,16 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from sluicegate.policies.trust.sampling import AuditTerms
-from sluicegate.processors.gate.audits import AUDITS
 from sluicegate.processors.oversight.desk import DeskJournal, DeskOversight
 from sluicegate.processors.oversight.queue_metrics import QueueMetrics
-from sluicegate.processors.oversight.service_levels import VERDICTS
 from sluicegate.processors.turn.turn import DEFAULT_DESK
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Alarm, AuditDrawn, Command, Event, Handling
+from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.contract.topics import AUDITS, COMMANDS, VERDICTS
 from sluicegate.streams.control.epochs import REVEAL_AFTER_MS, Epoch, commitment_of, epoch_key
 from sluicegate.streams.control.scopes import EVERYTHING
-from sluicegate.streams.control.state import COMMANDS, ControlState
+from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Publisher, Tail
 from sluicegate.streams.keys.identity import without_member
 from sluicegate.streams.process.metrics import METRICS
@@ -174,12 +173,12 @@ def serve(
         lambda epoch: mix_of(_drawn_since(settings, codec, epoch.began_at_ms), epoch.number),
         without_member(signer.key_id),
     )
-    with closing(publisher), closing(DeskJournal(settings, codec, USER, _now_ms())) as journal:
+    with closing(publisher), closing(DeskJournal(settings, codec, USER, wall_clock.now_ms())) as journal:
         desk = DeskOversight(say, write, without_member(signer.key_id), journal.inputs_end - 1)
-        METRICS.register(queues := QueueMetrics(desk.levels, _now_ms))
+        METRICS.register(queues := QueueMetrics(desk.levels, wall_clock.now_ms))
         on_start(oversight)
         while not stop.is_set():
-            now_ms = _now_ms()
+            now_ms = wall_clock.now_ms()
             oversight.heed(control.current().state, now_ms)
             oversight.tick(now_ms)
             if journal.caught_up:
@@ -187,10 +186,6 @@ def serve(
                 desk.tick(control.current(), now_ms)
             for event in journal.read(TICK_SEC):
                 desk.see(event)
-
-
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000
 
 
 def _drawn_since(settings: Settings, codec: Codec, since_ms: int) -> Iterable[Event]:

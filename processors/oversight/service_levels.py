@@ -18,7 +18,6 @@ from sluicegate.schemas.events import Alarmed, Event, Refused, Resolved
 from sluicegate.schemas.records import RequestKind
 from sluicegate.streams.views.requests import RequestsView
 
-VERDICTS: Final = "approval.verdicts"
 QUEUED_FOR: Final[tuple[RequestKind, ...]] = ("intent", "lost_attempt", "output", "step")
 """The kinds of requests that block something. Reviews of finished jobs, levels and second reviews do not."""
 HOUR_MS: Final = 3_600_000

@@ -18,8 +18,9 @@ from sluicegate.processors.gate.step import CLEAN
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Closed, Decision, Result
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import DECISIONS, RESULTS
 
-NEEDED: Final = ("job.decisions", "job.results")
+NEEDED: Final = (DECISIONS, RESULTS)
 """The topics that this needs."""
 
 

@@ -14,8 +14,9 @@ from sluicegate.processors.turn.control import Control, snapshot_terms
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState
+from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.identity import Ed25519Verifier
 
 

@@ -12,7 +12,6 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.processors.gate.audits import AUDITS
 from sluicegate.processors.reports.impact import Ending
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import (
@@ -26,6 +25,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import BY_POLICY
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import AUDITS
 
 NEEDED: Final = (
     AUDITS,

@@ -18,9 +18,10 @@ from sluicegate.processors.reports.impact import Place, place_of, share_of
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Decision, Handled, RequestOpened, Resolved, VerdictAccepted
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import APPROVAL_EVENTS, DECISIONS
 from sluicegate.streams.views.requests import person_of
 
-NEEDED: Final = ("job.decisions", "approval.events")
+NEEDED: Final = (DECISIONS, APPROVAL_EVENTS)
 """The topics that this needs."""
 DECIDED_MIN: Final = 5
 """The fewest measured decisions for a mean."""

@@ -24,9 +24,9 @@ from sluicegate.schemas.events import (
     SubmissionEvent,
 )
 from sluicegate.schemas.traceparent import traceparent_in
+from sluicegate.streams.contract.topics import DECISIONS
 from sluicegate.streams.views.jobs import JobView, apply, outcome_of
 
-DECISIONS: Final = "job.decisions"
 STAGES_MAX: Final = 40
 PERSON: Final = "wait for a person"
 QUEUED: Final = "wait for a worker"

@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Event
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import INTENTS
 
-INTENTS: Final = "job.intents"
 JOURNALS: Final = {
     "job.decisions": "gate",
     "job.results": "outputs",
@@ -18,7 +18,6 @@ JOURNALS: Final = {
     "workflow.runs": "workflows",
 }
 """The step that writes each."""
-DEAD_LETTERS: Final = "dead.letters"
 INPUTS: Final = (INTENTS, "job.starts", "job.outputs", "approval.resolutions")
 """Only the times of these are used. A journal's `at_ms` never goes back, so it hides how long a backlog has waited."""
 TIMES_MAX: Final = 200_000

@@ -19,11 +19,12 @@ from prometheus_client.core import GaugeMetricFamily
 
 from sluicegate.processors.telemetry.jobs import QUEUED, Job, Jobs
 from sluicegate.processors.telemetry.meters import Meters
-from sluicegate.processors.telemetry.order import DEAD_LETTERS, INPUTS, JOURNALS, CausalOrder
+from sluicegate.processors.telemetry.order import INPUTS, JOURNALS, CausalOrder
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.traceparent import log_fields
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.topics import DEAD_LETTERS
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.process.metrics import METRICS
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from sluicegate.processors.timers.schedule import may_end_pause
 from sluicegate.schemas.codec import Codec
-from sluicegate.streams.control.state import COMMANDS
+from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.kafka.client import Tail
 
 if TYPE_CHECKING:

@@ -33,6 +33,7 @@ from sluicegate.processors.timers.schedule import TURN_TIMERS_MAX, Timer, TimerB
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable, Undecodable
 from sluicegate.schemas.events import TimerFired, TimerRequest
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.changelog import WATCH_CHANGELOG
 from sluicegate.streams.contract.native_paths import make_plain
 from sluicegate.streams.contract.registry import registry_for
@@ -75,10 +76,6 @@ class WatchStatus(msgspec.Struct, frozen=True):
     early_total: int
     late_ms_max: int
     late_ms_last: int
-
-
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000
 
 
 class Watch:
@@ -233,7 +230,7 @@ class Watch:
         log.error("refused the timer request at %s/%d/%d: %s", message.topic, message.partition, message.offset, why)
 
     async def _fire(self) -> bool:
-        now_ms = _now_ms()
+        now_ms = wall_clock.now_ms()
         for book in self._books.values():
             book.wake(self._wake_offset())
         due = {partition: book.due(now_ms, TURN_TIMERS_MAX) for partition, book in self._books.items()}
@@ -244,7 +241,7 @@ class Watch:
             late_ms = appended_at_ms - timer.fire_at_ms
             if late_ms < 0:
                 self._counts["early_total"] += 1
-                self._books[timer.partition].again(timer, _now_ms() - late_ms)
+                self._books[timer.partition].again(timer, wall_clock.now_ms() - late_ms)
                 continue
             self._counts["fired_total"] += 1
             if timer.after_control_offset is None:  # a long pause is no delay of ours
@@ -264,7 +261,7 @@ class Watch:
 
     async def _rest(self) -> None:
         moments = [at_ms for book in self._books.values() if (at_ms := book.next_at_ms()) is not None]
-        until_sec = (min(moments) - _now_ms()) / 1000 if moments else _IDLE_SEC_MAX
+        until_sec = (min(moments) - wall_clock.now_ms()) / 1000 if moments else _IDLE_SEC_MAX
         try:
             async with asyncio.timeout(min(max(until_sec, 0.001), _IDLE_SEC_MAX)):
                 await self._wake.wait()

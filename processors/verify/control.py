@@ -14,8 +14,9 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Acknowledged, Command
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState, Folded
+from sluicegate.streams.control.state import ControlState, Folded
 from sluicegate.streams.keys.identity import Ed25519Verifier, names_key_of
 from sluicegate.streams.keys.members import Member
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from sluicegate.processors.gate.audits import AUDITS
 from sluicegate.processors.turn.control import Control
 from sluicegate.processors.verify.report import AS_RECORDED
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import AuditDrawn, Command, SecondReviewDrawn
 from sluicegate.streams.contract.engine import Out
+from sluicegate.streams.contract.topics import AUDITS
 from sluicegate.streams.control.epochs import epoch_key, told_key
 
 DRAWN_ON: Final = (AUDITS, "approval.events")

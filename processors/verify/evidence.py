@@ -26,10 +26,10 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.titles import Title, TitleReader
 from sluicegate.streams.contract.engine import Position, Record, position_of
-from sluicegate.streams.contract.topics import COPIES, physical
+from sluicegate.streams.contract.topics import COMMANDS, COPIES, SNAPSHOTS, physical
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.scopes import job_scope
-from sluicegate.streams.control.state import COMMANDS, LOGINS, SNAPSHOTS, ControlState
+from sluicegate.streams.control.state import LOGINS, ControlState
 from sluicegate.streams.keys.identity import (
     ISSUED_AT,
     KEY_ID,

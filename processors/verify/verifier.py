@@ -43,8 +43,19 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Granted, Started, TimerFired, TimerRequest
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.topics import APPLICATIONS, COPIES, FOR_EVER, TIMER_OWNERS, TOPICS, physical, spec_of
-from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS
+from sluicegate.streams.contract.topics import (
+    APPLICATIONS,
+    COMMANDS,
+    COPIES,
+    FOR_EVER,
+    KEY_EVENTS,
+    NOTICES,
+    SNAPSHOTS,
+    TIMER_OWNERS,
+    TOPICS,
+    physical,
+    spec_of,
+)
 from sluicegate.streams.keys.identity import Ed25519Verifier, check_signature
 from sluicegate.streams.keys.members import with_members
 from sluicegate.streams.log.scratch import Folder, StoredRecords, Table, stored
@@ -53,7 +64,7 @@ PROCESSORS: Final[tuple[Processor[Any], ...]] = (gate.PROCESSOR, outputs.PROCESS
 WRITTEN_BY_STEPS: Final = tuple(
     spec.name for spec in TOPICS if spec.writers <= {processor.name for processor in PROCESSORS}
 )
-NOT_RECOMPUTED: Final = ("approval.notices", "key.events")
+NOT_RECOMPUTED: Final = (NOTICES, KEY_EVENTS)
 """Topics that a process writes, but no step. Only the class of their events is checked."""
 Attempt = tuple[str, str, str, int]
 """The ids of grant, agent and job, and the number of the attempt."""

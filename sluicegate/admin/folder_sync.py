@@ -9,7 +9,6 @@ from __future__ import annotations
 import copy
 import json
 import shutil
-import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -18,6 +17,7 @@ from sluicegate.admin.active_policy import bundle_of
 from sluicegate.admin.folder_record import Documents, FolderRecord
 from sluicegate.admin.policy_folder import is_built_in, is_gone, is_policy_folder, policies_folder, write_texts
 from sluicegate.admin.reporter import LOG_REPORTER
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.terms import PROPOSAL_MS_MAX
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import OPERATOR
@@ -69,7 +69,7 @@ class FolderSync:
         # A key that was made meanwhile is nobody's edit, so every side gets it.
         self.written = add_public_keys(settings, bundle.documents)
         self.active = add_public_keys(settings, json.loads(state.active.documents)) if state.active else {}
-        self.pending = pending_proposal(state, time.time_ns() // 1_000_000)
+        self.pending = pending_proposal(state, wall_clock.now_ms())
         self.proposed = add_public_keys(settings, json.loads(self.pending.snapshot.documents)) if self.pending else None
         self.base = None if record.base is None else add_public_keys(settings, record.base)
         if self.base is None and self._digest in state.activated:

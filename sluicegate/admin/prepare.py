@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -25,6 +24,7 @@ from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_docume
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.safe_text import escape_line
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import ADMIN, OPERATOR, READER, forget_logins, member_logins, revoked_logins
 from sluicegate.streams.keys.tls import make_service_secrets
@@ -157,7 +157,7 @@ def choose_side(out: Reporter, sync: FolderSync) -> Side:
 
 def _keep_proposal(out: Reporter, settings: Settings, state: ControlState) -> Activated | None:
     """The policy as it is, if a proposal is pending: any activation would discard that."""
-    pending = pending_proposal(state, time.time_ns() // 1_000_000)
+    pending = pending_proposal(state, wall_clock.now_ms())
     if pending is None or state.active is None:
         return None
     if settings.step_settings() not in (state.settings, pending.settings):

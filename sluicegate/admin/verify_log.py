@@ -18,7 +18,7 @@ from sluicegate.processors.verify.verifier import PROCESSORS, WRITTEN_BY_STEPS, 
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS
+from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.seeds import SeedKeyring, auditor_keyring
 from sluicegate.streams.keys.store import KeyStore

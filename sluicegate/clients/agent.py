@@ -12,13 +12,11 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Unpack
 
 from sluicegate.clients.jobs.answers import Answers
 from sluicegate.clients.jobs.intents import (
-    INTENTS,
     AgentSigner,
     IntentOptions,
     build_answer,
@@ -36,8 +34,9 @@ from sluicegate.schemas.ids import derived_id
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import KeyringTitles
 from sluicegate.schemas.traceparent import current_traceparent
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Headers, Out, size_bytes
-from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.contract.topics import INTENTS, physical
 from sluicegate.streams.kafka.client import Published, signed_headers
 from sluicegate.streams.keys.folder import agent_signer
 from sluicegate.streams.keys.titles import TITLE_SEC_MAX
@@ -152,7 +151,7 @@ class Agent(SigningClient):
             payload_bytes_max=self._settings.payload_bytes_max,
             job_id=job_id or new_job_id(),
             keys=self.keys,
-            now_ms=time.time_ns() // 1_000_000,
+            now_ms=wall_clock.now_ms(),
             risk_tags=risk_tags,
             confidence=confidence,
             context=context,
@@ -229,14 +228,14 @@ class Agent(SigningClient):
             NotPermitted: Kafka does not let this login write.
             Unavailable: Kafka does not answer.
         """
-        now_ms = time.time_ns() // 1_000_000
+        now_ms = wall_clock.now_ms()
         tenant = self._settings.tenant
         event = build_answer(self._signer, tenant, self.agent_id, question, answer, keys=self.keys, now_ms=now_ms)
         self._publish(event, derived_id("answer", self.agent_id, question.question_id), ())
 
     def publish_withdrawal(self, job_id: str, reason: str | None) -> Published:
         """Write a withdrawal; ``reason`` is encrypted. Most callers want `Pending.cancel`."""
-        now_ms, tenant = time.time_ns() // 1_000_000, self._settings.tenant
+        now_ms, tenant = wall_clock.now_ms(), self._settings.tenant
         about = (self._signer, tenant, self.agent_id, job_id)
         context = why_cancelled(*about, reason, keys=self.keys, now_ms=now_ms)
         withdrawal = Withdrawal(job_id=job_id, agent_id=self.agent_id, context=context)
@@ -244,7 +243,7 @@ class Agent(SigningClient):
 
     def _publish(self, event: Event, record_id: str, extra: Headers) -> Published:
         topic, key, value = physical(self._settings.tenant, INTENTS), self.agent_id.encode(), self._codec.encode(event)
-        now_ms = time.time_ns() // 1_000_000
+        now_ms = wall_clock.now_ms()
         headers = signed_headers(self._signer, topic, event, record_id, now_ms, key, value, extra)
         size = size_bytes(Out(INTENTS, key, value, headers))
         if size > RECORD_BYTES_MAX:

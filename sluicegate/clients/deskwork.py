@@ -8,10 +8,11 @@ from typing import Final
 import msgspec
 
 from sluicegate.clients.desk.request import VerdictAnswer
-from sluicegate.clients.desk.view import DeskView, now_ms
+from sluicegate.clients.desk.view import DeskView
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Duty, DutyWord, Handling, HandlingWord, Verdict, Viewed
 from sluicegate.schemas.ids import derived_id
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import Published
 from sluicegate.streams.keys.identity import Signer
 

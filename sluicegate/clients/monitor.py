@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING, Final
 
 from sluicegate.clients.signing import SigningClient
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Incident
 from sluicegate.schemas.ids import derived_id
+from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.contract.topics import INCIDENTS
 from sluicegate.streams.keys.folder import monitor_signer
 from sluicegate.streams.keys.identity import Signer
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-INCIDENTS: Final = "agent.incidents"
 MONITOR: Final = "monitor"
 CHARS_MAX: Final = 4_000
 """The longest kind or note."""
@@ -70,7 +70,7 @@ class Monitor(SigningClient):
         for name, text in (("kind", kind), ("note", note)):
             if not text.strip() or len(text) > CHARS_MAX:
                 raise BadInput(f"the {name} of an incident must have 1 to {CHARS_MAX} characters")
-        now_ms = time.time_ns() // 1_000_000
+        now_ms = wall_clock.now_ms()
         found = incident_id or derived_id("incident", agent_id, kind, note, job_id or "", now_ms)
         event = Incident(incident_id=found, agent_id=agent_id, job_id=job_id, kind=kind, note=note)
         self._write(INCIDENTS, agent_id, event, found, now_ms)

@@ -24,11 +24,11 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.step_settings import StepSettings
-from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.contract.topics import COMMANDS, DECISIONS, SNAPSHOTS, physical
 from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.control.fold import AWAITING
 from sluicegate.streams.control.scopes import EVERYTHING
-from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState, Snapshot
+from sluicegate.streams.control.state import ControlState, Snapshot
 from sluicegate.streams.control.terms import SnapshotTerms
 from sluicegate.streams.kafka.client import Published, Tail
 from sluicegate.streams.keys.folder import operator_signer, person_signer
@@ -42,7 +42,6 @@ ACKNOWLEDGED_SEC_MAX: Final = 20.0
 MEMBERS_EVERY_SEC: Final = 1.0
 MEMBERS_SEC_MAX: Final = 10.0
 POLL_SEC: Final = 0.1
-DECISIONS: Final = "job.decisions"
 
 
 class Obeyed(msgspec.Struct, frozen=True):

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, Type
 import rfc8785
 
 from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, opened_text
-from sluicegate.clients.desk.view import DeskView, now_ms
+from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.deskwork import WAIT_SEC, Deskwork
 from sluicegate.clients.jobs.keys import keyring_of
 from sluicegate.clients.jobs.strict_json import json_bytes
@@ -24,6 +24,7 @@ from sluicegate.schemas.ids import derived_id
 from sluicegate.schemas.paths import write_edits
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.schemas.sealing import Keyring
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import person_signer
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.titles import title_reader

@@ -38,7 +38,9 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.sealing import Keyring
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.topics import RUNS, TRIGGERS
 from sluicegate.streams.kafka.client import POLL_SEC, Publisher, Tail
 from sluicegate.streams.keys.folder import agent_signer, operator_signer
 from sluicegate.streams.keys.identity import Signer
@@ -47,8 +49,6 @@ from sluicegate.streams.keys.logins import OPERATOR, READER
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-TRIGGERS: Final = "workflow.triggers"
-RUNS: Final = "workflow.runs"
 RESULT_SEC: Final = 55.0
 """How long `result` waits by default: less than the 60 s after which many callers give up."""
 ANSWER_SEC_MAX: Final = 20.0
@@ -134,7 +134,7 @@ class Runs(SigningClient):
             NotPermitted: Kafka does not let this login write.
             Unavailable: Kafka does not answer.
         """
-        run_id, now_ms, tenant = run_id or f"run-{uuid.uuid4().hex}", time.time_ns() // 1_000_000, self._settings.tenant
+        run_id, now_ms, tenant = run_id or f"run-{uuid.uuid4().hex}", wall_clock.now_ms(), self._settings.tenant
         key_id = job_key(tenant, self.agent_id, now_ms, run_id).text
         event = Trigger(
             run_id=run_id,
@@ -160,7 +160,7 @@ class Runs(SigningClient):
             Unavailable: Kafka does not answer.
         """
         command_id = f"command-{uuid.uuid4().hex}"
-        now_ms, tenant = time.time_ns() // 1_000_000, self._settings.tenant
+        now_ms, tenant = wall_clock.now_ms(), self._settings.tenant
         about = (self._signer, tenant, self.agent_id, run_id)
         context = why_cancelled(*about, reason, keys=self._keys, now_ms=now_ms)
         event = RunCommand(run_id=run_id, command_id=command_id, word="cancel", context=context)

@@ -15,7 +15,9 @@ import msgspec
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.events import Ended, Event, Output, Progressed, Started, StopAnswered
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.topics import OUTPUTS, STARTS
 from sluicegate.streams.control.scopes import covers
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys.logins import READER
@@ -23,7 +25,7 @@ from sluicegate.streams.keys.logins import READER
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-TOPICS: Final = ("job.starts", "job.outputs")
+TOPICS: Final = (STARTS, OUTPUTS)
 POLL_SEC: Final = 0.1
 SETTLE_SEC: Final = 1.0
 """How long after `control_age_ms_max` a job may still start: one transaction."""
@@ -103,7 +105,7 @@ class StopWatch:
         self._fold = AnswerFold()
         self._tail = Tail(settings, READER, TOPICS, start="end")
         try:
-            self._tail.rewind_to(time.time_ns() // 1_000_000 - lease_sec * 1000)
+            self._tail.rewind_to(wall_clock.now_ms() - lease_sec * 1000)
         except SluicegateError:
             self._tail.close()
             raise

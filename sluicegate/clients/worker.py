@@ -30,7 +30,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from sluicegate.clients.desk.view import now_ms
 from sluicegate.clients.grants.attempts import Attempt, WorkerEvents
 from sluicegate.clients.grants.control import believed_gates, latest, own_control
 from sluicegate.clients.grants.grants import Grants
@@ -50,6 +49,7 @@ from sluicegate.schemas.errors import BadInput, IndeterminateCommit, SluicegateE
 from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, ControlSource, Out
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.kafka.transact import NothingWritten, Replaced, Transactor
 from sluicegate.streams.keys.folder import pool_signer

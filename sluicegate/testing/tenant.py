@@ -25,10 +25,10 @@ from sluicegate.schemas.events import Command, Event, SnapshotPublished, TimerFi
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.contract.engine import Headers, Record
 from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import APPLICATIONS, names, spec_of
+from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS, SNAPSHOTS, names, spec_of
 from sluicegate.streams.control.epochs import epoch_key
 from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState
+from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.engines.memory import EPOCH_MS, MemoryEngine, MemoryLog, run_until_idle
 from sluicegate.streams.keys.identity import (
     Ed25519Signer,

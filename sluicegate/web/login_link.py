@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING
 
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.safe_text import escape_line
+from sluicegate.streams.contract import wall_clock
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -21,4 +21,4 @@ def login_link(found: Settings, person: str) -> str:
     if where is None:
         raise Unavailable(f"no page was started in `{escape_line(str(found.run_dir))}`; run `sluicegate up` first")
     where = found.web_url.rstrip("/") or where
-    return f"{where}/login?code={new_link(found.run_dir, person, time.time_ns() // 1_000_000)}"
+    return f"{where}/login?code={new_link(found.run_dir, person, wall_clock.now_ms())}"

@@ -30,6 +30,26 @@ Role = Literal[
 ]
 """A Kafka login. Each agent and each worker pool has its own login; every other role has exactly one."""
 
+# The topics that other modules name, without the prefix of a tenant.
+INTENTS: Final = "job.intents"
+DECISIONS: Final = "job.decisions"
+STARTS: Final = "job.starts"
+OUTPUTS: Final = "job.outputs"
+RESULTS: Final = "job.results"
+INCIDENTS: Final = "agent.incidents"
+AUTONOMY: Final = "agent.autonomy"
+AUDITS: Final = "agent.audits"
+REQUESTS: Final = "approval.requests"
+VERDICTS: Final = "approval.verdicts"
+APPROVAL_EVENTS: Final = "approval.events"
+NOTICES: Final = "approval.notices"
+TRIGGERS: Final = "workflow.triggers"
+RUNS: Final = "workflow.runs"
+COMMANDS: Final = "control.commands"
+SNAPSHOTS: Final = "policy.snapshots"
+KEY_EVENTS: Final = "key.events"
+DEAD_LETTERS: Final = "dead.letters"
+
 DEFAULT_TENANT: Final = "default"
 DEFAULT_POOL: Final = "default"
 FOR_EVER: Final = -1
@@ -101,9 +121,9 @@ def _spec(
 
 
 TOPICS: Final[tuple[TopicSpec, ...]] = (
-    _spec("job.intents", "agent", "agent door workflows", "gate keys", "Intent Withdrawal Answer"),
+    _spec(INTENTS, "agent", "agent door workflows", "gate keys", "Intent Withdrawal Answer"),
     _spec(
-        "job.decisions",
+        DECISIONS,
         "agent",
         "gate",
         "agent door outputs workflows reviewer web",
@@ -112,36 +132,34 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     ),
     _spec("job.grants", "job", "gate", "worker door", "Grant", retention_ms=7 * DAY_MS, per="pool"),
     _spec(
-        "job.starts",
+        STARTS,
         "agent",
         "worker door",
         "outputs",
         "Started Lapsed GrantRefused Progressed Ended StopAnswered Breached",
     ),
-    _spec("job.outputs", "agent", "worker door", "outputs", "Output", retention_ms=30 * DAY_MS),
+    _spec(OUTPUTS, "agent", "worker door", "outputs", "Output", retention_ms=30 * DAY_MS),
     _spec(
-        "job.results",
+        RESULTS,
         "agent",
         "outputs",
         "gate agent door",
         "Result Quarantined AttemptOpened AttemptStarted AttemptRenewed AttemptReopened AttemptEnded Parked "
         "Refused Noted",
     ),
-    _spec("agent.incidents", "agent", "monitor operator", "gate", "Incident"),
-    _spec("agent.autonomy", "agent", "gate", "reviewer web", "LevelChanged"),
-    _spec("agent.audits", "agent", "gate", "reviewer web oversight", "AuditDrawn Finding"),
+    _spec(INCIDENTS, "agent", "monitor operator", "gate", "Incident"),
+    _spec(AUTONOMY, "agent", "gate", "reviewer web", "LevelChanged"),
+    _spec(AUDITS, "agent", "gate", "reviewer web oversight", "AuditDrawn Finding"),
     _spec(
-        "approval.requests",
+        REQUESTS,
         "desk",
         "gate outputs workflows",
         "desk reviewer web keys",
         "ApprovalRequest RequestWithdrawn RequestAnswered RequestTitle Comparison ActionEnded",
     ),
+    _spec(VERDICTS, "desk", "reviewer web oversight", "desk", "Verdict Viewed Handling Duty Alarm LoginChecked"),
     _spec(
-        "approval.verdicts", "desk", "reviewer web oversight", "desk", "Verdict Viewed Handling Duty Alarm LoginChecked"
-    ),
-    _spec(
-        "approval.events",
+        APPROVAL_EVENTS,
         "desk",
         "desk",
         "reviewer web notify oversight keys",
@@ -152,7 +170,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "approval.resolutions", "reply_key", "desk", "gate outputs workflows", "Resolution Question ComparisonAnswered"
     ),
     _spec("approval.logins", "desk", "desk", "reviewer web oversight keys", "LoginAccepted", single=True),
-    _spec("approval.notices", "channel", "notify", "notify reviewer web operator", "Notice"),
+    _spec(NOTICES, "channel", "notify", "notify reviewer web operator", "Notice"),
     _spec(
         "timer.requests",
         "the owner's key",
@@ -162,17 +180,17 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         retention_ms=90 * DAY_MS,
     ),
     _spec("timer.fired", "the owner's key", "watch", "gate outputs desk workflows", "TimerFired", per="owner"),
-    _spec("workflow.triggers", "run", "agent operator", "workflows", "Trigger RunCommand"),
+    _spec(TRIGGERS, "run", "agent operator", "workflows", "Trigger RunCommand"),
     _spec("workflow.replies", "run", "gate outputs", "workflows", "Decision Granted Closed Refused Result"),
     _spec(
-        "workflow.runs",
+        RUNS,
         "run",
         "workflows",
         "agent reviewer web",
         "RunStarted StepChanged RunChanged RunEnded Refused Noted",
     ),
     _spec(
-        "control.commands",
+        COMMANDS,
         "scope",
         "operator oversight web",
         "gate outputs desk workflows worker watch keys oversight reviewer web agent door",
@@ -180,16 +198,16 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         single=True,
     ),
     _spec(
-        "policy.snapshots",
+        SNAPSHOTS,
         "digest",
         "operator oversight",
         "gate outputs desk workflows worker keys oversight reviewer web agent door",
         "SnapshotPublished",
         single=True,
     ),
-    _spec("key.events", "agent", "keys", "keys", "KeysMade KeysErased KeyIssued", single=True),
+    _spec(KEY_EVENTS, "agent", "keys", "keys", "KeysMade KeysErased KeyIssued", single=True),
     _spec(
-        "dead.letters", "the cause's", "gate outputs desk workflows", "operator", "DeadLetter", retention_ms=90 * DAY_MS
+        DEAD_LETTERS, "the cause's", "gate outputs desk workflows", "operator", "DeadLetter", retention_ms=90 * DAY_MS
     ),
 )
 

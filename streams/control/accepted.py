@@ -8,8 +8,9 @@ from typing import Protocol
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.control.members import Fold
-from sluicegate.streams.control.state import COMMANDS, ControlState
+from sluicegate.streams.control.state import ControlState
 
 Listener = Callable[[Command, int, int], None]
 """Gets a command, its offset, and its append time in ms since the epoch."""

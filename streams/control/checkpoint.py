@@ -29,10 +29,11 @@ from sluicegate.schemas.events import SnapshotPublished
 from sluicegate.schemas.payload import framed
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import format_stamp
+from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.control.accepted import CommandHistory, telling
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.members import is_revoked
-from sluicegate.streams.control.state import COMMANDS, LOGINS, SNAPSHOTS, ControlState, Snapshot, SnapshotEntry
+from sluicegate.streams.control.state import LOGINS, ControlState, Snapshot, SnapshotEntry
 from sluicegate.streams.control.terms import SnapshotTerms
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys.enrolment import OWN_KEY

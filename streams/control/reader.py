@@ -24,7 +24,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaExcepti
 
 from sluicegate.schemas.errors import InvariantBroken, LoginRefused, SluicegateError, StaleControl, Unavailable
 from sluicegate.streams.contract.engine import AWAY_SEC_MAX, Out, Record
-from sluicegate.streams.contract.topics import DEFAULT_TENANT, logical, physical
+from sluicegate.streams.contract.topics import COMMANDS, DEFAULT_TENANT, SNAPSHOTS, logical, physical
 from sluicegate.streams.kafka.client import AGAIN_SEC, find_leaders
 from sluicegate.streams.kafka.connection import LOGGER, await_broker, login_message, refuses_login
 from sluicegate.streams.kafka.messages import arrived, produce_out, record_of
@@ -33,8 +33,6 @@ S = TypeVar("S")
 
 log = logging.getLogger(__name__)
 
-COMMANDS: Final = "control.commands"
-SNAPSHOTS: Final = "policy.snapshots"
 QUIET_SEC: Final = 2.0
 """How often a state is confirmed that nobody asks for: the health page shows how old it is."""
 CONFIRM_SEC_MAX: Final = 1.0

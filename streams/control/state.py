@@ -13,16 +13,15 @@ import msgspec
 from sluicegate.schemas.errors import NewerVersion
 from sluicegate.schemas.events import LoginAccepted
 from sluicegate.streams.contract.step_settings import StepSettings
+from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.control.epochs import Epoch
 from sluicegate.streams.control.recent_ids import RecentIds
 from sluicegate.streams.control.scopes import BreakGlass, Revocation, Stop, covers
 from sluicegate.streams.control.terms import SignOff
 from sluicegate.streams.keys.members import Member
 
-COMMANDS: Final = "control.commands"
 IGNORE: Final = "ignore-unknown-commands"
 """The reason with which a `resume` lets processes go on in spite of earlier commands that they cannot read."""
-SNAPSHOTS: Final = "policy.snapshots"
 LOGINS: Final = "approval.logins"
 
 

@@ -42,6 +42,7 @@ from quixstreams.processing import ProcessingContext
 from quixstreams.state.rocksdb import RocksDBStore
 
 from sluicegate.schemas.errors import KeysUnavailable
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS, Out
 from sluicegate.streams.contract.topics import (
     DEFAULT_TENANT,
@@ -152,7 +153,7 @@ class _Producer(QuixProducer):
         """Raises as `Transactor.commit`, and so never an error of Kafka's, after which Quix would try again."""
         self.transactor.transact(self._write)
         self._app.commit_count += 1
-        self._app.committed_at_ms = time.time_ns() // 1_000_000
+        self._app.committed_at_ms = wall_clock.now_ms()
 
     def _write(self, producer: Producer) -> None:
         self._write_records(producer)

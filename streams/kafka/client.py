@@ -16,6 +16,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Produ
 
 from sluicegate.schemas.errors import LoginRefused, RecordTooLarge, SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import AWAY_SEC_MAX, Headers, Record
 from sluicegate.streams.contract.partitioner import partition_for
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, logical, physical
@@ -211,7 +212,7 @@ class Publisher:
     ) -> Published:
         """As `publish`, for a signed event. Its issue time is now unless another one is given, in ms."""
         value = codec.encode(event)
-        issued_at_ms = time.time_ns() // 1_000_000 if issued_at_ms is None else issued_at_ms
+        issued_at_ms = wall_clock.now_ms() if issued_at_ms is None else issued_at_ms
         headers = signed_headers(signer, physical(self._tenant, topic), event, record_id, issued_at_ms, key, value)
         return self.publish(topic, key, value, headers)
 

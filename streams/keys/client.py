@@ -7,7 +7,6 @@ import json
 import os
 import ssl
 import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -16,6 +15,7 @@ import msgspec
 
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, KeyErased, NoSuchKey, SluicegateError, Unavailable
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.request import (
     ENDPOINT_FILE,
@@ -84,7 +84,7 @@ class KeyClient:
         Raises KeyRefused, KeyErased, NoSuchKey, BadInput, and Unavailable if asking again may help.
         """
         endpoint = self._endpoint()  # first, because a service does not answer questions from before its start
-        now_ms = time.time_ns() // 1_000_000
+        now_ms = wall_clock.now_ms()
         question = KeyQuestion(tenant=self._tenant, issued_at_ms=now_ms, nonce=new_nonce(), **fields)
         kept = self._kept(endpoint)
         connection = kept or connection_to(endpoint, self._tls, self._answer_sec_max)

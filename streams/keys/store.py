@@ -12,7 +12,6 @@ import datetime
 import secrets
 import sqlite3
 import threading
-import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -24,6 +23,7 @@ from sluicegate.schemas.events import KeysErased
 from sluicegate.schemas.key_ids import CLASSES, QUARANTINE, KeyId, checked_month, job_digits, parse_key_id
 from sluicegate.schemas.key_tree import ROOT, SEED_BYTES, prefixes, puncture
 from sluicegate.schemas.sealing import LeafKeyring
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys.file import KeyFile
 from sluicegate.streams.keys.request import ErasedUnit, Seed
 from sluicegate.streams.keys.wrapping import Wrapping
@@ -252,7 +252,7 @@ class KeyStore:
     def _make_unit(self, connection: sqlite3.Connection, key_id: KeyId) -> None:
         with self._file.writing(connection):
             names = (key_id.tenant, key_id.agent_id, key_id.month)
-            added = connection.execute(_ADD_UNIT, (*names, time.time_ns() // 1_000_000))
+            added = connection.execute(_ADD_UNIT, (*names, wall_clock.now_ms()))
             if added.rowcount == 1 and added.lastrowid:  # else another process was faster
                 seeds = {(added.lastrowid, each, ROOT): secrets.token_bytes(SEED_BYTES) for each in CLASSES}
                 self._wrapping.insert(connection, seeds)
@@ -323,7 +323,7 @@ class KeyStore:
         reason: str,
         by: str,
     ) -> None:
-        at_ms = time.time_ns() // 1_000_000
+        at_ms = wall_clock.now_ms()
         rows = [(unit.id, key_class, job, reason, by, at_ms) for unit in units]
         connection.executemany(_RECORD, rows)
 

@@ -12,7 +12,7 @@ import msgspec
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import check_tenant_format
-from sluicegate.streams.contract.topics import BY_NAME, logical, physical, spec_of
+from sluicegate.streams.contract.topics import BY_NAME, DECISIONS, logical, physical, spec_of
 from sluicegate.streams.kafka.client import (
     METADATA_TIMEOUT_SEC,
     BrokerErrors,
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 POLL_SEC: Final = 0.2
-KEYED: Final = "job.decisions"
+KEYED: Final = DECISIONS
 Place = tuple[str, int]
 R_co = TypeVar("R_co", bound=Iterable[Record], covariant=True)
 

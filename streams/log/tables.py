@@ -18,6 +18,7 @@ import msgspec
 
 from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.events import EVENT_TYPES, Event
+from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 
 EVENTS: Final = "events"
 LOG_ENDS: Final = "log_ends"
@@ -26,7 +27,7 @@ UNDECODABLE: Final = "undecodable"
 """The type of a record that is not an event; its place, key and hash are stored, too."""
 MISPLACED: Final = "misplaced"
 """The same for an event that does not belong on its topic, such as a verdict that an agent sent as an intent."""
-KEPT_TOPICS: Final = ("control.commands", "policy.snapshots")
+KEPT_TOPICS: Final = (COMMANDS, SNAPSHOTS)
 """Their rows outlive the retention: a policy or a command of years ago can decide today."""
 
 SEALED: Final = "Sealed"

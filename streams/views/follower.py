@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, Self
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import registry_for
 from sluicegate.streams.contract.topics import belongs
@@ -131,7 +132,7 @@ class Follower:
     @property
     def lag_ms(self) -> int | None:
         """How long ago the sink was last known to be current; None if it never was. Up to `CHECK_SEC` is normal."""
-        return max(0, _now_ms() - self.current_at_ms) if self.current_at_ms else None
+        return max(0, wall_clock.now_ms() - self.current_at_ms) if self.current_at_ms else None
 
     def wait_until_current(self, timeout_sec: float, *, or_until: Callable[[], object] = bool) -> bool:
         """Wait until the sink has all that is in the log now.
@@ -215,7 +216,7 @@ class Follower:
                 self._read_batch(tail)
 
     def _catch_up(self, tail: Tail) -> None:
-        check, checked_at_ms = self._checks_wanted, _now_ms()
+        check, checked_at_ms = self._checks_wanted, wall_clock.now_ms()
         ends = tail.ends()
         while not tail.has_reached(ends):
             if self.closed:
@@ -227,7 +228,7 @@ class Follower:
 
     def _read_batch(self, tail: Tail) -> None:
         with self.changed:
-            self._sink.maintain(_now_ms(), self.current_at_ms)
+            self._sink.maintain(wall_clock.now_ms(), self.current_at_ms)
         records = tail.poll(BATCHED_POLL_SEC if self._batched else POLL_SEC)
         while self._batched and records and len(records) < BATCH_RECORDS_MAX and (more := tail.poll(0)):
             records += more
@@ -244,7 +245,3 @@ class Follower:
             self._sink.apply(events, tail.positions())
             self.version += bool(events)
             self.changed.notify_all()
-
-
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000

@@ -13,9 +13,11 @@ import msgspec
 from sluicegate.schemas.codec import Codec, decoder_of
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Alarmed, Event, Resolved
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import log_format
 from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.topics import APPROVAL_EVENTS
 from sluicegate.streams.kafka.client import Offsets, Tail
 from sluicegate.streams.views.follower import Source
 from sluicegate.streams.views.requests import CLOSED_BYTES_MAX, CLOSED_KEPT_MS, RequestState, RequestsView
@@ -27,7 +29,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-EVENTS: Final = "approval.events"
+EVENTS: Final = APPROVAL_EVENTS
 HOUR_MS: Final = 3_600_000
 CLOCK_SKEW_MS_MAX: Final = HOUR_MS
 """By how much the clocks of the brokers may differ without a view missing the start of an open request."""
@@ -139,7 +141,7 @@ class RequestsSink:
     def _find_start(self, source: Source) -> Offsets:
         since_ms = find_open_since_ms(self._settings, self._user, self._desk)
         if self._history:
-            since_ms = min(since_ms, time.time_ns() // 1_000_000 - CLOSED_KEPT_MS)
+            since_ms = min(since_ms, wall_clock.now_ms() - CLOSED_KEPT_MS)
         return source.offsets_at(since_ms)
 
     def _restore(self, source: Source) -> Offsets:

@@ -10,7 +10,7 @@ from test_control_world import files, say
 from world import OPERATOR, World
 
 from sluicegate.schemas.events import Command
-from sluicegate.streams.control.state import COMMANDS
+from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.keys.identity import Ed25519Signer
 from sluicegate.streams.log.clickhouse import ReadingRoom
 

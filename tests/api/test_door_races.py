@@ -89,7 +89,7 @@ def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Place]:
     monkeypatch.setattr(backend, "Publisher", lambda *_: SimpleNamespace(publish=found.write))
     monkeypatch.setattr(delegate, "agent_signer", lambda _, agent: agent_key(agent))
     monkeypatch.setattr(delegate, "keyring_of", lambda *_, **__: found.keys)
-    monkeypatch.setattr(delegate, "_now_ms", lambda: found.log.clock_ms)
+    monkeypatch.setattr(delegate, "wall_clock", SimpleNamespace(now_ms=lambda: found.log.clock_ms))
     monkeypatch.setattr(delegate, "STEP_SEC_MAX", 0.0)  # the steps have answered when a write returns
     control: Any = found
     with closing(backend.Backend(Settings(run_dir=tmp_path), "0", control, CODEC)) as found.door:

@@ -31,16 +31,16 @@ from sluicegate.admin.active_policy import snapshot_of
 from sluicegate.clients.operator import folded_control
 from sluicegate.policies.snapshot.load import parse_documents
 from sluicegate.processors.turn.control import snapshot_terms
+from sluicegate.processors.turn.turn import JUDGE
 from sluicegate.schemas import events as e
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.streams.contract.topics import BY_NAME, physical
+from sluicegate.streams.control.logins import Names, seal_names
 from sluicegate.streams.control.scopes import EVERYTHING
 from sluicegate.streams.control.state import Snapshot
 from sluicegate.streams.kafka.client import PARTITIONER, signed_headers
 from sluicegate.streams.keys.folder import load_names_key, operator_signer, service_signer
-from sluicegate.streams.control.logins import Names, seal_names
-from sluicegate.processors.turn.turn import JUDGE
 from sluicegate.streams.keys.identity import Ed25519Signer, Signer
 from sluicegate.streams.keys.logins import ADMIN, OPERATOR, kafka_config
 from sluicegate.streams.settings import Settings

@@ -21,7 +21,8 @@ from sluicegate.infra.supervisor import settings_environment
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import NewerVersion
 from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.control.state import COMMANDS, IGNORE
+from sluicegate.streams.contract.topics import COMMANDS
+from sluicegate.streams.control.state import IGNORE
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.folder import operator_signer
 from sluicegate.streams.keys.identity import sign

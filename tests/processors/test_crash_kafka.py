@@ -26,13 +26,11 @@ from sluicegate.admin.prepare import Prepared
 from sluicegate.admin.verify_log import verify_room
 from sluicegate.cli.audit.verify import verify_copy
 from sluicegate.clients.auditor import Auditor
-from sluicegate.clients.jobs.intents import INTENTS
-from sluicegate.clients.runs import RUNS
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.processors.verify.report import Report
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import COPIES
+from sluicegate.streams.contract.topics import COPIES, INTENTS, RUNS
 from sluicegate.streams.keys.folder import load_audit_master
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring, key_store_path
 from sluicegate.streams.log.copy import write_copy

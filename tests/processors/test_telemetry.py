@@ -14,11 +14,12 @@ from world import World, agent_key, ids
 from sluicegate.processors.oversight.queue_metrics import QueueMetrics
 from sluicegate.processors.oversight.service_levels import ServiceLevels
 from sluicegate.processors.telemetry.jobs import Job
-from sluicegate.processors.telemetry.order import DEAD_LETTERS, INPUTS, JOURNALS, CausalOrder, Place
+from sluicegate.processors.telemetry.order import INPUTS, JOURNALS, CausalOrder, Place
 from sluicegate.processors.telemetry.reader import Telemetry, wants_traces
 from sluicegate.schemas.events import GrantRefused, RequestOpened
 from sluicegate.schemas.traceparent import traceparent_in
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import DEAD_LETTERS
 from sluicegate.streams.process.metrics import SERIES_MAX, Bounded
 from sluicegate.testing.tenant import CODEC
 

@@ -33,7 +33,6 @@ from sluicegate.policies.rules.actions import Actions
 from sluicegate.policies.rules.intents import IntentDocument
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
-from sluicegate.processors.keys.ledger import now_ms
 from sluicegate.processors.keys.service import KeyAnswers, KeyService
 from sluicegate.processors.notify.news import Newsroom
 from sluicegate.processors.notify.titles import NewsTitles
@@ -53,6 +52,7 @@ from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.safe_text import BLANK
 from sluicegate.schemas.sealing import open_with
 from sluicegate.schemas.titles import UNCONFIRMED_SEC_MAX, Piece, Title, seal_title
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.client import KeyClient
 from sluicegate.streams.keys.identity import HmacKey
 from sluicegate.streams.keys.request import Erasure, Key, KeyRefused, TitleKeys

@@ -20,6 +20,7 @@ from control_log_world import (
 from effort import tries
 
 from sluicegate.schemas.events import Command
+from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.control import recent_ids
 from sluicegate.streams.control import scopes as control_scopes
 from sluicegate.streams.control.scopes import (
@@ -34,7 +35,6 @@ from sluicegate.streams.control.scopes import (
     kept_stops,
     with_stop,
 )
-from sluicegate.streams.control.state import COMMANDS
 from sluicegate.streams.control.terms import SnapshotTerms
 
 HOUR_MS = 3_600_000

@@ -22,8 +22,8 @@ from sluicegate.schemas.errors import (
     Unavailable,
 )
 from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Out, Record
-from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.control.reader import COMMANDS, SNAPSHOTS, ControlConfig, ControlReader
+from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS, physical
+from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.kafka.client import NotPermitted
 from sluicegate.streams.kafka.connection import await_broker, refuses_login
 from sluicegate.streams.kafka.transact import NothingWritten, Replaced, Transactor

@@ -14,8 +14,9 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import SnapshotPublished
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import FORMAT_HEADER, format_stamp, log_format
+from sluicegate.streams.contract.topics import SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.control.state import SNAPSHOTS, ControlState
+from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.identity import Ed25519Signer, Signer, sign
 from sluicegate.streams.settings import Settings
 

@@ -20,8 +20,9 @@ from sluicegate.processors.turn.control import Control
 from sluicegate.processors.verify.evidence import evidence_of
 from sluicegate.schemas.errors import BadInput, LoginRefused
 from sluicegate.schemas.events import Command, Decision, MemberEnrolled, MemberRevoked, Refused, Started, TokenChanged
+from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.control.members import until_revoked
-from sluicegate.streams.control.state import COMMANDS, ControlState
+from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, without_member
 from sluicegate.streams.keys.members import SIGNS_FOR, consent_message

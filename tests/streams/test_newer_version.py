@@ -9,7 +9,8 @@ from bench.offline import Offline
 from sluicegate.processors.turn import turn
 from sluicegate.schemas.errors import NewerVersion
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.control.state import COMMANDS, IGNORE
+from sluicegate.streams.contract.topics import COMMANDS
+from sluicegate.streams.control.state import IGNORE
 from sluicegate.streams.keys.identity import Ed25519Signer, sign
 
 UNKNOWN = b"\0\0\0\0\1an event of a schema that does not exist yet"

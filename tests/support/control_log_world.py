@@ -11,8 +11,9 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command, Event, SnapshotPublished
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, ControlState, Folded
+from sluicegate.streams.control.state import ControlState, Folded
 from sluicegate.streams.control.terms import Person, SnapshotTerms
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, Signer, sign
 

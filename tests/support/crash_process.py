@@ -34,7 +34,7 @@ from typing import Any, Final
 from confluent_kafka import Producer
 from crash_load import PEOPLE, said_of
 
-from sluicegate.clients.desk.request import DEFAULT_DESK, VERDICTS, Request
+from sluicegate.clients.desk.request import DEFAULT_DESK, Request
 from sluicegate.clients.grants.attempts import Finished, WorkerEvents
 from sluicegate.clients.handler.call import BudgetExceeded, Call
 from sluicegate.clients.reviewer import Reviewer
@@ -46,7 +46,7 @@ from sluicegate.schemas.events import Verdict
 from sluicegate.schemas.ids import derived_id
 from sluicegate.streams.contract.engine import Headers, Out
 from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.contract.topics import VERDICTS, physical
 from sluicegate.streams.kafka.client import Publisher, signed_headers
 from sluicegate.streams.keys.folder import person_signer
 from sluicegate.streams.process.logs import set_up_logs

@@ -15,12 +15,13 @@ from crash_process import effects_dir
 from crash_world import BACKOFF_SEC, Fault, Process
 
 from sluicegate.admin.prepare import Prepared, prepare
-from sluicegate.clients.runs import RUNS, Runs
+from sluicegate.clients.runs import Runs
 from sluicegate.infra.supervisor import last_lines
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Intent, Resolved, RunEnded, RunStarted, StepChanged
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.topics import RUNS
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.settings import Settings
 

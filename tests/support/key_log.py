@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from sluicegate.processors.keys.ledger import KeyEvent, Ledger, now_ms
+from sluicegate.processors.keys.ledger import KeyEvent, Ledger
 from sluicegate.schemas.events import KeyIssued
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.store import KeyStore
 
 

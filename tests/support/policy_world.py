@@ -17,6 +17,7 @@ from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.processors.reports.replay import impact_of_log
 from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import Signer
@@ -26,7 +27,6 @@ from sluicegate.web.services.impacts import Impacts
 from sluicegate.web.services.publishing import LogPublishing
 from sluicegate.web.site.people import ActivePolicy
 from sluicegate.web.site.publishing import Report
-from sluicegate.web.site.world import now_ms
 
 _policy = lru_cache(maxsize=8)(ActivePolicy)
 _snapshot = lru_cache(maxsize=8)(lambda policy: snapshot_of(policy.bundle))

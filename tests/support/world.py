@@ -35,8 +35,7 @@ from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import job_hash
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.step_settings import StepSettings
-from sluicegate.streams.contract.topics import APPLICATIONS, TIMER_OWNERS
-from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS
+from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS, SNAPSHOTS, TIMER_OWNERS
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, HmacKey, agent_secret
 from sluicegate.testing.tenant import CODEC, SERVICES, TENANT, Tenant
 

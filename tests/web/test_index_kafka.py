@@ -14,9 +14,9 @@ from bench.page.times import write
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitles
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.index.store import Index
 from sluicegate.web.services.index_feed import fed_index
-from sluicegate.web.site.world import now_ms
 
 pytestmark = pytest.mark.kafka
 

@@ -27,8 +27,9 @@ from world import CODEC, OPERATOR, World
 from bench.page.history import DAY_MS, History
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Command, IncidentRecorded, Refused
+from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.control.accepted import telling
-from sluicegate.streams.control.state import COMMANDS, ControlState
+from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.identity import Ed25519Signer
 from sluicegate.web.index.board import Measures
 from sluicegate.web.site.charts import last_days, last_hours

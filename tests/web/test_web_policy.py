@@ -20,9 +20,9 @@ from sluicegate.policies.authoring.listing import Never, rules_of
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents
 from sluicegate.schemas.events import Decision, Finding
 from sluicegate.schemas.records import Observed, RuleRef
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.index.rules import DAY_MS, Use, uses
 from sluicegate.web.site.people import ActivePolicy
-from sluicegate.web.site.world import now_ms
 
 LARGE = "support-routine/hold-large-refunds"
 

@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING, Final
 from sluicegate.api.jobs.index import KEPT_LONGER_MS, JobIndex
 from sluicegate.api.jobs.job import Entry
 from sluicegate.clients.grants.control import believed_gates
-from sluicegate.clients.jobs.answers import DECISIONS, RESULTS
-from sluicegate.clients.jobs.outcomes import INTENTS
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import AttemptOpened, AttemptRenewed, Grant, Refused, Repeated, SubmissionEvent
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import DECISIONS, INTENTS, RESULTS
 from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Publisher, Tail
@@ -51,7 +51,7 @@ class Backend:
         self.threads = ThreadPoolExecutor(THREADS, "door")
         self.replies: OrderedDict[tuple[int, int], Refused | Repeated] = OrderedDict()
         """The gate's last answers that belong to no job, by partition and offset of what it answers."""
-        self.fault_at_ms = time.time_ns() // 1_000_000
+        self.fault_at_ms = wall_clock.now_ms()
         """When this door started, or last could not reach Kafka. A report may have been lost until then."""
         self.waiting = 0
         self._called_at = -QUIET_SEC
@@ -88,7 +88,7 @@ class Backend:
         try:
             return await asyncio.shield(self._confirming)
         except BaseException:  # also if the caller gives up first
-            self.fault_at_ms = time.time_ns() // 1_000_000
+            self.fault_at_ms = wall_clock.now_ms()
             raise
 
     @contextmanager

@@ -25,15 +25,16 @@ from sluicegate.clients.grants.judged import revocation_of, scope_of
 from sluicegate.clients.handler.capabilities import OUTPUT
 from sluicegate.clients.handler.frames import ERROR_CHARS_MAX
 from sluicegate.clients.handler.judging import REVOKED, Judgement, Refuse, Start, Terms, Wait, judge_grant
-from sluicegate.clients.jobs.intents import INTENTS, build_answer, build_intent
+from sluicegate.clients.jobs.intents import build_answer, build_intent
 from sluicegate.clients.jobs.keys import POOL_ANSWER_SEC_MAX, keyring_of
 from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.events import DoorReview, Event, Grant, Refused, Withdrawal
 from sluicegate.schemas.ids import AGENT_POOL, derived_id
 from sluicegate.schemas.payload import SALT_BYTES
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Headers, Out, Record
-from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.contract.topics import INTENTS, physical
 from sluicegate.streams.kafka.client import signed_headers
 from sluicegate.streams.keys.folder import agent_signer
 
@@ -58,10 +59,6 @@ class Declined(SluicegateError):
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
         self.code = code
-
-
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000
 
 
 def _granted(job: Job) -> tuple[Grant, Record]:
@@ -122,7 +119,7 @@ class Delegate:
         try:
             yield
         except (Unavailable, asyncio.CancelledError):
-            self._fault_at_ms = _now_ms()
+            self._fault_at_ms = wall_clock.now_ms()
             raise
 
     async def _answered(self, job_id: str, reached: Callable[[Job], object], who: str) -> Job:
@@ -155,7 +152,9 @@ class Delegate:
         """
         more |= {"payload_bytes_max": (await self._backend.control()).settings.payload_bytes_max, "keys": self._keys}
         whose = self._signer, self.tenant, self.agent_id, version
-        intent = await self.in_thread(build_intent, *whose, topic, payload, job_id=job_id, now_ms=_now_ms(), **more)
+        intent = await self.in_thread(
+            build_intent, *whose, topic, payload, job_id=job_id, now_ms=wall_clock.now_ms(), **more
+        )
         if (job := self.job(job_id)).job_hash == intent.job_hash:
             return job
         intent.door_fault_at_ms = max(self._fault_at_ms, self._backend.fault_at_ms)
@@ -169,7 +168,7 @@ class Delegate:
         """Write an event of the agent and wait for its effect. Raises Declined if the gate refuses it."""
         backend, key, value = self._backend, self.agent_id.encode(), self._backend.codec.encode(event)
         where = physical(self.tenant, INTENTS)
-        headers = signed_headers(self._signer, where, event, record_id, _now_ms(), key, value, extra, "door")
+        headers = signed_headers(self._signer, where, event, record_id, wall_clock.now_ms(), key, value, extra, "door")
         place = (await self.in_thread(backend.publisher.publish, INTENTS, key, value, headers))[:2]
         job = await self._answered(job_id, lambda job: reached(job) or place in backend.replies, "the gate")
         if reached(job):
@@ -217,7 +216,7 @@ class Delegate:
         if (fault := signature_fault(record, self.tenant, self._backend.gates, members)) is not None:
             return Refuse(*fault)
         own: dict[str, Any] = {"tenant": self.tenant, "pool": AGENT_POOL, "keys": self._keys}
-        at_ms = _now_ms() - (HAND_OUT_MS_MAX if job.state == "running" else 0)
+        at_ms = wall_clock.now_ms() - (HAND_OUT_MS_MAX if job.state == "running" else 0)
         judgement = await self.in_thread(judge_grant, grant, at_ms, (), None, **own)
         control = await self._backend.control()  # last, because asking for the key may take time
         if (revoked := revocation_of(grant, control)) is not None:
@@ -260,7 +259,7 @@ class Delegate:
         If the content is a summary, ``size_bytes`` is the size of the whole output, and ``review`` that of its text.
         """
         job = await self.permitted(job_id)
-        if not job.accepts_report(_now_ms()):
+        if not job.accepts_report(wall_clock.now_ms()):
             return job
         (grant, record), events = _granted(job), self._events(job.runner or "")
         # A worker does not count the text of an error either.
@@ -297,7 +296,9 @@ class Delegate:
         if question is None:
             raise Declined("no_question", "no reviewer waits for an answer about this job; see `reviewer_question`")
         whose = self._signer, self.tenant, self.agent_id
-        event = await self.in_thread(build_answer, *whose, question, answer, keys=self._keys, now_ms=_now_ms())
+        event = await self.in_thread(
+            build_answer, *whose, question, answer, keys=self._keys, now_ms=wall_clock.now_ms()
+        )
         record_id = derived_id("answer", self.agent_id, question.question_id)
         return await self._tell_gate(job_id, event, record_id, lambda job: job.fold.question != question)
 
@@ -307,7 +308,7 @@ class Delegate:
 
     def _events(self, runner: str) -> WorkerEvents:
         events = WorkerEvents(self._backend.codec, runner, self._keys, self.tenant)
-        events.signed_by(self._backend.pool_signer, _now_ms)
+        events.signed_by(self._backend.pool_signer, wall_clock.now_ms)
         return events
 
     async def _tell_outputs(self, job: Job, *outs: Out) -> Job:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
@@ -21,6 +20,7 @@ from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.records import Severity, TierWord
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.wording import left
+from sluicegate.streams.contract import wall_clock
 
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import Request, VerdictAnswer
@@ -85,7 +85,7 @@ def _claim_next(out: Output, reviewer: Reviewer) -> None:
     requests, person = reviewer.requests(texts=False), reviewer.person_id
     acts_for = reviewer.desk_view.record(person).acts_for
     answer: VerdictAnswer | None = None
-    for request in offered(desk_terms(), requests, person, acts_for, time.time_ns() // 1_000_000)[:TRIES_MAX]:
+    for request in offered(desk_terms(), requests, person, acts_for, wall_clock.now_ms())[:TRIES_MAX]:
         answer = reviewer.claim(request.request_id)
         if answer.status != "refused" or answer.code in ENDS_SEARCH:
             break

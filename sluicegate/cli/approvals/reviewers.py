@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import secrets
-import time
 from collections import Counter
 from fractions import Fraction
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -18,6 +17,7 @@ from sluicegate.cli.options import JsonOption, LogOption, PoliciesOption, SinceO
 from sluicegate.cli.output import Columns, Output
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.wording import left
+from sluicegate.streams.contract import wall_clock
 from sluicegate.web.login_link import login_link
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def list_(
         view.refresh()
         holds = Counter([claim.person for request in view.requests() for claim in request.claims])
         records = {person.id: view.record(person.id) for person in terms.people}
-    now_ms = time.time_ns() // 1_000_000
+    now_ms = wall_clock.now_ms()
     people = [_shown(terms, records[person.id], person.name, holds[person.id], now_ms) for person in terms.people]
     out.result(people)
     out.entries(people, PEOPLE, empty="nobody in `reviewers.yaml` has a key")

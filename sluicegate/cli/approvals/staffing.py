@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -19,6 +18,7 @@ from sluicegate.cli.policy.loading import ready_bundle, whole_answer
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.wording import counted, duration, percent
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys.logins import READER
 
 if TYPE_CHECKING:
@@ -70,9 +70,7 @@ def check_staff(
         since_ms(since, 0)  # refuse a bad time before reading the log
         bundle, _ = ready_bundle(out, policies)
         work = _workload(out, log, since)
-    staff = staff_report(
-        _terms(bundle), Given(per_hour, handling_sec, _routed(bundle)), work, time.time_ns() // 1_000_000
-    )
+    staff = staff_report(_terms(bundle), Given(per_hour, handling_sec, _routed(bundle)), work, wall_clock.now_ms())
     out.result({"ok": staff.holds, "policy_snapshot": bundle.snapshot_name, "staff": staff, "work": _told(work)})
     say_staff(out, staff)
     if work is not None:

@@ -170,8 +170,8 @@ def report_confidence(out: Output, since: str, agent: str, log: Path | None) -> 
 
 
 def _confidence(out: Output, since: str, agent: str, log: Path | None) -> ConfidenceReport:
-    from sluicegate.processors.gate.audits import AUDITS
     from sluicegate.processors.reports.confidence import report_of_log
+    from sluicegate.streams.contract.topics import AUDITS
 
     period_of(since, 0)  # refuse a bad period before reading the log
     codec, records = read_back(out, log, (AUDITS,))

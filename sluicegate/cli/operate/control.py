@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Mapping
 from contextlib import closing
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -23,6 +22,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import CommandKind, StopAnswered
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.wording import when
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.scopes import glass_scope_fault, scope_fault
 from sluicegate.streams.keys.logins import OPERATOR
 
@@ -48,7 +48,7 @@ def show(as_json: JsonOption = False) -> None:
     from sluicegate.cli.policy.proposal import say_proposal
 
     out = Output(as_json)
-    state, now_ms = control_state(settings()), time.time_ns() // 1_000_000
+    state, now_ms = control_state(settings()), wall_clock.now_ms()
     proposed = state.proposed
     told = {} if proposed is None else compared(state, bundle_of(proposed.snapshot), proposed.settings)
     out.result(shown_state(state, now_ms, told))
@@ -194,7 +194,7 @@ def break_glass(
     name = speaker(found, "person", person)
     lasts_sec = duration_sec(last)
     _check_glass(control_state(found), name, lasts_sec)
-    until_ms = time.time_ns() // 1_000_000 + lasts_sec * 1000
+    until_ms = wall_clock.now_ms() + lasts_sec * 1000
     said = f"emergency access to {escape_line(scope)} until {when(until_ms)}; every job that uses it will be reviewed"
     send("break_glass", scope, reason, "", as_json, said, f"control revoke {scope}", person=name, until_ms=until_ms)
 

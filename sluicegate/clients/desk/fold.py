@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from sluicegate.clients.desk.entry import Entry, KeptTitle
-from sluicegate.clients.desk.request import VERDICTS, Request, SealedTexts, VerdictAnswer
+from sluicegate.clients.desk.request import Request, SealedTexts, VerdictAnswer
 from sluicegate.schemas.events import (
     Alarmed,
     Cause,
@@ -25,6 +25,7 @@ from sluicegate.schemas.events import (
     VerdictAccepted,
     ViewAccepted,
 )
+from sluicegate.streams.contract.topics import VERDICTS
 from sluicegate.streams.views.requests import CLOSED_CACHED_MAX, RequestState, RequestsView
 from sluicegate.streams.views.reviewers import ReviewerRecord
 

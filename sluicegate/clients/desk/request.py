@@ -18,7 +18,6 @@ from sluicegate.schemas.titles import Title
 from sluicegate.streams.views.requests import Inquiry, Moment, Vote
 
 DEFAULT_DESK: Final = "desk"
-VERDICTS: Final = "approval.verdicts"
 LINE_CHARS_MAX: Final = 100
 """A longer value of a result is split into lines."""
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")

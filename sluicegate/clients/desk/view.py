@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from itertools import islice
 from typing import TYPE_CHECKING, Final, Self
 
 from sluicegate.clients.desk.fold import DeskFold
-from sluicegate.clients.desk.request import DEFAULT_DESK, VERDICTS, Request, VerdictAnswer, with_texts
+from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, with_texts
 from sluicegate.clients.desk.titles import DeskTitles
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError, Unavailable
@@ -17,6 +16,8 @@ from sluicegate.schemas.events import Alarmed, Event, Sealed
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.titles import KeyringTitles, TitleReader
 from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.topics import VERDICTS
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import STALL_SEC_MAX, Published, Publisher
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.views.follower import Follower
@@ -210,8 +211,3 @@ class DeskView:
         """The same for everybody, by name."""
         with self._changed:
             return self._fold.records(now_ms())
-
-
-def now_ms() -> int:
-    """The time of this machine, in milliseconds since the epoch."""
-    return time.time_ns() // 1_000_000

@@ -43,15 +43,13 @@ from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.traceparent import log_fields, traceparent_in
 from sluicegate.streams.contract.engine import Headers, Out, Record
-from sluicegate.streams.contract.topics import DEFAULT_TENANT, physical
+from sluicegate.streams.contract.topics import DEFAULT_TENANT, OUTPUTS, STARTS, physical
 from sluicegate.streams.kafka.client import event_headers, signed_headers
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.request import KeyRefused
 
 __all__ = ["Attempt", "Breach", "Call", "Finished", "Handler", "WorkerEvents", "finished"]
 
-STARTS: Final = "job.starts"
-OUTPUTS: Final = "job.outputs"
 _OPEN_KINDS: Final = {"Stopped", "BudgetExceeded", "BadInput"} | {
     name for name, kind in vars(builtins).items() if isinstance(kind, type) and issubclass(kind, BaseException)
 }

@@ -12,13 +12,12 @@ from typing import TYPE_CHECKING, Final, Protocol
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError, Unavailable, Undecodable
 from sluicegate.schemas.events import Cause, Closed, Event, Result
+from sluicegate.streams.contract.topics import DECISIONS, RESULTS
 from sluicegate.streams.kafka.client import POLL_SEC, Tail
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-DECISIONS: Final = "job.decisions"
-RESULTS: Final = "job.results"
 LOOK_BACK_FIRST: Final = 2_000
 """How many records the first step back reads when looking for an older answer; each next step reads ten times more."""
 

@@ -19,7 +19,6 @@ from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, job_hash, s
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.keys.identity import Signer
 
-INTENTS: Final = "job.intents"
 CONTEXT_BYTES_MAX: Final = 131_072
 """Payload and context must fit into one Kafka record, together with what an approval request adds."""
 CHARS_MAX: Final = 200

@@ -39,10 +39,9 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import CLOSED_BY_REVIEW
 from sluicegate.schemas.sealing import Keyring, NoKeyring
+from sluicegate.streams.contract.topics import INTENTS
 from sluicegate.streams.views.jobs import OUTCOMES, JobState, JobView, apply
 
-RESULTS: Final = "job.results"
-INTENTS: Final = "job.intents"
 UNKNOWN_PLACE: Final = -1
 NOT_WITHDRAWN: Final = "not_withdrawn"
 """The code of `NotCancelled` if the withdrawal came too late."""

@@ -13,10 +13,10 @@ from sluicegate.clients.reviewer import Reviewer, check_edits
 from sluicegate.schemas.codec import converted
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.records import Permit, Severity
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.review import request_page
 from sluicegate.web.review.limits import limits_said
 from sluicegate.web.site.language import N_, _
-from sluicegate.web.site.world import now_ms
 
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import Request

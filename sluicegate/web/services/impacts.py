@@ -16,9 +16,9 @@ from sluicegate.infra.supervisor import settings_environment
 from sluicegate.policies.rules.actions import remember
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import SluicegateError, Unavailable
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.site.language import N_
 from sluicegate.web.site.publishing import Impact, Report
-from sluicegate.web.site.world import now_ms
 
 if TYPE_CHECKING:
     from sluicegate.policies.snapshot.load import Bundle

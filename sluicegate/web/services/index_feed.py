@@ -11,6 +11,7 @@ from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Event
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import DAY_MS
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import Offsets
 from sluicegate.streams.keys.logins import WEB
 from sluicegate.streams.views.follower import Follower, Source
@@ -18,7 +19,6 @@ from sluicegate.web.index.areas import AREAS, TOPICS
 from sluicegate.web.index.retention import delete_expired
 from sluicegate.web.index.store import Index
 from sluicegate.web.index.titles import Titles
-from sluicegate.web.site.world import now_ms
 
 if TYPE_CHECKING:
     from sluicegate.schemas.titles import TitleReader

@@ -25,13 +25,13 @@ from sluicegate.policies.snapshot.load import Bundle, read_folder
 from sluicegate.processors.turn.control import snapshot_terms
 from sluicegate.schemas.errors import BadInput, SluicegateError, StaleControl, Unavailable
 from sluicegate.streams.contract.step_settings import StepSettings
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.control.state import ControlState, Proposal, Snapshot
 from sluicegate.streams.control.terms import PROPOSAL_MS_MAX, could_agree, name_of, required_sign_off
 from sluicegate.streams.keys.folder import operator_signer, person_signer, trusted_operators
 from sluicegate.web.services.impacts import Impacts
 from sluicegate.web.site.language import _
 from sluicegate.web.site.publishing import Change, Impact, Outcome, Proposed
-from sluicegate.web.site.world import now_ms
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings

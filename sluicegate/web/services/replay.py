@@ -19,15 +19,16 @@ from sluicegate.processors.reports.replay import NEEDED, impact_of_log
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.sealing import Keyring
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import DAY_MS
+from sluicegate.streams.contract.topics import AUTONOMY, DAY_MS
 from sluicegate.streams.log.reading import log_topics, read_joined, spans
 from sluicegate.streams.settings import Settings
 
 RECORDS_MAX: Final = 200_000
 BYTES_MAX: Final = 256 * 1024 * 1024
 SPAN_MS: Final = 30 * DAY_MS
-WHOLE: Final = "agent.autonomy"
+WHOLE: Final = AUTONOMY
 """Always read from its beginning: an agent may have earned its level long ago."""
 
 
@@ -38,7 +39,7 @@ def report(settings: Settings, policy: CompiledPolicy, keys: Keyring, records_ma
     sums and first times of each agent are learned.
     """
     places = [(topic, at) for topic, count in log_topics(settings).items() if topic in NEEDED for at in range(count)]
-    now_ms, span_ms = time.time_ns() // 1_000_000, 2 * SPAN_MS
+    now_ms, span_ms = wall_clock.now_ms(), 2 * SPAN_MS
     starts, ends = spans(settings, places)
     since = {place: 0 for place in places if place[0] != WHOLE}
     while span_ms and sum(max(0, ends[place] - at) for place, at in since.items()) > records_max:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
@@ -10,6 +9,7 @@ import msgspec
 
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.events import Alarmed
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.views.reviewers import ReviewerRecord
 from sluicegate.web.site.commands import Commands
 
@@ -48,11 +48,6 @@ class Desk(Protocol):
     def alarms(self) -> list[Alarmed]: ...
     def record(self, person: str) -> ReviewerRecord: ...
     def records(self) -> list[ReviewerRecord]: ...
-
-
-def now_ms() -> int:
-    """The time of this machine."""
-    return time.time_ns() // 1_000_000
 
 
 class Clicks(Protocol):

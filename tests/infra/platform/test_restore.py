@@ -21,12 +21,12 @@ from sluicegate.clients.jobs.keys import keyring_of
 from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.clients.worker import Worker
 from sluicegate.infra.supervisor import Supervisor, health_url
-from sluicegate.processors.keys.ledger import now_ms
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import KeyErased, Unavailable
 from sluicegate.schemas.events import Intent, Refused, Result
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import pool_signer
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings

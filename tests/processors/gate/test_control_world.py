@@ -16,7 +16,8 @@ from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.processors.turn.control import snapshot_terms
 from sluicegate.schemas.events import Closed, Command, Decision, Grant, Held, SnapshotPublished
-from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS, Snapshot
+from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
+from sluicegate.streams.control.state import Snapshot
 
 
 def files(**bundle: Any) -> dict[str, str]:

@@ -15,12 +15,13 @@ from world import World, agent_key, policy_files
 from sluicegate.cli.main import run
 from sluicegate.cli.operate.keys import restore
 from sluicegate.processors.gate.edits import applied
-from sluicegate.processors.keys.ledger import KeyEvent, Ledger, now_ms
+from sluicegate.processors.keys.ledger import KeyEvent, Ledger
 from sluicegate.schemas.errors import BadInput, KeyErased, KeysUnavailable, NoSuchKey, SealingError, Unavailable
 from sluicegate.schemas.events import Refused
 from sluicegate.schemas.key_ids import KeyId, job_key, month_of, quarantine_key
 from sluicegate.schemas.sealing import AES_256_GCM, seal_with
 from sluicegate.streams.contract.topics import DAY_MS
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.request import Erasure, Seed
 from sluicegate.streams.keys.seeds import SeedKeyring

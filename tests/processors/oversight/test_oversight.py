@@ -11,12 +11,11 @@ from fixtures_kafka import TenantFactory
 from test_audits import AUDIT, begin_epoch, files, run
 from world import CODEC, OPERATORS, World
 
-from sluicegate.processors.gate.audits import AUDITS
 from sluicegate.processors.oversight import process as oversight
 from sluicegate.processors.oversight.process import AGAIN_MS, MARGIN_MS, Due, Oversight, due, mix_of
 from sluicegate.processors.turn.control import Control, snapshot_terms
 from sluicegate.schemas.events import AuditDrawn, Cause, Command
-from sluicegate.streams.contract.topics import TOPICS
+from sluicegate.streams.contract.topics import AUDITS, TOPICS
 from sluicegate.streams.control.epochs import (
     ABANDONED_AFTER_MS,
     REVEAL_AFTER_MS,

@@ -13,12 +13,12 @@ from test_oversight import OVERSIGHT
 from world import CODEC, OPERATORS, TENANT, World, policy_files
 
 from sluicegate.processors.oversight.desk import AGAIN_MS, ANSWER_MS_MAX, EVENTS, DeskJournal, DeskOversight
-from sluicegate.processors.oversight.service_levels import DAY_MS, VERDICTS
+from sluicegate.processors.oversight.service_levels import DAY_MS
 from sluicegate.processors.turn.control import Control, snapshot_terms
 from sluicegate.processors.turn.turn import DEFAULT_DESK
 from sluicegate.schemas.events import Alarm, Command, Event, Handling
+from sluicegate.streams.contract.topics import COMMANDS, VERDICTS
 from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.control.state import COMMANDS
 from sluicegate.streams.kafka.client import Publisher, event_headers
 from sluicegate.streams.keys.identity import Ed25519Verifier
 

@@ -6,10 +6,9 @@ from desk_world import CONTRACT, OVERSIGHT, Desk, changed
 from world import CODEC, TENANT
 
 from sluicegate.processors.oversight.desk import EVENTS, DeskOversight
-from sluicegate.processors.oversight.service_levels import VERDICTS
 from sluicegate.processors.turn.control import Control
 from sluicegate.schemas.events import Alarm, Alarmed, Command, Handled, Handling, Refused, RequestOpened
-from sluicegate.streams.control.state import COMMANDS
+from sluicegate.streams.contract.topics import COMMANDS, VERDICTS
 
 
 class Overseen:

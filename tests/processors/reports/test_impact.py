@@ -18,7 +18,7 @@ from sluicegate.processors.reports.replay import ERASED, GONE, NEEDED, SEALED, i
 from sluicegate.schemas.events import Ask, Command, Decision, Incident, Intent
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.control.state import COMMANDS
+from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
 
 HOUR_MS = 3_600_000

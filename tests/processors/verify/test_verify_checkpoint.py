@@ -13,7 +13,7 @@ from sluicegate.processors.verify.report import Report
 from sluicegate.processors.verify.verifier import PROCESSORS, WRITTEN_BY_STEPS, Verifier
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record, position_of
-from sluicegate.streams.control.state import COMMANDS, SNAPSHOTS
+from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.engines.memory import run_until_idle
 from sluicegate.streams.keys.identity import Ed25519Verifier
 

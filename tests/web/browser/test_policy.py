@@ -16,11 +16,11 @@ from policy_world import Tenancy
 from bench.page.history import tenant as history
 from sluicegate.admin.active_policy import control_state
 from sluicegate.infra.supervisor import settings_environment
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.seeds import auditor_keyring
 from sluicegate.streams.settings import Settings
 from sluicegate.web.services.replay import report
 from sluicegate.web.site.people import ActivePolicy
-from sluicegate.web.site.world import now_ms
 
 REPORT_MS = 90_000
 
