@@ -47,14 +47,14 @@ $(DEV_STAMP): $(STAMP)
 demo: $(STAMP) ## agents, reviewers and an attack on a real Kafka, in a minute (DEMO_FLAGS=--all for every scene)
 	PYTHONPATH=examples $(BIN)/python -m demo $(DEMO_FLAGS)
 
-play: $(STAMP) ## the reviewers' page with agents at work and twelve requests waiting, until Ctrl-C
+play: $(STAMP) ## the web UI with agents at work and twelve requests waiting, until Ctrl-C
 	$(BIN)/python examples/play.py $(PLAY_FLAGS)
 
 # Debian's own Chromium: the tests drive it, nothing else needs it.
-browser: ## find Chromium for the tests of the page, or install it (as root, from Debian)
+browser: ## find Chromium for the tests of the web UI, or install it (as root, from Debian)
 	@command -v chromium >/dev/null || { test "$$(id -u)" = 0 && command -v apt-get >/dev/null && \
 		{ apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium fonts-dejavu-core >/dev/null; }; } || \
-		{ echo 'the tests of the page need chromium; install it: apt-get install chromium' >&2; exit 1; }
+		{ echo 'the tests of the web UI need chromium; install it: apt-get install chromium' >&2; exit 1; }
 
 NODE_STAMP := tests/node/node_modules/.installed
 
@@ -87,7 +87,7 @@ coverage: $(DEV_STAMP) ## `make test` with a report of the lines that it does no
 	$(MAKE) test TEST_FLAGS="--cov --cov-report=term --cov-report=html:build/coverage $(TEST_FLAGS)"
 
 # One process: all files share one browser and one `make play`.
-test-page: $(DEV_STAMP) browser ## the page in Chromium (SLUICEGATE_PICTURES=FOLDER keeps pictures of it)
+test-page: $(DEV_STAMP) browser ## the web UI in Chromium (SLUICEGATE_PICTURES=FOLDER keeps pictures of it)
 	$(BIN)/python -m pytest --durations=0 --durations-min=20 tests/web/browser $(TEST_FLAGS)
 
 TOOLS := $(VENV)/tools

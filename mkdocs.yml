@@ -11,7 +11,7 @@ nav:
       - Write agents and workers: docs/agents.md
       - Write workflows: docs/workflows.md
       - Review requests: docs/review.md
-      - Use the web UI: docs/page.md
+      - Use the web UI: docs/web-ui.md
       - Audit: docs/audit.md
       - Run Sluicegate: docs/operate.md
       - Send notifications: docs/notify.md
@@ -26,7 +26,7 @@ nav:
       - Contribute: CONTRIBUTING.md
   - Reference:
       - Python API: docs/api.md
-      - HTTP API: docs/door.md
+      - HTTP API: docs/agent-api.md
       - Policies: docs/policies.md
       - What is stable: docs/stability.md
       - Limits: docs/limits.md

@@ -3,7 +3,7 @@
 `.venv/bin/python examples/approve_from_code.py` uses your `sluicegate up`, or starts a temporary one.
 """
 
-from local import running
+from local import use_sluicegate
 
 from sluicegate import Agent, Reviewer
 from sluicegate.clients.jobs.outcomes import Handle
@@ -14,7 +14,7 @@ LOST_PARCELS = {"order-17"}
 
 def main() -> None:
     """Ask for two large refunds, then decide both."""
-    with running() as settings, Agent(settings, "supporter") as agent, Reviewer(settings, "mei") as mei:
+    with use_sluicegate() as settings, Agent(settings, "supporter") as agent, Reviewer(settings, "mei") as mei:
         for order_id in ("order-17", "order-18"):
             job = agent.submit("job.support.refund", {"order": {"id": order_id, "total_usd": 400}}, confidence=0.9)
             decision = job.decision()

@@ -3,7 +3,7 @@
 `.venv/bin/python examples/audit_query.py` uses your `sluicegate up`, or starts a temporary one.
 """
 
-from local import running
+from local import use_sluicegate
 
 from sluicegate import Agent
 from sluicegate.clients.auditor import Auditor
@@ -14,7 +14,7 @@ UNGRANTED = "SELECT job_id, worker_id FROM executions_without_grant"
 
 def main() -> None:
     """Submit two jobs, then ask ClickHouse about them."""
-    with running() as settings, Agent(settings, "researcher") as agent:
+    with use_sluicegate() as settings, Agent(settings, "researcher") as agent:
         jobs = [agent.submit(topic, {"customer": "c-1"}) for topic in ("job.crm.read", "job.crm.delete")]
         for job in jobs:
             job.decision()

@@ -5,7 +5,7 @@
 
 from typing import Any
 
-from local import running
+from local import use_sluicegate
 
 from sluicegate import Agent, Call, Worker
 
@@ -19,7 +19,7 @@ def refund(call: Call) -> dict[str, Any]:
 
 def main() -> None:
     """Ask for a small refund, which policy allows, and for a large one, which waits for a person."""
-    with running() as settings, Agent(settings, "supporter") as agent:
+    with use_sluicegate() as settings, Agent(settings, "supporter") as agent:
         worker = Worker(settings)
         worker.handles("job.support.refund", spends=["max_amount_usd"])(refund)
         worker.start()

@@ -6,10 +6,10 @@
 import pytest
 
 from sluicegate import Call
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.testing import Gate
 
-POLICIES = shipped_policies()
+POLICIES = get_built_in_folder()
 
 
 def refund(call: Call) -> float:

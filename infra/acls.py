@@ -1,4 +1,4 @@
-"""Kafka's access rules (ACLs), made from the topic table. Each login gets only the rights it needs. Pure.
+"""Kafka ACLs, derived from the topic table. Each login gets only the rights it needs. Pure.
 
 A login may use the consumer group with its own name and groups ``<login>.*``. It may use transactional ids
 ``<login>.*`` if it commits offsets together with its outputs. It may read and write topics as the table says. Only the
@@ -12,17 +12,24 @@ from typing import Final, Literal, NamedTuple
 
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.streams.contract.changelog import WATCH_CHANGELOG, changelog_prefix, changelogs
-from sluicegate.streams.contract.topics import APPLICATIONS, TIMER_OWNERS, TOPICS, TopicSpec, names, physical
-from sluicegate.streams.keys.enrolment import users_of
-from sluicegate.streams.keys.logins import DOOR, READER, SERVICES
+from sluicegate.streams.contract.changelog import TIMERS_CHANGELOG, build_changelog_prefix, list_changelogs
+from sluicegate.streams.contract.topics import (
+    APPLICATIONS,
+    TIMER_OWNERS,
+    TOPICS,
+    TopicSpec,
+    list_topic_names,
+    to_kafka_name,
+)
+from sluicegate.streams.keys.enrolment import list_role_logins
+from sluicegate.streams.keys.logins import API_LOGIN, AUDITOR_LOGIN, SERVICES
 
 Resource = Literal["TOPIC", "GROUP", "TRANSACTIONAL_ID"]
 Pattern = Literal["LITERAL", "PREFIXED"]
 Operation = Literal["READ", "WRITE", "DESCRIBE", "DESCRIBE_CONFIGS"]
 AGENT: Final = "agent."
 WORKER: Final = "worker."
-GROUP_WATCHERS: Final = ("operator", "monitor", "auditor", "web")
+GROUP_OBSERVERS: Final = ("operator", "monitor", "auditor", "web")
 """Logins that may see members and offsets of the processors, to show lag and acknowledgements."""
 
 
@@ -39,86 +46,94 @@ class Right(NamedTuple):
     operation: Operation
 
 
-def logins(agents: Iterable[str], pools: Iterable[str]) -> list[str]:
-    """All logins of a tenant, without its prefix. Raises BadInput if the rights of one would include another's.
+def list_logins(agents: Iterable[str], pools: Iterable[str]) -> list[str]:
+    """List a tenant's logins, without its prefix. Raises BadInput if one login's rights would include another's.
 
     (The groups of agent `a` begin with `agent.a.`, and so would those of an agent `a.b`.)
     """
-    found = [*SERVICES, *(AGENT + agent for agent in agents), *(WORKER + pool for pool in pools if pool != AGENT_POOL)]
-    named = set(found)
-    for login in found:
+    all_logins = [
+        *SERVICES,
+        *(AGENT + agent for agent in agents),
+        *(WORKER + pool for pool in pools if pool != AGENT_POOL),
+    ]
+    login_set = set(all_logins)
+    for login in all_logins:
         parts = login.split(".")
         for count in range(2, len(parts)):
-            if (covers := ".".join(parts[:count])) in named:
+            if (parent_login := ".".join(parts[:count])) in login_set:
                 raise BadInput(
-                    f"`{login}` and `{covers}` cannot both exist, because the rights of one "
+                    f"`{login}` and `{parent_login}` cannot both exist, because the rights of one "
                     "would include the other; rename one"
                 )
-    return found
+    return all_logins
 
 
-def rights(tenant: str, agents: Iterable[str], pools: Iterable[str]) -> list[Right]:
-    """All rights in a tenant, sorted. Raises BadInput if the rights of one login would include another's."""
+def list_rights(tenant: str, agents: Iterable[str], pools: Iterable[str]) -> list[Right]:
+    """List all rights in a tenant, sorted. Raises BadInput if one login's rights would include another's."""
     pools = tuple(pools)
-    found = {right for login in logins(agents, pools) for right in rights_of(tenant, login, pools)}
-    return sorted(found)
+    all_rights = {right for login in list_logins(agents, pools) for right in iter_login_rights(tenant, login, pools)}
+    return sorted(all_rights)
 
 
-def rights_of(tenant: str, login: str, pools: Iterable[str]) -> Iterator[Right]:
-    """The rights of one login (named without the tenant)."""
+def iter_login_rights(tenant: str, login: str, pools: Iterable[str]) -> Iterator[Right]:
+    """Yield the rights of one login (named without the tenant)."""
     pools = tuple(pools)
-    own = physical(tenant, login)
+    kafka_login = to_kafka_name(tenant, login)
     role = login.split(".", 1)[0]
     for spec in TOPICS:
-        for name in _members(spec, pools):
-            topic = physical(tenant, name)
+        for name in _expand_topic_names(spec, pools):
+            topic = to_kafka_name(tenant, name)
             if role in spec.writers and spec.types:  # nobody writes to a topic without events
-                yield Right(own, "TOPIC", "LITERAL", topic, "WRITE")
-            if role in spec.readers and _is_own_member(spec, name, login):
-                yield Right(own, "TOPIC", "LITERAL", topic, "READ")
-    yield Right(own, "GROUP", "LITERAL", own, "READ")
-    yield Right(own, "GROUP", "PREFIXED", f"{own}.", "READ")
+                yield Right(kafka_login, "TOPIC", "LITERAL", topic, "WRITE")
+            if role in spec.readers and _can_read_topic(spec, name, login):
+                yield Right(kafka_login, "TOPIC", "LITERAL", topic, "READ")
+    yield Right(kafka_login, "GROUP", "LITERAL", kafka_login, "READ")
+    yield Right(kafka_login, "GROUP", "PREFIXED", f"{kafka_login}.", "READ")
     application = APPLICATIONS.get(role)
     if role == "worker" or (application is not None and application.exactly_once):
-        yield Right(own, "TRANSACTIONAL_ID", "PREFIXED", f"{own}.", "WRITE")
+        yield Right(kafka_login, "TRANSACTIONAL_ID", "PREFIXED", f"{kafka_login}.", "WRITE")
     if application is not None and application.exactly_once:
         # Quix compares the settings of the topics it reads.
         for name in application.inputs:
-            yield Right(own, "TOPIC", "LITERAL", physical(tenant, name), "DESCRIBE_CONFIGS")
+            yield Right(kafka_login, "TOPIC", "LITERAL", to_kafka_name(tenant, name), "DESCRIBE_CONFIGS")
         for operation in _CHANGELOG_OPERATIONS:  # needed for the recovery of the state
-            yield Right(own, "TOPIC", "PREFIXED", changelog_prefix(tenant, role), operation)
-    elif role == "watch":  # notify has no state except its own topic
+            yield Right(kafka_login, "TOPIC", "PREFIXED", build_changelog_prefix(tenant, role), operation)
+    elif role == "timers":  # notify has no state except its own topic
         for operation in _CHANGELOG_OPERATIONS[:2]:
-            yield Right(own, "TOPIC", "LITERAL", physical(tenant, WATCH_CHANGELOG), operation)
-    if role == READER:  # it checks the settings of all topics where Sluicegate has no admin
-        for topic in (*(physical(tenant, name) for name in names(pools)), *changelogs(tenant)):
-            yield Right(own, "TOPIC", "LITERAL", topic, "DESCRIBE_CONFIGS")
-        for topic in changelogs(tenant):
-            yield Right(own, "TOPIC", "LITERAL", topic, "DESCRIBE")
-    if role in GROUP_WATCHERS:
+            yield Right(kafka_login, "TOPIC", "LITERAL", to_kafka_name(tenant, TIMERS_CHANGELOG), operation)
+    if role == AUDITOR_LOGIN:  # it checks the settings of all topics where Sluicegate has no admin
+        for topic in (*(to_kafka_name(tenant, name) for name in list_topic_names(pools)), *list_changelogs(tenant)):
+            yield Right(kafka_login, "TOPIC", "LITERAL", topic, "DESCRIBE_CONFIGS")
+        for topic in list_changelogs(tenant):
+            yield Right(kafka_login, "TOPIC", "LITERAL", topic, "DESCRIBE")
+    if role in GROUP_OBSERVERS:
         for name in APPLICATIONS:
-            yield Right(own, "GROUP", "LITERAL", physical(tenant, name), "DESCRIBE")
+            yield Right(kafka_login, "GROUP", "LITERAL", to_kafka_name(tenant, name), "DESCRIBE")
 
 
-def member_rights(tenant: str, login: str, pools: tuple[str, ...]) -> set[Right]:
-    """The rights of an enrolled host's login (named without the tenant): those of its role."""
-    own = physical(tenant, login)
-    return {Right(own, *right[1:]) for user in users_of(login) for right in rights_of(tenant, user, pools)}
+def collect_member_rights(tenant: str, login: str, pools: tuple[str, ...]) -> set[Right]:
+    """Return the rights of an enrolled host's login (named without the tenant): those of its role."""
+    kafka_login = to_kafka_name(tenant, login)
+    return {
+        Right(kafka_login, *right[1:])
+        for user in list_role_logins(login)
+        for right in iter_login_rights(tenant, user, pools)
+    }
 
 
-def _members(spec: TopicSpec, pools: tuple[str, ...]) -> list[str]:
+def _expand_topic_names(spec: TopicSpec, pools: tuple[str, ...]) -> list[str]:
     if not spec.per:
         return [spec.name]
     return [f"{spec.name}.{member}" for member in (pools if spec.per == "pool" else TIMER_OWNERS)]
 
 
-def _is_own_member(spec: TopicSpec, name: str, login: str) -> bool:
-    """Which topic of a family a login reads: a worker that of its pool, a step its own timers, others all."""
-    member = name.removeprefix(f"{spec.name}.")
+def _can_read_topic(spec: TopicSpec, name: str, login: str) -> bool:
+    """Check access to a per-pool or per-owner topic: workers read their pool's, steps their own timers, others all."""
+    suffix = name.removeprefix(f"{spec.name}.")
     if spec.per == "pool" and login.startswith(WORKER):
-        return login == WORKER + member
-    if spec.per == "pool" and login == DOOR:
-        return member == AGENT_POOL
+        return login == WORKER + suffix
+    if spec.per == "pool" and login == API_LOGIN:
+        return suffix == AGENT_POOL
     if spec.per == "owner" and login in TIMER_OWNERS:
-        return login == member
+        return login == suffix
     return True

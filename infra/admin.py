@@ -30,40 +30,40 @@ from confluent_kafka.admin import (
 )
 
 from sluicegate.infra import acls
-from sluicegate.infra.plan.wanted import IN_SYNC, SCRAM_ITERATIONS, in_sync_min, members_plan, wanted_topics
+from sluicegate.infra.plan.desired import MIN_ISR_SETTING, SCRAM_ITERATIONS, compute_min_isr, plan_members, plan_topics
 from sluicegate.infra.quotas import ensure_quotas
 from sluicegate.infra.retention import is_archived
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.keys.logins import (
     ADMIN,
     SUPER_USERS,
-    kafka_config,
+    build_kafka_config,
+    generate_password,
     load_logins,
-    login_of,
-    new_password,
+    resolve_login,
     save_logins,
 )
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-ANSWER_SEC_MAX: Final = 30.0
-HOLD_SEC_MAX: Final = 15.0
+REQUEST_TIMEOUT_SEC: Final = 30.0
+PROPAGATION_SEC_MAX: Final = 15.0
 """How long to wait until accepted rights take effect; about 26 ms were measured."""
 RETENTION: Final = "retention.ms"
-UNCLEAN: Final = "unclean.leader.election.enable"
-_LOOK_SEC: Final = 0.02
+UNCLEAN_ELECTION: Final = "unclean.leader.election.enable"
+_POLL_SEC: Final = 0.02
 _MECHANISMS: Final = {"SCRAM-SHA-256": ScramMechanism.SCRAM_SHA_256, "SCRAM-SHA-512": ScramMechanism.SCRAM_SHA_512}
 _EXISTS: Final = KafkaError.TOPIC_ALREADY_EXISTS
 
 
-class Drift(SluicegateError):
+class TopicDrift(SluicegateError):
     """The topics in Kafka differ from the topic table; nothing may use them."""
 
 
-class Difference(NamedTuple):
+class TopicDifference(NamedTuple):
     """One difference between a topic (Kafka name) and the table."""
 
     topic: str
@@ -75,16 +75,16 @@ class Difference(NamedTuple):
         return f"`{self.topic}` {self.setting}: expected {self.expected}, found {self.found}"
 
 
-def admin_client(settings: Settings) -> AdminClient:
+def connect_admin(settings: Settings) -> AdminClient:
     """Connect as the admin. Raises BadInput without a password, LoginRefused, Unavailable."""
-    connection = kafka_config(settings, ADMIN)
+    connection = build_kafka_config(settings, ADMIN)
     await_broker(connection)
     return AdminClient(connection, logger=LOGGER)
 
 
-def _used(client: AdminClient | None, settings: Settings) -> AdminClient:
-    """The given client, or a new one. An idle client is false, because its length is the number of waiting events."""
-    return admin_client(settings) if client is None else client
+def _ensure_client(client: AdminClient | None, settings: Settings) -> AdminClient:
+    """Return the given client, or a new one. Compares with None because an idle client is falsy (its length is 0)."""
+    return connect_admin(settings) if client is None else client
 
 
 def ensure_users(settings: Settings, users: Iterable[str], client: AdminClient | None = None) -> None:
@@ -93,7 +93,7 @@ def ensure_users(settings: Settings, users: Iterable[str], client: AdminClient |
     Existing logins keep their password. If Kafka knows a login but the file has no password for it, it gets a new one.
     Raises BadInput if Kafka cannot store logins for the ``sasl_mechanism``.
     """
-    client = _used(client, settings)
+    client = _ensure_client(client, settings)
     mechanism = _MECHANISMS.get(settings.sasl_mechanism)
     if mechanism is None:
         raise BadInput(
@@ -101,19 +101,19 @@ def ensure_users(settings: Settings, users: Iterable[str], client: AdminClient |
             "create them with your broker's tools"
             f" and write their passwords to `{settings.logins_path}`"
         )
-    known = load_logins(settings.logins_path)
-    wanted = [login_of(settings, user) for user in users]
-    fresh = {login: new_password() for login in wanted if login not in known}
-    if fresh:
+    stored_passwords = load_logins(settings.logins_path)
+    wanted = [resolve_login(settings, user) for user in users]
+    new_passwords = {login: generate_password() for login in wanted if login not in stored_passwords}
+    if new_passwords:
         # Save them first: a crash then leaves an unused password in the file, never a login without one.
-        save_logins(settings.logins_path, {**known, **fresh})
-    answer: Any = client.describe_user_scram_credentials(request_timeout=ANSWER_SEC_MAX)
-    there = _result(answer, "list logins")
-    missing = [login for login in wanted if login in fresh or login not in there]
+        save_logins(settings.logins_path, {**stored_passwords, **new_passwords})
+    future: Any = client.describe_user_scram_credentials(request_timeout=REQUEST_TIMEOUT_SEC)
+    existing = _await_result(future, "list logins")
+    missing = [login for login in wanted if login in new_passwords or login not in existing]
     if not missing:
         return
     info = ScramCredentialInfo(mechanism, SCRAM_ITERATIONS)
-    passwords = {**known, **fresh}
+    passwords = {**stored_passwords, **new_passwords}
     _await_all(
         client.alter_user_scram_credentials(
             [UserScramCredentialUpsertion(login, info, passwords[login].encode()) for login in missing]
@@ -124,25 +124,27 @@ def ensure_users(settings: Settings, users: Iterable[str], client: AdminClient |
 
 def ensure_topics(settings: Settings, client: AdminClient | None = None) -> None:
     """Create all missing topics of the table, with those of each pool, and the changelogs of the engines."""
-    client, wanted = _used(client, settings), wanted_topics(settings)
-    there = client.list_topics(timeout=ANSWER_SEC_MAX).topics
+    client, wanted = _ensure_client(client, settings), plan_topics(settings)
+    existing = client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics
     missing = [
         NewTopic(name, partitions, replicas, config=dict(config))
         for name, (partitions, replicas, config) in wanted.items()
-        if name not in there
+        if name not in existing
     ]
     if missing:
-        _await_all(client.create_topics(missing, operation_timeout=ANSWER_SEC_MAX), "make topics", passing={_EXISTS})
-        _until(lambda: wanted.keys() <= client.list_topics(timeout=ANSWER_SEC_MAX).topics.keys(), "topics")
-        if len(client.list_topics(timeout=ANSWER_SEC_MAX).brokers) > 1:
-            _until(lambda: _are_served(client, missing), "topics")
+        _await_all(
+            client.create_topics(missing, operation_timeout=REQUEST_TIMEOUT_SEC), "make topics", ignored_codes={_EXISTS}
+        )
+        _wait_until(lambda: wanted.keys() <= client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics.keys(), "topics")
+        if len(client.list_topics(timeout=REQUEST_TIMEOUT_SEC).brokers) > 1:
+            _wait_until(lambda: _are_leaders_ready(client, missing), "topics")
 
 
-def _are_served(client: AdminClient, topics: Iterable[NewTopic]) -> bool:
-    """Whether the leader of each partition answers. Brokers learn of new topics at different times."""
-    places = [TopicPartition(each.topic, number) for each in topics for number in range(each.num_partitions)]
-    answers = client.list_offsets(dict.fromkeys(places, OffsetSpec.latest()), request_timeout=HOLD_SEC_MAX)
-    return all(answer.exception(ANSWER_SEC_MAX) is None for answer in answers.values())
+def _are_leaders_ready(client: AdminClient, topics: Iterable[NewTopic]) -> bool:
+    """Check that the leader of each partition responds. Brokers learn of new topics at different times."""
+    partitions = [TopicPartition(topic.topic, number) for topic in topics for number in range(topic.num_partitions)]
+    futures = client.list_offsets(dict.fromkeys(partitions, OffsetSpec.latest()), request_timeout=PROPAGATION_SEC_MAX)
+    return all(future.exception(REQUEST_TIMEOUT_SEC) is None for future in futures.values())
 
 
 def ensure_acls(settings: Settings, agents: Iterable[str] = (), client: AdminClient | None = None) -> None:
@@ -150,8 +152,8 @@ def ensure_acls(settings: Settings, agents: Iterable[str] = (), client: AdminCli
 
     Rights of all other logins, also of other agents, are not changed.
     """
-    wanted = set(acls.rights(settings.tenant, agents, settings.pools))
-    _ensure_rights(wanted, _used(client, settings))
+    wanted = set(acls.list_rights(settings.tenant, agents, settings.pools))
+    _ensure_rights(wanted, _ensure_client(client, settings))
 
 
 def add_agent_login(settings: Settings, agent_id: str) -> None:
@@ -159,84 +161,89 @@ def add_agent_login(settings: Settings, agent_id: str) -> None:
 
     Raises BadInput if its rights would include another agent's.
     """
-    client = admin_client(settings)
-    acls.logins({agent_id, *known_agents(settings)}, settings.pools)
+    client = connect_admin(settings)
+    acls.list_logins({agent_id, *list_agents(settings)}, settings.pools)
     login = acls.AGENT + agent_id
     ensure_quotas(settings, [login])
     ensure_users(settings, [login], client)
-    _ensure_rights(set(acls.rights_of(settings.tenant, login, settings.pools)), client)
+    _ensure_rights(set(acls.iter_login_rights(settings.tenant, login, settings.pools)), client)
 
 
 def ensure_members(settings: Settings, members: Sequence[str], client: AdminClient | None = None) -> None:
     """Set up quotas, logins and rights of enrolled hosts (logins without the tenant)."""
     if members:
-        client = _used(client, settings)
+        client = _ensure_client(client, settings)
         ensure_quotas(settings, members)
         ensure_users(settings, members, client)
-        _ensure_rights(set(members_plan(settings, members).rights), client)
+        _ensure_rights(set(plan_members(settings, members).rights), client)
 
 
 def remove_logins(settings: Settings, logins: Sequence[str]) -> None:
     """Delete these logins (Kafka names), if they exist. Rights go first: only that affects open connections."""
-    client = admin_client(settings)
-    _await_all(client.delete_acls(list(map(rules_of, logins)), request_timeout=ANSWER_SEC_MAX), "remove access rules")
+    client = connect_admin(settings)
+    _await_all(
+        client.delete_acls(list(map(build_login_filter, logins)), request_timeout=REQUEST_TIMEOUT_SEC),
+        "remove access rules",
+    )
     if (mechanism := _MECHANISMS.get(settings.sasl_mechanism)) is not None:
-        gone = client.alter_user_scram_credentials([UserScramCredentialDeletion(login, mechanism) for login in logins])
-        _await_all(gone, "delete logins", passing={KafkaError.RESOURCE_NOT_FOUND})
-    _until(lambda: not _bindings(client, logins), "removed rights")
+        deletions = client.alter_user_scram_credentials(
+            [UserScramCredentialDeletion(login, mechanism) for login in logins]
+        )
+        _await_all(deletions, "delete logins", ignored_codes={KafkaError.RESOURCE_NOT_FOUND})
+    _wait_until(lambda: not _fetch_bindings(client, logins), "removed rights")
 
 
-def known_agents(settings: Settings) -> list[str]:
-    """The agents of this tenant that have a password in the logins file."""
-    prefix = physical(settings.tenant, acls.AGENT)
-    known = load_logins(settings.logins_path)
-    return sorted(login.removeprefix(prefix) for login in known if login.startswith(prefix) and "@" not in login)
+def list_agents(settings: Settings) -> list[str]:
+    """List the agents of this tenant that have a password in the logins file."""
+    prefix = to_kafka_name(settings.tenant, acls.AGENT)
+    passwords = load_logins(settings.logins_path)
+    return sorted(login.removeprefix(prefix) for login in passwords if login.startswith(prefix) and "@" not in login)
 
 
-def known_pools(settings: Settings, client: AdminClient) -> list[str]:
-    """The pools of this tenant that have a topic of grants on the broker."""
-    prefix = physical(settings.tenant, "job.grants.")
-    there = client.list_topics(timeout=ANSWER_SEC_MAX).topics
-    return sorted(name.removeprefix(prefix) for name in there if name.startswith(prefix))
+def list_pools(settings: Settings, client: AdminClient) -> list[str]:
+    """List the pools of this tenant that have a grants topic on the broker."""
+    prefix = to_kafka_name(settings.tenant, "job.grants.")
+    topics = client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics
+    return sorted(name.removeprefix(prefix) for name in topics if name.startswith(prefix))
 
 
 def _ensure_rights(wanted: set[acls.Right], client: AdminClient) -> None:
     """Create these rights, remove all others of the same logins, and wait until both take effect."""
-    ours = {right.login for right in wanted} - set(SUPER_USERS)
-    found = {_right(binding): binding for binding in _bindings(client, ours)}
-    missing = [_binding(right) for right in wanted if right not in found]
-    surplus = [binding for right, binding in found.items() if right not in wanted]
+    managed_logins = {right.login for right in wanted} - set(SUPER_USERS)
+    existing = {_to_right(binding): binding for binding in _fetch_bindings(client, managed_logins)}
+    missing = [_to_binding(right) for right in wanted if right not in existing]
+    surplus = [binding for right, binding in existing.items() if right not in wanted]
     if missing:
-        _await_all(client.create_acls(missing, request_timeout=ANSWER_SEC_MAX), "create access rules")
+        _await_all(client.create_acls(missing, request_timeout=REQUEST_TIMEOUT_SEC), "create access rules")
     if surplus:
-        filters = [_filter(binding) for binding in surplus]
-        _await_all(client.delete_acls(filters, request_timeout=ANSWER_SEC_MAX), "remove access rules")
+        filters = [_to_filter(binding) for binding in surplus]
+        _await_all(client.delete_acls(filters, request_timeout=REQUEST_TIMEOUT_SEC), "remove access rules")
     if missing or surplus:
-        _until(lambda: set(map(_right, _bindings(client, ours))) == wanted, "rights")
+        _wait_until(lambda: set(map(_to_right, _fetch_bindings(client, managed_logins))) == wanted, "rights")
 
 
-def _bindings(client: AdminClient, logins: Iterable[str]) -> list[AclBinding]:
-    """The rules of these logins. Those of other tenants are not read: there can be very many."""
-    answers = [client.describe_acls(rules_of(login), request_timeout=ANSWER_SEC_MAX) for login in logins]
-    return [binding for answer in answers for binding in _result(answer, "list access rules")]
+def _fetch_bindings(client: AdminClient, logins: Iterable[str]) -> list[AclBinding]:
+    """Fetch the ACLs of these logins. Those of other tenants are not read, because there can be very many."""
+    futures = [client.describe_acls(build_login_filter(login), request_timeout=REQUEST_TIMEOUT_SEC) for login in logins]
+    return [binding for future in futures for binding in _await_result(future, "list access rules")]
 
 
-def rules_of(login: str) -> AclBindingFilter:
-    """Finds all rules of a login, whatever they are about."""
-    anything = (ResourceType.ANY, None, ResourcePatternType.ANY)
-    return AclBindingFilter(*anything, f"User:{login}", None, AclOperation.ANY, AclPermissionType.ANY)
+def build_login_filter(login: str) -> AclBindingFilter:
+    """Build a filter that matches every ACL of a login."""
+    any_resource = (ResourceType.ANY, None, ResourcePatternType.ANY)
+    return AclBindingFilter(*any_resource, f"User:{login}", None, AclOperation.ANY, AclPermissionType.ANY)
 
 
-def _right(binding: AclBinding) -> acls.Right:
-    """Convert a rule from Kafka. One that denies, or names a host, gets a name that none of our rights has."""
-    plain = binding.permission_type is AclPermissionType.ALLOW and binding.host == "*"
-    operation: Any = binding.operation.name if plain else f"{binding.permission_type.name}@{binding.host}"
+def _to_right(binding: AclBinding) -> acls.Right:
+    """Convert a Kafka ACL. One that denies or names a host gets an operation name that matches none of our rights."""
+    is_plain_allow = binding.permission_type is AclPermissionType.ALLOW and binding.host == "*"
+    operation: Any = binding.operation.name if is_plain_allow else f"{binding.permission_type.name}@{binding.host}"
     resource: Any = binding.restype.name
     pattern: Any = binding.resource_pattern_type.name
     return acls.Right(binding.principal.removeprefix("User:"), resource, pattern, binding.name, operation)
 
 
-def _binding(right: acls.Right) -> AclBinding:
+def _to_binding(right: acls.Right) -> AclBinding:
     return AclBinding(
         ResourceType[right.resource],
         right.name,
@@ -248,7 +255,7 @@ def _binding(right: acls.Right) -> AclBinding:
     )
 
 
-def _filter(binding: AclBinding) -> AclBindingFilter:
+def _to_filter(binding: AclBinding) -> AclBindingFilter:
     return AclBindingFilter(
         binding.restype,
         binding.name,
@@ -260,80 +267,92 @@ def _filter(binding: AclBinding) -> AclBindingFilter:
     )
 
 
-def drift(settings: Settings, client: AdminClient | None = None) -> list[Difference]:
-    """All differences between the topics in Kafka and the table, including missing topics.
+def find_drift(settings: Settings, client: AdminClient | None = None) -> list[TopicDifference]:
+    """List all differences between the topics in Kafka and the topic table, including missing topics.
 
     A shorter retention is not a difference if the archive has all records that Kafka may delete.
     """
-    client = _used(client, settings)
-    wanted = wanted_topics(settings)
-    there = client.list_topics(timeout=ANSWER_SEC_MAX).topics
-    found = [Difference(name, "topic", "to exist", "none") for name in wanted if name not in there]
-    present = [name for name in wanted if name in there]
+    client = _ensure_client(client, settings)
+    wanted = plan_topics(settings)
+    existing = client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics
+    differences = [TopicDifference(name, "topic", "to exist", "none") for name in wanted if name not in existing]
+    present = [name for name in wanted if name in existing]
     resources = [ConfigResource(ConfigResource.Type.TOPIC, name) for name in present]
-    answers = client.describe_configs(resources, request_timeout=ANSWER_SEC_MAX) if resources else {}
-    for resource, future in answers.items():
+    futures = client.describe_configs(resources, request_timeout=REQUEST_TIMEOUT_SEC) if resources else {}
+    for resource, future in futures.items():
         name = resource.name
         partitions, replicas, config = wanted[name]
-        if (count := len(there[name].partitions)) != partitions:
-            found.append(Difference(name, "partitions", str(partitions), str(count)))
-        entries = _result(future, "read topic settings", passing={KafkaError.TOPIC_AUTHORIZATION_FAILED})
+        if (count := len(existing[name].partitions)) != partitions:
+            differences.append(TopicDifference(name, "partitions", str(partitions), str(count)))
+        entries = _await_result(future, "read topic settings", ignored_codes={KafkaError.TOPIC_AUTHORIZATION_FAILED})
         if entries is None:
-            found.append(Difference(name, "settings", "to be readable", "no right DESCRIBE_CONFIGS"))
+            differences.append(TopicDifference(name, "settings", "to be readable", "no right DESCRIBE_CONFIGS"))
             continue
         values = {setting: str(entry.value) for setting, entry in entries.items()}
-        fewest = min((len(each.replicas) for each in there[name].partitions.values()), default=0)
-        found += durability_drift(name, replicas, fewest, values)
+        replicas_min = min((len(partition.replicas) for partition in existing[name].partitions.values()), default=0)
+        differences += find_durability_drift(name, replicas, replicas_min, values)
         for setting, expected in config.items():
             value = values.get(setting)
-            if value != expected and setting != IN_SYNC:
+            if value != expected and setting != MIN_ISR_SETTING:
                 if setting == RETENTION and value is not None and is_archived(settings, client, name, value):
                     continue
-                found.append(Difference(name, setting, expected, value or "none"))
-    return sorted(found)
+                differences.append(TopicDifference(name, setting, expected, value or "none"))
+    return sorted(differences)
 
 
-def durability_drift(topic: str, wanted: int, replicas: int, values: Mapping[str, str]) -> Iterator[Difference]:
-    """What lets a topic with these ``replicas`` and settings lose a confirmed record. More than ``wanted`` is fine."""
+def find_durability_drift(
+    topic: str, wanted: int, replicas: int, values: Mapping[str, str]
+) -> Iterator[TopicDifference]:
+    """Yield the settings that could make a topic lose an acknowledged record. Extra replicas are fine."""
     if replicas < wanted:
-        yield Difference(topic, "replicas", f"at least {wanted}", str(replicas))
-    needed, in_sync = in_sync_min(max(wanted, replicas)), values.get(IN_SYNC, "1")
+        yield TopicDifference(topic, "replicas", f"at least {wanted}", str(replicas))
+    needed, in_sync = compute_min_isr(max(wanted, replicas)), values.get(MIN_ISR_SETTING, "1")
     if int(in_sync) < needed:
-        yield Difference(topic, IN_SYNC, f"at least {needed}", in_sync)
-    if values.get(UNCLEAN) == "true":
-        yield Difference(topic, UNCLEAN, "false", "true")
+        yield TopicDifference(topic, MIN_ISR_SETTING, f"at least {needed}", in_sync)
+    if values.get(UNCLEAN_ELECTION) == "true":
+        yield TopicDifference(topic, UNCLEAN_ELECTION, "false", "true")
 
 
 def check_drift(settings: Settings, client: AdminClient | None = None) -> None:
     """Raises Drift if any topic differs from the table, because retention and clock are part of the evidence."""
-    if found := drift(settings, client):
-        lines = "; ".join(map(str, found[:6])) + (f"; and {len(found) - 6} more" if len(found) > 6 else "")
-        kept = "; a shorter retention is accepted for records that `sluicegate archive` has saved in `archive_dir`"
-        raise Drift(
-            f"{len(found)} differences between Kafka's topics and the expected ones: {lines}; "
+    if differences := find_drift(settings, client):
+        lines = "; ".join(map(str, differences[:6])) + (
+            f"; and {len(differences) - 6} more" if len(differences) > 6 else ""
+        )
+        retention_hint = (
+            "; a shorter retention is accepted for records that `sluicegate archive` has saved in `archive_dir`"
+        )
+        raise TopicDrift(
+            f"{len(differences)} differences between Kafka's topics and the expected ones: {lines}; "
             "correct the topics with your broker's tools (the number of partitions needs "
-            "a new tenant), or change the settings" + kept * any(each.setting == RETENTION for each in found)
+            "a new tenant), or change the settings"
+            + retention_hint
+            * any(difference.setting == RETENTION for difference in differences)
         )
 
 
-def _until(holds: Any, what: str) -> None:
-    deadline = time.monotonic() + HOLD_SEC_MAX
-    while not holds():
+def _wait_until(condition: Any, subject: str) -> None:
+    deadline = time.monotonic() + PROPAGATION_SEC_MAX
+    while not condition():
         if time.monotonic() > deadline:
-            raise Unavailable(f"Kafka accepted the {what}, but they have no effect after {HOLD_SEC_MAX:g} s; try again")
-        time.sleep(_LOOK_SEC)
+            raise Unavailable(
+                f"Kafka accepted the {subject}, but they have no effect after {PROPAGATION_SEC_MAX:g} s; try again"
+            )
+        time.sleep(_POLL_SEC)
 
 
-def _await_all(futures: dict[Any, Future[Any]], what: str, passing: Iterable[int] = ()) -> None:
+def _await_all(futures: dict[Any, Future[Any]], action: str, ignored_codes: Iterable[int] = ()) -> None:
     for future in futures.values():
-        _result(future, what, passing)
+        _await_result(future, action, ignored_codes)
 
 
-def _result(future: Future[Any], what: str, passing: Iterable[int] = ()) -> Any:
+def _await_result(future: Future[Any], action: str, ignored_codes: Iterable[int] = ()) -> Any:
     try:
-        return future.result(ANSWER_SEC_MAX)
+        return future.result(REQUEST_TIMEOUT_SEC)
     except KafkaException as error:
-        if error.args[0].code() in passing:
+        if error.args[0].code() in ignored_codes:
             return None
         reason = error.args[0].str()
-        raise Unavailable(f"Kafka did not {what}: {reason}; check that the login `{ADMIN}` has admin rights") from None
+        raise Unavailable(
+            f"Kafka did not {action}: {reason}; check that the login `{ADMIN}` has admin rights"
+        ) from None

@@ -27,20 +27,20 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from sluicegate.infra import guard
-from sluicegate.infra.archive import ClassArchive
-from sluicegate.infra.jars import cache_folder, kafka_jars
-from sluicegate.infra.java import Java, find_java, java_environment
-from sluicegate.infra.properties import controller_properties, format_arguments, server_properties
+from sluicegate.infra.class_archive import ClassArchive
+from sluicegate.infra.jars import ensure_kafka_jars, get_cache_folder
+from sluicegate.infra.java import Java, build_java_env, find_java
+from sluicegate.infra.properties import render_controller_properties, render_format_arguments, render_server_properties
 from sluicegate.schemas.errors import BadInput, LoginRefused, Unavailable
 from sluicegate.streams.contract.log_format import (
     FORMAT_FILE,
     check_folder_format,
-    format_stamp,
+    get_format_stamp,
 )
-from sluicegate.streams.contract.native_paths import is_plain
+from sluicegate.streams.contract.native_paths import is_plain_path
 from sluicegate.streams.keys.folder import write_private
-from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, new_password
-from sluicegate.streams.process.idle import IdleTimeout, run_until_idle
+from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, generate_password
+from sluicegate.streams.process.idle import IdleTimeout, run_with_idle_timeout
 
 HOST: Final = "127.0.0.1"
 START_SEC_MAX: Final = 90.0
@@ -51,15 +51,15 @@ LOCK_SEC_MAX: Final = 25.0
 LOG_BYTES_MAX: Final = 10_000_000
 PORTS: Final = range(20_000, 32_000)
 """Lower than the ports of outgoing connections, which could otherwise occupy the port of a stopped broker."""
-_LOOK_SEC: Final = 0.05
-_DEAD_SEC_MAX: Final = 10.0
-"""How long the controller may take to declare a silent broker dead."""
-_SAYS_WHO_IS_DEAD: Final = tuple(
+_POLL_SEC: Final = 0.05
+_FENCING_SEC_MAX: Final = 10.0
+"""How long the controller may take to fence a broker that sends no heartbeats."""
+_FENCING_LOG_OPTIONS: Final = tuple(
     f"-Dorg.slf4j.simpleLogger.log.org.apache.kafka.controller.{name}"
     for name in ("ReplicationControlManager=info", "QuorumController=debug")
 )
-_DEAD: Final = re.compile(rb"Fencing broker .*Processed maybeFenceStaleBroker", re.DOTALL)
-"""The controller declares a broker dead, and this is committed: before, a restart would find it alive."""
+_FENCED_PATTERN: Final = re.compile(rb"Fencing broker .*Processed maybeFenceStaleBroker", re.DOTALL)
+"""Log lines that show the broker's fencing is committed. Until then, a restart would find it still registered."""
 _BREAKS_JAR_URL: Final = re.compile("!/|[\\ud800-\\udfff\\U00010000-\\U0010ffff]")
 """Java resolves links and makes a URL of each jar, which it cannot read back if the path has one of these."""
 _JAVA_OPTIONS: Final = (
@@ -129,31 +129,37 @@ class EmbeddedBroker:
         if self.running:
             return
         check_folder_format(self.folder)
-        jars = [jar.absolute() for jar in kafka_jars()]
+        jars = [jar.absolute() for jar in ensure_kafka_jars()]
         java = find_java()
         for folder in (self.folder.parent, self.folder):
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         lock_fd = self._lock()
         try:
             if not (self.folder / "endpoint").exists():
-                (self.folder / FORMAT_FILE).write_bytes(format_stamp())
-            ports = self._ports()
+                (self.folder / FORMAT_FILE).write_bytes(get_format_stamp())
+            ports = self._choose_ports()
             self._write_properties(*ports)
-            if is_plain(cache_folder()):
-                self._archive = ClassArchive(java, jars, cache_folder().absolute())
+            if is_plain_path(get_cache_folder()):
+                self._archive = ClassArchive(java, jars, get_cache_folder().absolute())
             else:
                 jars = self._link_jars(jars)  # without the archives, which only save a second
             if self.log_path.exists() and self.log_path.stat().st_size > LOG_BYTES_MAX:
                 self.log_path.replace(self.log_path.with_suffix(".log.1"))
-            self._format(java, jars)
+            self._format_storage(java, jars)
             if self._was_killed():
-                self._end_last_life(java, jars, lock_fd)
-            self._spawn(java, jars, lock_fd, "server.properties", *(self._archive.top() if self._archive else ()))
+                self._fence_killed_broker(java, jars, lock_fd)
+            self._spawn(
+                java,
+                jars,
+                lock_fd,
+                "server.properties",
+                *(self._archive.build_broker_options() if self._archive else ()),
+            )
         finally:
             os.close(lock_fd)  # from here on the guard and the broker hold the lock
         self._port = ports[0]
         try:
-            self._await_answer()
+            self._await_ready()
         except BaseException:
             self.kill()
             raise
@@ -163,13 +169,13 @@ class EmbeddedBroker:
         """Stop the broker cleanly. Does nothing if it is not running."""
         if self._guard is None:
             return
-        self._end()
+        self._stop_process()
         if self._archive is not None:
-            self._archive.keep()
+            self._archive.commit()
         if self._jar_copies is not None:
             self._jar_copies.cleanup()
 
-    def _end(self) -> None:
+    def _stop_process(self) -> None:
         assert self._guard is not None
         assert self._guard.stdin is not None
         self._guard.stdin.close()
@@ -206,7 +212,7 @@ class EmbeddedBroker:
     def _lock(self) -> int:
         """Lock the folder; returns a file descriptor. Waits for an older broker that is still stopping."""
         fd = os.open(self.folder / "lock", os.O_CREAT | os.O_RDWR, 0o600)
-        deadline = time.monotonic() + (LOCK_SEC_MAX if self._ending() else 1.0)
+        deadline = time.monotonic() + (LOCK_SEC_MAX if self._is_holder_unreachable() else 1.0)
         while True:
             try:
                 fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -217,70 +223,72 @@ class EmbeddedBroker:
                     raise BadInput(
                         f"another Kafka is running in `{self.folder.parent}`; stop it, or choose another `run_dir`"
                     ) from None
-            time.sleep(_LOOK_SEC)
+            time.sleep(_POLL_SEC)
 
-    def _ending(self) -> bool:
+    def _is_holder_unreachable(self) -> bool:
         """Whether the broker that holds the lock is stopping or still starting, and so accepts no connections."""
-        return not _answers(self._last_ports()[0])
+        return not _is_listening(self._read_last_ports()[0])
 
-    def _last_ports(self) -> tuple[int, int]:
-        """The ports of client and controller at the last start; 0 if they are unknown."""
+    def _read_last_ports(self) -> tuple[int, int]:
+        """Read the client and controller ports of the last start; 0 if they are unknown."""
         try:
-            known = json.loads((self.folder / "ports.json").read_bytes())
-            return int(known["client"]), int(known["controller"])
+            ports = json.loads((self.folder / "ports.json").read_bytes())
+            return int(ports["client"]), int(ports["controller"])
         except (OSError, ValueError, KeyError, TypeError):
             return 0, 0
 
-    def _ports(self) -> tuple[int, int]:
-        """The ports of the broker: the same as last time if they are free."""
-        ports = self._last_ports()
+    def _choose_ports(self) -> tuple[int, int]:
+        """Choose the broker's ports: the same as last time if they are free."""
+        ports = self._read_last_ports()
         if not all(port and _is_free(port) for port in ports):
-            client = free_port()
-            ports = client, free_port(client)
+            client_port = find_free_port()
+            ports = client_port, find_free_port(client_port)
             write_private(self.folder / "ports.json", json.dumps({"client": ports[0], "controller": ports[1]}).encode())
         return ports
 
     def _write_properties(self, client_port: int, controller_port: int) -> None:
-        text = server_properties(
+        text = render_server_properties(
             host=HOST,
             client_port=client_port,
             controller_port=controller_port,
             data_dir="data",  # Java runs in the folder; Kafka would split its name at commas
-            passwords={**self._users, CONTROLLER: new_password()},
+            passwords={**self._users, CONTROLLER: generate_password()},
             partitions=self._partitions,
         )
         write_private(self.folder / "server.properties", text.encode())
 
-    def _format(self, java: Java, jars: list[Path]) -> None:
+    def _format_storage(self, java: Java, jars: list[Path]) -> None:
         """Create the storage with the first logins, once. An incomplete one is created again; it has no data."""
-        done = self.folder / "formatted"
-        if done.exists():
+        marker_file = self.folder / "formatted"
+        if marker_file.exists():
             return
         shutil.rmtree(self.folder / "data", ignore_errors=True)
         arguments = self.folder / "format.arguments"
-        cluster_id = self._cluster_id()
-        text = format_arguments(cluster_id=cluster_id, properties_path="server.properties", passwords=self._users)
+        cluster_id = self._generate_cluster_id()
+        text = render_format_arguments(
+            cluster_id=cluster_id, properties_path="server.properties", passwords=self._users
+        )
         write_private(arguments, text.encode())
         try:
-            command = [*self._java(java, jars), "kafka.tools.StorageTool", f"@{arguments.name}"]
-            exit_code, errors = run_until_idle(command, START_SEC_MAX, cwd=self.folder, env=java_environment())
+            command = [*self._build_java_command(java, jars), "kafka.tools.StorageTool", f"@{arguments.name}"]
+            exit_code, errors = run_with_idle_timeout(command, START_SEC_MAX, cwd=self.folder, env=build_java_env())
         finally:
             arguments.unlink()
         if exit_code != 0:
             # Its standard output shows stored keys, its errors do not.
             raise Unavailable(f"the storage of Kafka cannot be created in `{self.folder}`: {errors.strip()[-500:]}")
-        write_private(done, cluster_id.encode())
+        write_private(marker_file, cluster_id.encode())
 
-    def _cluster_id(self) -> str:
+    def _generate_cluster_id(self) -> str:
         # A leading `-` would read as an option.
         return urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=").replace("-", "A")
 
-    def _java(self, java: Java, jars: list[Path]) -> list[str]:
-        archive_options = self._archive.base() if self._archive else ()
+    def _build_java_command(self, java: Java, jars: list[Path]) -> list[str]:
+        archive_options = self._archive.build_base_options() if self._archive else ()
         return [str(java.path), *archive_options, *_JAVA_OPTIONS, "-cp", ":".join(map(str, jars))]
 
     def _link_jars(self, jars: list[Path]) -> list[Path]:
-        """Names for the jars relative to the broker's folder, because Java splits a class path at colons."""
+        """Link the jars into the broker's folder; return relative paths, as Java splits class paths at colons."""
         source = jars[0].parent.resolve()
         if _BREAKS_JAR_URL.search(str(source)):
             self._jar_copies = tempfile.TemporaryDirectory(prefix="sluicegate-jars-", dir="/tmp")
@@ -295,42 +303,42 @@ class EmbeddedBroker:
         data = self.folder / "data"
         return (data / "__cluster_metadata-0").exists() and not (data / ".kafka_cleanshutdown").exists()
 
-    def _end_last_life(self, java: Java, jars: list[Path], lock_fd: int) -> None:
-        """Start only a controller, until it declares the killed broker dead. Only then start the broker again.
+    def _fence_killed_broker(self, java: Java, jars: list[Path], lock_fd: int) -> None:
+        """Run only a controller until it has fenced the killed broker. Call this before starting the broker again.
 
-        This avoids an error of Kafka 4.3.1: a restarted broker completes open transactions. If it is declared dead
+        This avoids an error of Kafka 4.3.1: a restarted broker completes open transactions. If it is fenced
         meanwhile, it treats their partitions as deleted and writes no marker there. Then committed records, and all
         later ones, stay invisible.
         """
         text = (self.folder / "server.properties").read_text("utf-8")
-        write_private(self.folder / "controller.properties", controller_properties(text).encode())
-        begin = self.log_path.stat().st_size if self.log_path.exists() else 0
-        self._spawn(java, jars, lock_fd, "controller.properties", *_SAYS_WHO_IS_DEAD)
+        write_private(self.folder / "controller.properties", render_controller_properties(text).encode())
+        log_offset = self.log_path.stat().st_size if self.log_path.exists() else 0
+        self._spawn(java, jars, lock_fd, "controller.properties", *_FENCING_LOG_OPTIONS)
         try:
-            if not self._says(re.compile(b"Performing controller activation"), begin, START_SEC_MAX):
+            if not self._wait_for_log(re.compile(b"Performing controller activation"), log_offset, START_SEC_MAX):
                 raise Unavailable(
-                    f"the Kafka controller did not start within {START_SEC_MAX:g} s: {self._last_words()}"
+                    f"the Kafka controller did not start within {START_SEC_MAX:g} s: {self._read_log_tail()}"
                 )
-            # It says nothing of a broker that never was alive, because its last start was incomplete.
-            self._says(_DEAD, begin, _DEAD_SEC_MAX)
+            # Nothing is logged for a broker that never registered because its last start was incomplete.
+            self._wait_for_log(_FENCED_PATTERN, log_offset, _FENCING_SEC_MAX)
         finally:
-            self._end()
+            self._stop_process()
 
-    def _says(self, words: re.Pattern[bytes], begin: int, sec_max: float) -> bool:
-        """Whether the log contains this text in time, after an offset. Raises Unavailable if the process ended."""
+    def _wait_for_log(self, pattern: re.Pattern[bytes], log_offset: int, sec_max: float) -> bool:
+        """Return whether the pattern is logged in time, after an offset. Raises Unavailable if Kafka exits."""
         timeout = IdleTimeout(sec_max)
-        while not timeout.expired([self._pid]):
+        while not timeout.has_expired([self._pid]):
             with self.log_path.open("rb") as log:
-                log.seek(begin)
-                if words.search(log.read()):
+                log.seek(log_offset)
+                if pattern.search(log.read()):
                     return True
-            self._check()
-            time.sleep(_LOOK_SEC)
+            self._check_starting()
+            time.sleep(_POLL_SEC)
         return False
 
-    def _spawn(self, java: Java, jars: list[Path], lock_fd: int, properties: str, *more: str) -> None:
-        program, *options = self._java(java, jars)
-        command = [program, *options, *more, "kafka.Kafka", properties]
+    def _spawn(self, java: Java, jars: list[Path], lock_fd: int, properties: str, *extra_options: str) -> None:
+        program, *options = self._build_java_command(java, jars)
+        command = [program, *options, *extra_options, "kafka.Kafka", properties]
         with os.fdopen(os.open(self.log_path, os.O_CREAT | os.O_APPEND | os.O_WRONLY, 0o600), "ab") as log:
             self._guard = subprocess.Popen(
                 [sys.executable, "-I", "-S", guard.__file__, str(lock_fd), *command],
@@ -339,25 +347,25 @@ class EmbeddedBroker:
                 stderr=log,
                 pass_fds=(lock_fd,),
                 cwd=self.folder,
-                env=java_environment(),
+                env=build_java_env(),
                 start_new_session=True,  # Ctrl-C must not reach it: the broker stops last
             )
         assert self._guard.stdout is not None
-        said = self._guard.stdout.readline()
+        pid_line = self._guard.stdout.readline()
         self._guard.stdout.close()
-        if not said.strip().isdigit():
+        if not pid_line.strip().isdigit():
             raise Unavailable(f"Java did not start for the embedded Kafka; see `{self.log_path}`")
-        self._pid = int(said)
+        self._pid = int(pid_line)
 
-    def _await_answer(self) -> None:
+    def _await_ready(self) -> None:
         timeout = IdleTimeout(START_SEC_MAX)
-        while not _answers(self._port):
-            self._check(timeout)
-            time.sleep(_LOOK_SEC)
+        while not _is_listening(self._port):
+            self._check_starting(timeout)
+            time.sleep(_POLL_SEC)
         from confluent_kafka import KafkaError, KafkaException
         from confluent_kafka.admin import AdminClient
 
-        refused: list[Any] = []
+        errors: list[Any] = []
         client = AdminClient(
             {
                 "bootstrap.servers": self.bootstrap,
@@ -366,28 +374,28 @@ class EmbeddedBroker:
                 "sasl.username": ADMIN,
                 "sasl.password": self._users[ADMIN],
                 "reconnect.backoff.max.ms": "200",
-                "error_cb": refused.append,
+                "error_cb": errors.append,
                 "log_level": 0,
             }
         )
         while True:
-            self._check(timeout)
+            self._check_starting(timeout)
             with contextlib.suppress(KafkaException):
                 if client.list_topics(timeout=1).brokers:
                     return
             client.poll(0)
-            if any(error.code() == KafkaError._AUTHENTICATION for error in refused):
+            if any(error.code() == KafkaError._AUTHENTICATION for error in errors):
                 raise LoginRefused(
                     f"Kafka in `{self.folder}` refuses the password of `{ADMIN}`; restore the logins file"
                 )
 
-    def _check(self, timeout: IdleTimeout | None = None) -> None:
+    def _check_starting(self, timeout: IdleTimeout | None = None) -> None:
         if not self.running:
-            raise Unavailable(f"the embedded Kafka stopped while it was starting: {self._last_words()}")
-        if timeout is not None and timeout.expired([self._pid]):
-            raise Unavailable(f"the embedded Kafka made no progress for {START_SEC_MAX:g} s: {self._last_words()}")
+            raise Unavailable(f"the embedded Kafka stopped while it was starting: {self._read_log_tail()}")
+        if timeout is not None and timeout.has_expired([self._pid]):
+            raise Unavailable(f"the embedded Kafka made no progress for {START_SEC_MAX:g} s: {self._read_log_tail()}")
 
-    def _last_words(self) -> str:
+    def _read_log_tail(self) -> str:
         try:
             lines = self.log_path.read_text(errors="replace").splitlines()[-4:]
         except OSError:
@@ -395,7 +403,7 @@ class EmbeddedBroker:
         return f"{' | '.join(lines)[-600:] or 'no output'}; see `{self.log_path}`"
 
 
-def _answers(port: int) -> bool:
+def _is_listening(port: int) -> bool:
     try:
         with socket.create_connection((HOST, port), timeout=1):
             return True
@@ -413,8 +421,8 @@ def _is_free(port: int) -> bool:
         return True
 
 
-def free_port(*taken: int) -> int:
-    """A free port of `PORTS`. Raises Unavailable."""
+def find_free_port(*taken: int) -> int:
+    """Pick a free port from `PORTS`. Raises Unavailable."""
     for port in random.SystemRandom().sample(PORTS, 200):
         if port not in taken and _is_free(port):
             return port

@@ -28,26 +28,26 @@ _CONTEXT: Final = multiprocessing.get_context("forkserver") if _CAN_FORK else mu
 _CONTEXT.set_forkserver_preload(["sluicegate.cli.operate.preloaded"])
 _TEMP_BYTES_MAX: Final = 70
 """The server's socket is in the temporary folder, and the path of a Unix socket has at most 107 bytes."""
-LOOK_SEC: Final = 1.0
+POLL_SEC: Final = 1.0
 _LOCK: Final = threading.Lock()
 """Starting a process also reads the exit codes of all others, and each can be read only once."""
 
 
-def warm() -> None:
-    """Begin to import now, beside other work; without this the first fork waits for it."""
+def start_fork_server() -> None:
+    """Start the fork server and its imports in the background. Otherwise the first fork has to wait for them."""
     if not _CAN_FORK:
         return
-    usual = tempfile.gettempdir()
-    if len(os.fsencode(usual)) > _TEMP_BYTES_MAX:
+    default_temp_dir = tempfile.gettempdir()
+    if len(os.fsencode(default_temp_dir)) > _TEMP_BYTES_MAX:
         tempfile.tempdir = "/tmp"  # noqa: S108  # a private folder is made in it, once
         try:
             util.get_temp_dir()
         finally:
-            tempfile.tempdir = usual
+            tempfile.tempdir = default_temp_dir
     forkserver.ensure_running()
 
 
-class Fork:
+class ForkedProcess:
     """``python -m module arguments`` as a new process that writes to ``log``.
 
     The module needs a function `main`. The process has its own process group, so that Ctrl-C in the terminal does not
@@ -56,10 +56,10 @@ class Fork:
     """
 
     def __init__(self, module: str, arguments: Sequence[str], environment: Mapping[str, str], log: Path) -> None:
-        given = (module, tuple(arguments), dict(environment), log)
-        self._process: BaseProcess = _CONTEXT.Process(target=_become, args=given, daemon=True)
+        child_args = (module, tuple(arguments), dict(environment), log)
+        self._process: BaseProcess = _CONTEXT.Process(target=_run_child, args=child_args, daemon=True)
         with _LOCK:
-            warm()
+            start_fork_server()
             self._process.start()
         assert self._process.pid is not None
         self.pid: int = self._process.pid
@@ -84,11 +84,11 @@ class Fork:
         return self.exit_code
 
 
-def _become(module: str, arguments: tuple[str, ...], environment: dict[str, str], log: Path) -> None:
+def _run_child(module: str, arguments: tuple[str, ...], environment: dict[str, str], log: Path) -> None:
     os.setpgid(0, 0)
     with suppress(OSError):  # only Linux has it
         Path("/proc/self/comm").write_text(log.stem)  # what `top` and `ps -e` show
-    threading.Thread(target=_end_with_parent, name="end-with-parent", daemon=True).start()
+    threading.Thread(target=_exit_with_parent, name="end-with-parent", daemon=True).start()
     descriptor = os.open(log, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o600)
     for stream in (1, 2):
         os.dup2(descriptor, stream)
@@ -99,10 +99,10 @@ def _become(module: str, arguments: tuple[str, ...], environment: dict[str, str]
     import_module(module).main()
 
 
-def _end_with_parent() -> None:
-    """End with the process that asked for this one, and with the fork server, which alone can tell of its end."""
+def _exit_with_parent() -> None:
+    """Exit when the requesting process ends, or the fork server, which alone can report this process's exit."""
     parent, server = multiprocessing.parent_process(), os.getppid()
     assert parent is not None
     while parent.is_alive() and os.getppid() == server:
-        parent.join(LOOK_SEC)
+        parent.join(POLL_SEC)
     os._exit(1)

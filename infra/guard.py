@@ -19,7 +19,7 @@ from types import FrameType
 from typing import Final
 
 GRACE_SEC: Final = 20.0
-_LOOK_SEC: Final = 1.0
+_POLL_SEC: Final = 1.0
 _PR_SET_PDEATHSIG: Final = 1
 
 
@@ -27,16 +27,16 @@ def main() -> int:
     """Run the command; returns its exit status, or the negative number of a signal."""
     lock_fd, command = int(sys.argv[1]), sys.argv[2:]
     parent = os.getppid()
-    woken, wake = os.pipe()
-    os.set_blocking(wake, False)
-    signal.set_wakeup_fd(wake)
-    told: list[int] = []
+    wakeup_reader, wakeup_writer = os.pipe()
+    os.set_blocking(wakeup_writer, False)
+    signal.set_wakeup_fd(wakeup_writer)
+    received_signals: list[int] = []
 
-    def note(number: int, frame: FrameType | None) -> None:
-        told.append(number)
+    def record_signal(number: int, frame: FrameType | None) -> None:
+        received_signals.append(number)
 
     for number in (signal.SIGTERM, signal.SIGCHLD):
-        signal.signal(number, note)
+        signal.signal(number, record_signal)
     prctl = getattr(ctypes.CDLL(None), "prctl", None)  # only Linux has it
 
     def die_with_guard() -> None:
@@ -52,17 +52,17 @@ def main() -> int:
     )
     sys.stdout.write(f"{child.pid}\n")
     sys.stdout.close()
-    while child.poll() is None and signal.SIGTERM not in told and os.getppid() == parent:
-        readable, _, _ = select.select((0, woken), (), (), _LOOK_SEC)
-        if woken in readable:
-            os.read(woken, 64)
+    while child.poll() is None and signal.SIGTERM not in received_signals and os.getppid() == parent:
+        readable, _, _ = select.select((0, wakeup_reader), (), (), _POLL_SEC)
+        if wakeup_reader in readable:
+            os.read(wakeup_reader, 64)
         if 0 in readable and not os.read(0, 64):
             break
     if child.poll() is None:
         child.terminate()
         deadline = time.monotonic() + GRACE_SEC
         while child.poll() is None and time.monotonic() < deadline:
-            select.select((woken,), (), (), 0.05)
+            select.select((wakeup_reader,), (), (), 0.05)
         child.kill()
     return child.wait()
 

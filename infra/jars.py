@@ -22,12 +22,12 @@ from filelock import FileLock
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 
 KAFKA_VERSION: Final = "4.3.1"
-ENDPOINT: Final = f"org.apache.kafka:kafka_2.13:{KAFKA_VERSION}+org.slf4j:slf4j-simple:1.7.36"
+ROOT_DEPENDENCIES: Final = f"org.apache.kafka:kafka_2.13:{KAFKA_VERSION}+org.slf4j:slf4j-simple:1.7.36"
 """The dependencies from which the lock is made. Without an slf4j binding Kafka does not log refused requests."""
 LOCK_PATH: Final = Path(__file__).with_name("kafka.lock")
 CACHE_VARIABLE: Final = "SLUICEGATE_CACHE"
 _TRIES: Final = 3
-_TRY_AGAIN_SEC: Final = 1.0
+_RETRY_SEC: Final = 1.0
 _THREADS: Final = 4
 _HTTP_SEC_MAX: Final = 30
 
@@ -56,10 +56,10 @@ class LockedJar(NamedTuple):
         return f"{self.group}:{self.artifact}:{self.version}"
 
 
-def cache_folder() -> Path:
+def get_cache_folder() -> Path:
     """The user's cache folder of Sluicegate: `SLUICEGATE_CACHE`, else below `XDG_CACHE_HOME` or `~/.cache`."""
-    if named := os.environ.get(CACHE_VARIABLE):
-        return Path(named)
+    if configured := os.environ.get(CACHE_VARIABLE):
+        return Path(configured)
     base = os.environ.get("XDG_CACHE_HOME")
     return (Path(base) if base else Path.home() / ".cache") / "sluicegate"
 
@@ -81,94 +81,96 @@ def read_lock(path: Path = LOCK_PATH) -> tuple[LockedJar, ...]:
     return tuple(jars)
 
 
-def kafka_jars(lock: Path = LOCK_PATH, cache: Path | None = None) -> list[Path]:
-    """The paths of all jars, downloaded if necessary and checked.
+def ensure_kafka_jars(lock: Path = LOCK_PATH, cache: Path | None = None) -> list[Path]:
+    """Return the paths of all jars, after downloading missing ones and verifying their checksums.
 
     Several processes may call this at once: one downloads, the others wait. Raises JarRefused if a jar does not match
     the lock, Unavailable if it cannot be downloaded.
     """
     jars = read_lock(lock)
-    folder = (cache or cache_folder()) / f"kafka-{KAFKA_VERSION}"
-    missing = _missing(jars, folder)
+    folder = (cache or get_cache_folder()) / f"kafka-{KAFKA_VERSION}"
+    missing = _find_missing(jars, folder)
     if missing:
         folder.mkdir(parents=True, exist_ok=True)
         with FileLock(folder / ".lock"):
-            missing = _missing(jars, folder)  # another process may have downloaded them meanwhile
+            missing = _find_missing(jars, folder)  # another process may have downloaded them meanwhile
             if missing:
                 _fetch(missing, folder)
     return [folder / jar.file for jar in jars]
 
 
-def _missing(jars: Iterable[LockedJar], folder: Path) -> list[LockedJar]:
-    """The missing jars. Raises JarRefused for one that does not match the lock."""
+def _find_missing(jars: Iterable[LockedJar], folder: Path) -> list[LockedJar]:
+    """List the missing jars. Raises JarRefused for one that does not match the lock."""
     missing = []
     for jar in jars:
         path = folder / jar.file
         if not path.exists():
             missing.append(jar)
-        elif (found := _sha256(path)) != jar.sha256:
+        elif (digest := _hash_file(path)) != jar.sha256:
             raise JarRefused(
-                f"`{path}` has SHA-256 {found}, but {jar.sha256} was expected; delete the file to download it again"
+                f"`{path}` has SHA-256 {digest}, but {jar.sha256} was expected; delete the file to download it again"
             )
     return missing
 
 
-def _sha256(path: Path) -> str:
+def _hash_file(path: Path) -> str:
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def _fetch(jars: list[LockedJar], folder: Path) -> None:
     """Download to a temporary folder, check, and only then move the jars to the cache folder."""
-    aside = folder / f".fetch-{os.getpid()}"
+    temp_dir = folder / f".fetch-{os.getpid()}"
     total = sum(jar.size_bytes for jar in jars)
     title = f"Kafka {KAFKA_VERSION}, once: {len(jars)} jars, {total / 1e6:.0f} MB"
     try:
-        with _progress(title, total) as advance, ThreadPoolExecutor(_THREADS) as pool:
-            for jar, path in zip(jars, pool.map(lambda jar: _obtain(jar, aside), jars), strict=True):
-                if (found := _sha256(path)) != jar.sha256:
+        with _show_progress(title, total) as advance, ThreadPoolExecutor(_THREADS) as pool:
+            for jar, path in zip(jars, pool.map(lambda jar: _fetch_jar(jar, temp_dir), jars), strict=True):
+                if (digest := _hash_file(path)) != jar.sha256:
                     raise JarRefused(
-                        f"`{jar.coordinates}` was downloaded with SHA-256 {found}, but "
+                        f"`{jar.coordinates}` was downloaded with SHA-256 {digest}, but "
                         f"{jar.sha256} was expected; it is not used:"
                         " look into your mirror or proxy"
                     )
                 path.replace(folder / jar.file)
                 advance(jar.size_bytes)
     finally:
-        shutil.rmtree(aside, ignore_errors=True)
+        shutil.rmtree(temp_dir, ignore_errors=True)
 
 
-def _obtain(jar: LockedJar, aside: Path) -> Path:
+def _fetch_jar(jar: LockedJar, temp_dir: Path) -> Path:
     """Get one jar from the user's local Maven repository, or else download it."""
     from jgo.config import GlobalSettings
     from jgo.maven import MavenContext
 
     settings = GlobalSettings.load()
-    place = Path(*jar.group.split("."), jar.artifact, jar.version, jar.file)
-    at_hand = Path(settings.repo_cache) / place
-    if at_hand.exists() and _sha256(at_hand) == jar.sha256:
-        aside.mkdir(parents=True, exist_ok=True)
-        return Path(shutil.copyfile(at_hand, aside / jar.file))
+    repo_path = Path(*jar.group.split("."), jar.artifact, jar.version, jar.file)
+    local_copy = Path(settings.repo_cache) / repo_path
+    if local_copy.exists() and _hash_file(local_copy) == jar.sha256:
+        temp_dir.mkdir(parents=True, exist_ok=True)
+        return Path(shutil.copyfile(local_copy, temp_dir / jar.file))
     # Mirrors in the user's jgo settings come before jgo's default repository.
     remote = {**settings.repositories, **MavenContext().remote_repos} if settings.repositories else None
-    context = MavenContext(repo_cache=aside, remote_repos=remote, timeout=_HTTP_SEC_MAX)
+    context = MavenContext(repo_cache=temp_dir, remote_repos=remote, timeout=_HTTP_SEC_MAX)
     artifact = context.project(jar.group, jar.artifact).at_version(jar.version).artifact()
     for attempt in range(_TRIES):
         try:
             return Path(artifact.resolve())
         except (OSError, RuntimeError) as error:  # requests' errors are OSErrors; jgo raises RuntimeError for a 404
-            (aside / place).unlink(missing_ok=True)  # jgo would accept an incomplete file
-            last = error
-            time.sleep(_TRY_AGAIN_SEC * attempt)
+            (temp_dir / repo_path).unlink(missing_ok=True)  # jgo would accept an incomplete file
+            last_error = error
+            time.sleep(_RETRY_SEC * attempt)
     raise Unavailable(
-        f"Kafka's jar `{jar.coordinates}` cannot be downloaded ({type(last).__name__}); the embedded Kafka needs the"
-        f" network once: go online and try again, copy `{aside.parent}` from a machine that has it, or set `bootstrap`"
+        f"Kafka's jar `{jar.coordinates}` cannot be downloaded ({type(last_error).__name__}); the embedded "
+        "Kafka needs the"
+        f" network once: go online and try again, copy `{temp_dir.parent}` from a machine that has it, or set "
+        "`bootstrap`"
         " to your own Kafka"
-    ) from last
+    ) from last_error
 
 
 @contextmanager
-def _progress(title: str, total: int) -> Iterator[Callable[[int], None]]:
+def _show_progress(title: str, total: int) -> Iterator[Callable[[int], None]]:
     """Show progress on standard error: a changing line on a terminal, else one plain line."""
     from rich.console import Console
     from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn
@@ -185,15 +187,15 @@ def _progress(title: str, total: int) -> Iterator[Callable[[int], None]]:
 
 
 def resolve_lock() -> str:
-    """Make a new lock from `ENDPOINT`, as text."""
+    """Make a new lock from `ROOT_DEPENDENCIES`, as text."""
     import jgo
 
     lines = ["# Kafka's jars: SHA-256, bytes, coordinates. Made by `python -m sluicegate.infra.jars`."]
-    artifacts: list[Any] = sorted(jgo.resolve(ENDPOINT), key=str)
+    artifacts: list[Any] = sorted(jgo.resolve(ROOT_DEPENDENCIES), key=str)
     for artifact in artifacts:
         path = Path(artifact.resolve())
         name = f"{artifact.groupId}:{artifact.artifactId}:{artifact.version}"
-        lines.append(f"{_sha256(path)} {path.stat().st_size} {name}")
+        lines.append(f"{_hash_file(path)} {path.stat().st_size} {name}")
     return "\n".join(lines) + "\n"
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from sluicegate.streams.contract.topics import LETTER_BYTES_MAX
+from sluicegate.streams.contract.topics import DEAD_LETTER_BYTES_MAX
 from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, SUPER_USERS
 
 NEVER_MS: Final = 2_147_483_647
@@ -14,15 +14,15 @@ _SCRAM: Final = "org.apache.kafka.common.security.scram.ScramLoginModule"
 _PLAIN: Final = "org.apache.kafka.common.security.plain.PlainLoginModule"
 
 
-FIXED: Final[dict[str, object]] = {
+FIXED_PROPERTIES: Final[dict[str, object]] = {
     # Access rules.
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found": "false",
     "super.users": ";".join(f"User:{user}" for user in SUPER_USERS),
     "auto.create.topics.enable": "false",
     "delete.topic.enable": "false",
-    # On a busy machine the only broker must not be declared dead: it then forgets to end committed transactions, and
-    # their readers wait for ever. After a kill, `controller_properties` ends the old session at once.
+    # On a busy machine the only broker must not be fenced: it then fails to complete committed transactions, and
+    # their readers wait for ever. After a kill, `render_controller_properties` ends the old session at once.
     "broker.session.timeout.ms": 30_000,
     # One node, few partitions, little memory.
     "default.replication.factor": 1,
@@ -48,13 +48,13 @@ FIXED: Final[dict[str, object]] = {
     # Quotas are averages over two seconds; with the default an agent could first write ten times as much.
     "quota.window.num": 3,
     "unclean.leader.election.enable": "false",
-    "message.max.bytes": LETTER_BYTES_MAX,
-    "replica.fetch.max.bytes": LETTER_BYTES_MAX,
+    "message.max.bytes": DEAD_LETTER_BYTES_MAX,
+    "replica.fetch.max.bytes": DEAD_LETTER_BYTES_MAX,
 }
 """Settings that are the same on every machine."""
 
 
-def server_properties(
+def render_server_properties(
     *,
     host: str,
     client_port: int,
@@ -64,7 +64,7 @@ def server_properties(
     partitions: int = 3,
     bind: str = "",
 ) -> str:
-    """The text of the file. It contains passwords, so write it with mode 0600.
+    """Render `server.properties`. It contains passwords, so write it with mode 0600.
 
     ``host`` is the address for clients; ``bind`` is the address to listen on, by default the same. ``passwords`` has
     those of `broker` (stored as SCRAM) and `controller` (random for each start).
@@ -94,30 +94,30 @@ def server_properties(
         "sasl.mechanism.controller.protocol": "PLAIN",
         "num.partitions": partitions,
     }
-    return _text({**settings, **FIXED})
+    return _format_properties({**settings, **FIXED_PROPERTIES})
 
 
-def controller_properties(text: str) -> str:
-    """The same node as a controller only, which quickly declares a silent broker dead."""
+def render_controller_properties(text: str) -> str:
+    """Convert the server properties to a controller-only node that quickly fences a broker without heartbeats."""
     settings = dict(line.split("=", 1) for line in text.splitlines())
-    (listener,) = (each for each in settings["listeners"].split(",") if each.startswith("CONTROLLER:"))
+    (listener,) = (entry for entry in settings["listeners"].split(",") if entry.startswith("CONTROLLER:"))
     for name in ("advertised.listeners", "inter.broker.listener.name"):
         del settings[name]
-    alone = {
+    overrides = {
         "process.roles": "controller",
         "listeners": listener,
         "broker.session.timeout.ms": 200,
         "broker.heartbeat.interval.ms": 100,
     }
-    return _text({**settings, **alone})
+    return _format_properties({**settings, **overrides})
 
 
-def _text(settings: Mapping[str, object]) -> str:
+def _format_properties(settings: Mapping[str, object]) -> str:
     return "".join(f"{name}={value}\n" for name, value in settings.items())
 
 
-def format_arguments(*, cluster_id: str, properties_path: str, passwords: Mapping[str, str]) -> str:
-    """The arguments of Kafka's storage tool, which creates the first logins before the first start."""
+def render_format_arguments(*, cluster_id: str, properties_path: str, passwords: Mapping[str, str]) -> str:
+    """Render the arguments of Kafka's storage tool, which creates the first logins before the first start."""
     lines = ["format", "--cluster-id", cluster_id, "--config", properties_path]
     for user in (ADMIN, BROKER):
         lines += ["--add-scram", f"SCRAM-SHA-256=[name={user},password={passwords[user]}]"]

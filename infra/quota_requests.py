@@ -22,7 +22,7 @@ _ENTITY = ("entity", Array(("entity_type", _TEXT), ("entity_name", _TEXT)))
 DescribeClientQuotas = DescribeClientQuotasRequest
 
 
-class _Altered(Response):  # type: ignore[misc]  # a class without types
+class _AlterResponse(Response):  # type: ignore[misc]  # a class without types
     API_KEY = 49
     API_VERSION = 0
     SCHEMA = Schema(
@@ -31,24 +31,24 @@ class _Altered(Response):  # type: ignore[misc]  # a class without types
     )
 
 
-class _Alter(RequestStruct):  # type: ignore[misc]  # as above
+class _AlterRequest(RequestStruct):  # type: ignore[misc]  # as above
     API_KEY = 49
     API_VERSION = 0
-    RESPONSE_TYPE = _Altered
+    RESPONSE_TYPE = _AlterResponse
     SCHEMA = Schema(
         ("entries", Array(_ENTITY, ("ops", Array(("key", _TEXT), ("value", Float64), ("remove", Boolean))))),
         ("validate_only", Boolean),
     )
 
 
-class AlterClientQuotas(Request[_Alter]):  # type: ignore[misc]  # as above
-    """Set quotas: entries of an entity, pairs of type and name, and operations (quota, value, whether to remove)."""
+class AlterClientQuotas(Request[_AlterRequest]):  # type: ignore[misc]  # as above
+    """A request to set quotas. Each entry is an entity (type, name pairs) and its operations (quota, value, remove)."""
 
     API_KEY = 49
 
     def __init__(self, entries: list[tuple[list[tuple[str, str]], list[tuple[str, float, bool]]]]) -> None:
         self._entries = entries
 
-    def build(self, request_struct_class: type[_Alter]) -> Any:
+    def build(self, request_struct_class: type[_AlterRequest]) -> Any:
         """The request in the form that is sent."""
         return request_struct_class(self._entries, False)

@@ -14,17 +14,17 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from sluicegate.infra.plan.wanted import quotas_of
+from sluicegate.infra.plan.desired import plan_quotas
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.streams.keys.logins import ADMIN, kafka_config, login_of
+from sluicegate.streams.keys.logins import ADMIN, build_kafka_config, resolve_login
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 USER: Final = "user"
-ANSWER_SEC_MAX: Final = 30.0
-HOLD_SEC_MAX: Final = 15.0
-_LOOK_SEC: Final = 0.02
+REQUEST_TIMEOUT_SEC: Final = 30.0
+PROPAGATION_SEC_MAX: Final = 15.0
+_POLL_SEC: Final = 0.02
 _ANY_SPECIFIED: Final = 2
 T = TypeVar("T")
 
@@ -34,23 +34,23 @@ def ensure_quotas(settings: Settings, users: Iterable[str]) -> None:
 
     Raises Unavailable if Kafka does not answer or refuses it, BadInput if aiokafka is not installed.
     """
-    wanted = {login_of(settings, user): quotas_of(settings, user) for user in users}
+    wanted = {resolve_login(settings, user): plan_quotas(settings, user) for user in users}
     if wanted:
-        _run(settings, lambda client: _ensure(client, wanted))
+        _run_with_client(settings, lambda client: _apply_quotas(client, wanted))
 
 
-def quotas(settings: Settings) -> dict[str, dict[str, float]]:
-    """The quotas of each login of the cluster that has its own, by Kafka's names. Raises Unavailable."""
-    return _run(settings, _describe)
+def fetch_quotas(settings: Settings) -> dict[str, dict[str, float]]:
+    """Fetch the quotas of every login in the cluster that has its own, by Kafka name. Raises Unavailable."""
+    return _run_with_client(settings, _describe_quotas)
 
 
-def _run(settings: Settings, action: Callable[[Any], Awaitable[T]]) -> T:
+def _run_with_client(settings: Settings, action: Callable[[Any], Awaitable[T]]) -> T:
     try:
         from aiokafka.client import AIOKafkaClient  # type: ignore[import-untyped]  # published without types
         from aiokafka.errors import KafkaError  # type: ignore[import-untyped]  # as above
     except ImportError:
         raise BadInput("setting quotas needs aiokafka; install `sluicegate[engine]`") from None
-    connection = kafka_config(settings, ADMIN)
+    connection = build_kafka_config(settings, ADMIN)
 
     async def run() -> T:
         secure = settings.security_protocol == "SASL_SSL"
@@ -62,7 +62,7 @@ def _run(settings: Settings, action: Callable[[Any], Awaitable[T]]) -> T:
             sasl_mechanism=settings.sasl_mechanism,
             sasl_plain_username=connection["sasl.username"],
             sasl_plain_password=connection["sasl.password"],
-            request_timeout_ms=int(ANSWER_SEC_MAX * 1000),
+            request_timeout_ms=int(REQUEST_TIMEOUT_SEC * 1000),
         )
         try:
             await client.bootstrap()
@@ -76,13 +76,13 @@ def _run(settings: Settings, action: Callable[[Any], Awaitable[T]]) -> T:
         raise Unavailable(f"Kafka did not accept the quotas: {error}; check that it is running") from None
 
 
-async def _missing(client: Any, wanted: dict[str, dict[str, int]]) -> list[str]:
-    there = await _describe(client)
-    return [login for login, limits in wanted.items() if not limits.items() <= there.get(login, {}).items()]
+async def _find_outdated(client: Any, wanted: dict[str, dict[str, int]]) -> list[str]:
+    existing = await _describe_quotas(client)
+    return [login for login, limits in wanted.items() if not limits.items() <= existing.get(login, {}).items()]
 
 
-async def _ensure(client: Any, wanted: dict[str, dict[str, int]]) -> None:
-    missing = await _missing(client, wanted)
+async def _apply_quotas(client: Any, wanted: dict[str, dict[str, int]]) -> None:
+    missing = await _find_outdated(client, wanted)
     if not missing:
         return
     from sluicegate.infra.quota_requests import AlterClientQuotas
@@ -90,25 +90,29 @@ async def _ensure(client: Any, wanted: dict[str, dict[str, int]]) -> None:
     entries = [
         ([(USER, login)], [(name, float(limit), False) for name, limit in wanted[login].items()]) for login in missing
     ]
-    answer = await client.send(client.get_random_node(), AlterClientQuotas(entries))
-    for code, message, _ in answer.entries:
-        _check(code, message)
-    deadline = time.monotonic() + HOLD_SEC_MAX
-    while await _missing(client, wanted):
+    response = await client.send(client.get_random_node(), AlterClientQuotas(entries))
+    for code, message, _ in response.entries:
+        _check_response(code, message)
+    deadline = time.monotonic() + PROPAGATION_SEC_MAX
+    while await _find_outdated(client, wanted):
         if time.monotonic() > deadline:
-            raise Unavailable(f"Kafka accepted the quotas, but they have no effect after {HOLD_SEC_MAX:g} s; try again")
-        await asyncio.sleep(_LOOK_SEC)
+            raise Unavailable(
+                f"Kafka accepted the quotas, but they have no effect after {PROPAGATION_SEC_MAX:g} s; try again"
+            )
+        await asyncio.sleep(_POLL_SEC)
 
 
-async def _describe(client: Any) -> dict[str, dict[str, float]]:
+async def _describe_quotas(client: Any) -> dict[str, dict[str, float]]:
     from sluicegate.infra.quota_requests import DescribeClientQuotas
 
-    answer = await client.send(client.get_random_node(), DescribeClientQuotas([(USER, _ANY_SPECIFIED, None)], True))
-    _check(answer.error_code, answer.error_message)
-    return {entity[0][1]: dict(values) for entity, values in answer.entries or [] if len(entity) == 1 and entity[0][1]}
+    response = await client.send(client.get_random_node(), DescribeClientQuotas([(USER, _ANY_SPECIFIED, None)], True))
+    _check_response(response.error_code, response.error_message)
+    return {
+        entity[0][1]: dict(values) for entity, values in response.entries or [] if len(entity) == 1 and entity[0][1]
+    }
 
 
-def _check(code: int, message: str | None) -> None:
+def _check_response(code: int, message: str | None) -> None:
     if code:
         raise Unavailable(
             f"Kafka did not accept the quotas: {message or f'error {code}'};"

@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Self
 
 import msgspec
 
-from sluicegate.infra.forks import Fork
+from sluicegate.infra.forks import ForkedProcess
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.services import SERVICES
 from sluicegate.streams.process.idle import IdleTimeout
-from sluicegate.streams.process.loopback import LOOPBACK, local_url
+from sluicegate.streams.process.loopback import LOOPBACK, build_local_url
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 PROCESSORS: Final = tuple(service.name for service in SERVICES.values() if service.is_processor)
 """The processors of a tenant, in the order of the flow."""
 WEB: Final = "web"
-"""The process of the reviewers' page."""
+"""The process of the web UI."""
 NOTIFY: Final = "notify"
 """The process that sends notifications, if they are configured."""
 PORTS_PER_INSTANCE: Final = 20
@@ -40,11 +40,11 @@ STOP_SEC_MAX: Final = 10.0
 """How long a process may take to stop after SIGTERM before it is killed."""
 BACKOFF_FIRST_SEC: Final = 0.5
 BACKOFF_MAX_SEC: Final = 30.0
-STILL_SEC_MAX: Final = 60.0
-"""A process that was ready and is not for this long is killed and started again."""
-STEADY_SEC: Final = 30.0
+UNREADY_SEC_MAX: Final = 60.0
+"""A process that was once ready is killed and restarted after being unready for this long."""
+STABLE_SEC: Final = 30.0
 """After a process ran this long, its next restart waits only `BACKOFF_FIRST_SEC`."""
-UNUSABLE: Final = 2
+EXIT_BAD_CONFIG: Final = 2
 """The exit code of a process with an invalid configuration, which is not restarted."""
 LOG_BYTES_MAX: Final = 8 * 1024 * 1024
 LOG_LINES_SHOWN: Final = 8
@@ -69,14 +69,14 @@ class ProcessState(msgspec.Struct, frozen=True):
     log: str
 
 
-def ready_file(run_dir: Path, name: str, instance: str) -> Path:
-    """The file in which a process reports that it is ready: ``{"pid", "health_port", "ready"}``."""
+def get_ready_path(run_dir: Path, name: str, instance: str) -> Path:
+    """Return the path of the file in which a process reports readiness: ``{"pid", "health_port", "ready"}``."""
     return run_dir / "run" / f"{name}.{instance}.json"
 
 
-def health_url(port: int, host: str = LOOPBACK) -> str:
-    """The URL of the health of a process."""
-    return f"{local_url(host, port)}/health"
+def build_health_url(port: int, host: str = LOOPBACK) -> str:
+    """Return the URL of a process's health endpoint."""
+    return f"{build_local_url(host, port)}/health"
 
 
 class _Child:
@@ -86,8 +86,8 @@ class _Child:
         self.name = name
         self.instance = instance
         self.metrics_port = metrics_port
-        self.wanted = True
-        self.process: Fork | None = None
+        self.should_run = True
+        self.process: ForkedProcess | None = None
         self.started_at = 0.0
         self.start_at = 0.0
         self.backoff_sec = BACKOFF_FIRST_SEC
@@ -97,34 +97,34 @@ class _Child:
         self.ready_at = 0.0
         """When it was last seen ready; 0 before the first time."""
         self.log = run_dir / "logs" / f"{name}.{instance}.log"
-        self.ready_file = ready_file(run_dir, name, instance)
+        self.ready_file = get_ready_path(run_dir, name, instance)
 
     @property
     def label(self) -> str:
         return f"{self.name}.{self.instance}"
 
-    def announced(self) -> dict[str, Any]:
-        """The report of this process; empty if there is none yet, or if the file is from an earlier process."""
+    def read_report(self) -> dict[str, Any]:
+        """Read the process's readiness report; empty if there is none yet, or if it is from an earlier process."""
         process = self.process
         with suppress(OSError, ValueError):
-            found = json.loads(self.ready_file.read_bytes())
-            if process is not None and isinstance(found, dict) and found.get("pid") == process.pid:
-                return found
+            report = json.loads(self.ready_file.read_bytes())
+            if process is not None and isinstance(report, dict) and report.get("pid") == process.pid:
+                return report
         return {}
 
-    def state(self) -> ProcessState:
+    def get_state(self) -> ProcessState:
         running = self.process is not None
-        announced = self.announced() if running else {}
-        word: State = "ready" if announced.get("ready") else "starting"
+        report = self.read_report() if running else {}
+        phase: State = "ready" if report.get("ready") else "starting"
         if not running:
-            word = "failed" if self.failed else "waiting" if self.wanted else "stopped"
+            phase = "failed" if self.failed else "waiting" if self.should_run else "stopped"
         return ProcessState(
             name=self.name,
             instance=self.instance,
-            state=word,
+            state=phase,
             pid=self.process.pid if self.process is not None else None,
             restarts=max(self.restarts, 0),
-            health_port=announced.get("health_port"),
+            health_port=report.get("health_port"),
             up_sec=time.monotonic() - self.started_at if running else 0.0,
             exit_code=self.exit_code,
             log=str(self.log),
@@ -145,16 +145,16 @@ class Supervisor:
     ) -> None:
         self._run_dir = Path(settings.run_dir)
         self._module = module
-        self._environment = {**os.environ, **settings_environment(settings), **(environment or {})}
+        self._environment = {**os.environ, **settings_to_env(settings), **(environment or {})}
         self._lock = threading.RLock()
-        self._ending = threading.Event()
+        self._stopping = threading.Event()
         self._thread: threading.Thread | None = None
         self._children: dict[str, _Child] = {}
-        places = {service.name: service.port_offset for service in SERVICES.values()}
+        port_offsets = {service.name: service.port_offset for service in SERVICES.values()}
         for name in names:
-            place = places.setdefault(name, len(places) + 1)
+            port_offset = port_offsets.setdefault(name, len(port_offsets) + 1)
             for number in range((instances or {}).get(name, 1)):
-                port = settings.metrics_port and settings.metrics_port + place + PORTS_PER_INSTANCE * number
+                port = settings.metrics_port and settings.metrics_port + port_offset + PORTS_PER_INSTANCE * number
                 child = _Child(name, str(number), self._run_dir, port)
                 self._children[child.label] = child
 
@@ -164,7 +164,7 @@ class Supervisor:
             raise BadInput("this supervisor was already started; create a new one")
         for folder in ("run", "logs"):
             (self._run_dir / folder).mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._thread = threading.Thread(target=self._watch, name="supervisor", daemon=True)
+        self._thread = threading.Thread(target=self._supervise, name="supervisor", daemon=True)
         self._thread.start()
 
     def wait_ready(self, timeout_sec: float = READY_SEC_MAX) -> None:
@@ -173,26 +173,26 @@ class Supervisor:
         ``timeout_sec`` limits the time in which no further process gets ready and the others are idle. Raises
         Unavailable with the last log lines of one that is not ready.
         """
-        timeout, fewest = IdleTimeout(timeout_sec), len(self._children)
+        timeout, pending_min = IdleTimeout(timeout_sec), len(self._children)
         while True:
             states = [state for state in self.status() if state.state not in ("ready", "stopped")]
             if not states:
                 return
-            if len(states) < fewest:
-                timeout, fewest = IdleTimeout(timeout_sec), len(states)
+            if len(states) < pending_min:
+                timeout, pending_min = IdleTimeout(timeout_sec), len(states)
             failed = [state for state in states if state.state == "failed"]
-            if failed or timeout.expired(state.pid for state in states if state.pid):
-                raise Unavailable(_not_ready((failed or states)[0], timeout_sec))
-            self._ending.wait(_TICK_SEC)
+            if failed or timeout.has_expired(state.pid for state in states if state.pid):
+                raise Unavailable(_describe_not_ready((failed or states)[0], timeout_sec))
+            self._stopping.wait(_TICK_SEC)
 
     def status(self) -> list[ProcessState]:
         """The state of every process, in the order of the names."""
         with self._lock:
-            return [child.state() for child in self._children.values()]
+            return [child.get_state() for child in self._children.values()]
 
     def describe_start(self) -> str:
-        """How far the start is, in words. It takes no lock, which the first fork holds for long."""
-        waiting = [label for label, child in self._children.items() if not child.announced().get("ready")]
+        """Describe the startup progress. Does not take the lock, which the first fork holds for a long time."""
+        waiting = [label for label, child in self._children.items() if not child.read_report().get("ready")]
         return f"waiting for {len(waiting)} of {len(self._children)} processes ({', '.join(waiting)})"
 
     def pids(self) -> dict[str, int]:
@@ -203,7 +203,7 @@ class Supervisor:
     def kill(self, name: str, instance: str = "0") -> int:
         """Kill a process, which is then restarted; returns its old process id. Raises BadInput if it is not running."""
         with self._lock:
-            child = self._child(name, instance)
+            child = self._get_child(name, instance)
             if child.process is None:
                 raise BadInput(f"`{child.label}` is not running; wait until it is restarted")
             child.process.kill()
@@ -212,20 +212,20 @@ class Supervisor:
     def remove(self, name: str, instance: str = "0") -> None:
         """Stop a process and do not restart it."""
         with self._lock:
-            child = self._child(name, instance)
-            child.wanted = False
+            child = self._get_child(name, instance)
+            child.should_run = False
             process = child.process
         if process is not None:
-            _end([process], STOP_SEC_MAX)
+            _stop_processes([process], STOP_SEC_MAX)
 
     def stop(self, timeout_sec: float = STOP_SEC_MAX) -> None:
         """Stop all processes with SIGTERM, and kill those that take longer than ``timeout_sec``. Can be repeated."""
         with self._lock:
             for child in self._children.values():
-                child.wanted = False
+                child.should_run = False
             processes = [child.process for child in self._children.values() if child.process is not None]
-        _end(processes, timeout_sec)
-        self._ending.set()
+        _stop_processes(processes, timeout_sec)
+        self._stopping.set()
         if self._thread is not None:
             self._thread.join()
         with self._lock:
@@ -238,48 +238,50 @@ class Supervisor:
     def __exit__(self, *_: object) -> None:
         self.stop()
 
-    def _child(self, name: str, instance: str) -> _Child:
+    def _get_child(self, name: str, instance: str) -> _Child:
         child = self._children.get(f"{name}.{instance}")
         if child is None:
             raise BadInput(f"`{name}.{instance}` is not one of {', '.join(self._children)}")
         return child
 
-    def _watch(self) -> None:
+    def _supervise(self) -> None:
         ticks = 0
-        while not self._ending.wait(_TICK_SEC):
+        while not self._stopping.wait(_TICK_SEC):
             ticks += 1
             with self._lock:
                 for child in self._children.values():
                     self._reap(child)
-                    idle = child.process is None and child.wanted and not child.failed
+                    idle = child.process is None and child.should_run and not child.failed
                     if idle and time.monotonic() >= child.start_at:
                         self._spawn(child)
                     if ticks % 20 == 0:
-                        self._end_if_still(child)
+                        self._kill_if_stalled(child)
                     if ticks % TRIM_TICKS == 0:
-                        _trim(child.log)
+                        _rotate_log(child.log)
 
     def _reap(self, child: _Child) -> None:
         if child.process is None or child.process.exit_code is None:
             return
         child.exit_code = child.process.exit_code
-        lived = time.monotonic() - child.started_at
+        uptime_sec = time.monotonic() - child.started_at
         child.process = None
-        child.failed = child.exit_code == UNUSABLE and child.wanted
-        child.backoff_sec = BACKOFF_FIRST_SEC if lived > STEADY_SEC else child.backoff_sec
+        child.failed = child.exit_code == EXIT_BAD_CONFIG and child.should_run
+        child.backoff_sec = BACKOFF_FIRST_SEC if uptime_sec > STABLE_SEC else child.backoff_sec
         child.start_at = time.monotonic() + child.backoff_sec
         child.backoff_sec = min(child.backoff_sec * 2, BACKOFF_MAX_SEC)
 
-    def _end_if_still(self, child: _Child) -> None:
+    def _kill_if_stalled(self, child: _Child) -> None:
         """Kill a process that was ready and no longer is, so that it starts anew."""
-        if child.process is None or not child.wanted:
+        if child.process is None or not child.should_run:
             return
         now = time.monotonic()
-        if child.announced().get("ready"):
+        if child.read_report().get("ready"):
             child.ready_at = now
-        elif child.ready_at and now - child.ready_at > STILL_SEC_MAX:
+        elif child.ready_at and now - child.ready_at > UNREADY_SEC_MAX:
             with child.log.open("a") as file:
-                file.write(f"not ready for {STILL_SEC_MAX:g} s; the supervisor ends this process and starts it again\n")
+                file.write(
+                    f"not ready for {UNREADY_SEC_MAX:g} s; the supervisor ends this process and starts it again\n"
+                )
             child.process.kill()
 
     def _spawn(self, child: _Child) -> None:
@@ -287,7 +289,7 @@ class Supervisor:
         environment = {**self._environment, "SLUICEGATE_METRICS_PORT": str(child.metrics_port)}
         arguments = ("run", child.name, "--instance", child.instance)
         try:
-            child.process = Fork(self._module, arguments, environment, child.log)
+            child.process = ForkedProcess(self._module, arguments, environment, child.log)
         except (OSError, EOFError) as error:
             child.failed = True
             with child.log.open("a") as file:
@@ -298,19 +300,19 @@ class Supervisor:
         child.restarts += 1
 
 
-def settings_environment(settings: Settings) -> dict[str, str]:
+def settings_to_env(settings: Settings) -> dict[str, str]:
     """The settings as environment variables."""
-    found: dict[str, str] = {}
+    variables: dict[str, str] = {}
     for name, value in settings.model_dump(mode="json").items():
         if value is not None:
             text = (
                 ",".join(value) if isinstance(value, list) else value if isinstance(value, str) else json.dumps(value)
             )
-            found[f"SLUICEGATE_{name.upper()}"] = text
-    return found
+            variables[f"SLUICEGATE_{name.upper()}"] = text
+    return variables
 
 
-def _end(processes: Sequence[Fork], timeout_sec: float) -> None:
+def _stop_processes(processes: Sequence[ForkedProcess], timeout_sec: float) -> None:
     for process in processes:
         process.terminate()
     deadline = time.monotonic() + timeout_sec
@@ -320,16 +322,16 @@ def _end(processes: Sequence[Fork], timeout_sec: float) -> None:
             process.wait(STOP_SEC_MAX)
 
 
-def _not_ready(state: ProcessState, timeout_sec: float) -> str:
-    tail = last_lines(Path(state.log), LOG_LINES_SHOWN)
-    said = "".join([f"\n  {line}" for line in tail]) or " nothing"
-    why = f"cannot use its configuration (exit {state.exit_code})" if state.state == "failed" else "is not ready"
+def _describe_not_ready(state: ProcessState, timeout_sec: float) -> str:
+    tail = read_last_lines(Path(state.log), LOG_LINES_SHOWN)
+    log_text = "".join([f"\n  {line}" for line in tail]) or " nothing"
+    reason = f"cannot use its configuration (exit {state.exit_code})" if state.state == "failed" else "is not ready"
     if state.state != "failed":
-        why = f"{why} after {timeout_sec:g} s without progress ({state.state}, restarted {state.restarts} times)"
-    return f"`{state.name}.{state.instance}` {why}; the last lines of its log `{state.log}`:{said}"
+        reason = f"{reason} after {timeout_sec:g} s without progress ({state.state}, restarted {state.restarts} times)"
+    return f"`{state.name}.{state.instance}` {reason}; the last lines of its log `{state.log}`:{log_text}"
 
 
-def last_lines(path: Path, count: int) -> list[str]:
+def read_last_lines(path: Path, count: int) -> list[str]:
     """The last lines of a log, from its last 16 KiB; empty if there is no log."""
     try:
         with path.open("rb") as file:
@@ -339,7 +341,7 @@ def last_lines(path: Path, count: int) -> list[str]:
         return []
 
 
-def _trim(log: Path) -> None:
+def _rotate_log(log: Path) -> None:
     """Move a long log to a second file and empty it; the process continues to append to it."""
     with suppress(OSError):
         if log.stat().st_size > LOG_BYTES_MAX:

@@ -21,51 +21,51 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from sluicegate.processors.turn.control import Control, snapshot_terms
+from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, LoginRefused, NewerVersion, SluicegateError
 from sluicegate.schemas.events import Acknowledged
 from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.engine import EngineStatus, Out, Record
-from sluicegate.streams.contract.native_paths import make_plain
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.services import SERVICES, holders_of
+from sluicegate.streams.contract.native_paths import make_plain_path
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.services import SERVICES, list_holders
 from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS
-from sluicegate.streams.control.accepted import CommandHistory
 from sluicegate.streams.control.checkpoint import CheckpointedFold
-from sluicegate.streams.control.epochs import epoch_key
-from sluicegate.streams.control.members import until_revoked
+from sluicegate.streams.control.epochs import derive_epoch_key
+from sluicegate.streams.control.listener import CommandHistory
+from sluicegate.streams.control.members import with_revocation_check
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.control.state import ControlState
-from sluicegate.streams.kafka.connection import pinging, session_timeout_ms
-from sluicegate.streams.keys.client import key_client
+from sluicegate.streams.kafka.connection import choose_session_timeout_ms, make_ping
+from sluicegate.streams.keys.client import create_key_client
 from sluicegate.streams.keys.folder import (
     check_trust,
     load_audit_master,
     load_master,
     load_names_key,
-    oversight_signer,
-    service_signer,
-    trusted_monitors,
-    trusted_operators,
-    trusted_services,
+    load_oversight_signer,
+    load_service_signer,
+    load_trusted_monitors,
+    load_trusted_operators,
+    load_trusted_services,
 )
 from sluicegate.streams.keys.identity import Verifier
-from sluicegate.streams.keys.logins import kafka_config, password_of
-from sluicegate.streams.keys.seeds import STEP_ANSWER_SEC_MAX, SeedKeyring, seeds_from
+from sluicegate.streams.keys.logins import build_kafka_config, read_password
+from sluicegate.streams.keys.seeds import STEP_TIMEOUT_SEC, SeedKeyring, make_seed_source
 from sluicegate.streams.process.probe import Probe
 from sluicegate.streams.process.watchdog import Watchdog
 
 if TYPE_CHECKING:
-    from sluicegate.processors.turn.turn import Processor
+    from sluicegate.processors.base.context import Processor
     from sluicegate.streams.process.health import Health
     from sluicegate.streams.settings import Settings
 
 log = logging.getLogger(__name__)
 
-AGAIN: Final = 1
-UNUSABLE: Final = 2
+EXIT_RESTART: Final = 1
+EXIT_BAD_CONFIGURATION: Final = 2
 ANNOUNCE_SEC: Final = 0.1
 
 
@@ -76,7 +76,7 @@ CONTROL_AGE_MS_MAX: Final = 5_000
 """A step without news from `control.commands` for this long is not ready: Kafka does not answer."""
 
 
-class Announcer:
+class ReadyFile:
     """Writes the ready file whenever readiness changes."""
 
     def __init__(self, path: Path, health: Callable[[], Health], port: int) -> None:
@@ -116,28 +116,28 @@ def run_processor(name: str, settings: Settings, instance: str) -> int:
         with ExitStack() as stack:
             start(name, settings, instance, stack)
 
-    return exit_code_of(name, settings, instance, work)
+    return run_to_exit_code(name, settings, instance, work)
 
 
 def _announce(stack: ExitStack, status: Callable[[], Any], has_kafka: Callable[[], bool] = lambda: True) -> None:
-    stack.callback(announced(_health_of(status, has_kafka)))
+    stack.callback(set_health_check(_make_health_check(status, has_kafka)))
 
 
 def _announce_faust(name: str, settings: Settings, stack: ExitStack, running: Any) -> None:
-    kafka = stack.enter_context(closing(Probe(pinging(kafka_config(settings, name)))))  # Faust does not say
-    _announce(stack, running.status, lambda: kafka.answers)
+    kafka = stack.enter_context(closing(Probe(make_ping(build_kafka_config(settings, name)))))  # Faust does not say
+    _announce(stack, running.status, lambda: kafka.is_healthy)
 
 
 def start_step(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
     """Run the gate, outputs, the desk or workflows."""
-    _run_step(name, settings, _control(name, settings, instance, stack), instance, partial(_announce, stack))
+    _run_step(name, settings, _start_control(name, settings, instance, stack), instance, partial(_announce, stack))
 
 
 def start_timers(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
     """Run the timer service."""
-    from sluicegate.processors.timers import process as watch
+    from sluicegate.processors.timers import process as timers
 
-    watch.main(settings, instance, partial(_announce_faust, name, settings, stack))
+    timers.main(settings, instance, partial(_announce_faust, name, settings, stack))
 
 
 def start_notify(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
@@ -150,31 +150,31 @@ def start_notify(name: str, settings: Settings, instance: str, stack: ExitStack)
 def start_projector(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
     """Copy the log to ClickHouse, and serve it to auditors."""
     from sluicegate.processors.clickhouse import service
-    from sluicegate.processors.clickhouse.ddl import ddl
-    from sluicegate.processors.telemetry.reader import telemetry
-    from sluicegate.streams.log.clickhouse import database_name
+    from sluicegate.processors.clickhouse.ddl import build_ddl
+    from sluicegate.processors.telemetry.reader import run_telemetry
+    from sluicegate.streams.log.clickhouse import get_database_name
     from sluicegate.streams.log.reading import check_log_format
     from sluicegate.streams.log.scheduled_archive import archiving_on_schedule
 
-    tables = ddl(
-        database_name(settings.tenant),
+    tables = build_ddl(
+        get_database_name(settings.tenant),
         replicated=bool(settings.clickhouse_cluster),
         retention_days=settings.clickhouse_retention_days,
     )
     check_log_format(settings, name)  # the steps learn it from their control state
     stack.enter_context(archiving_on_schedule(settings, name))
-    stack.enter_context(telemetry(settings))
-    service.serve(settings, tables, stopped_by_signals(), lambda projector: _announce(stack, projector.status))
+    stack.enter_context(run_telemetry(settings))
+    service.serve(settings, tables, make_stop_event(), lambda projector: _announce(stack, projector.status))
 
 
 def start_oversight(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
     """Measure service levels, raise alarms, and begin the epochs of sampling."""
     from sluicegate.processors.oversight import process as oversight
 
-    stop, master, signer = stopped_by_signals(), load_audit_master(settings), oversight_signer(settings)
-    control = _control(name, settings, instance, stack)
+    stop, master, signer = make_stop_event(), load_audit_master(settings), load_oversight_signer(settings)
+    control = _start_control(name, settings, instance, stack)
 
-    def on_start(running: oversight.Oversight) -> None:
+    def on_start(running: oversight.EpochScheduler) -> None:
         _announce(stack, lambda: {"ready": running.ready}, control.is_fresh)
 
     oversight.serve(settings, control.codec, control, signer, master, stop, on_start)
@@ -184,36 +184,39 @@ def start_keys(name: str, settings: Settings, instance: str, stack: ExitStack) -
     """Run the key service."""
     from sluicegate.processors.keys import process as key_process
 
-    stop, control = stopped_by_signals(), _control(name, settings, instance, stack)
+    stop, control = make_stop_event(), _start_control(name, settings, instance, stack)
     announce = partial(_announce, stack, has_kafka=control.is_fresh)
     key_process.serve(settings, control.codec, control.key, stop, announce)
 
 
-def exit_code_of(name: str, settings: Settings, instance: str, work: Callable[[], None]) -> int:
+def run_to_exit_code(name: str, settings: Settings, instance: str, work: Callable[[], None]) -> int:
     """Do a process's work, with its log; the exit code that tells a supervisor whether to start it again."""
     from sluicegate.streams.process.logs import set_up_logs
 
     set_up_logs(name, instance)
     WATCHDOG.start()
     try:
-        password_of(settings, name)  # the file of another role would fail later, with a less helpful message
-        with probed(name, settings, instance):
+        read_password(settings, name)  # the file of another role would fail later, with a less helpful message
+        with serve_health(name, settings, instance):
             work()
     except (BadInput, NewerVersion, LoginRefused) as error:
         log.error("%s", error)  # noqa: TRY400  # its text says what to do; a traceback would bury it
-        return UNUSABLE
+        return EXIT_BAD_CONFIGURATION
     except SluicegateError as error:
         log.error("%s", error)  # noqa: TRY400  # as above
-        return AGAIN
+        return EXIT_RESTART
     except Exception:
         log.exception("`%s` failed", name)
-        return AGAIN
+        return EXIT_RESTART
     return 0
 
 
 @contextmanager
-def probed(name: str, settings: Settings, instance: str) -> Iterator[None]:
-    """Serve health and metrics, and keep the ready file. Not ready before `announced`, nor once it is told to stop."""
+def serve_health(name: str, settings: Settings, instance: str) -> Iterator[None]:
+    """Serve health and metrics, and keep the ready file.
+
+    Not ready before `set_health_check`, nor once it is told to stop.
+    """
     from sluicegate.streams.process.health import Health, HealthServer
 
     def health() -> Health:
@@ -223,28 +226,28 @@ def probed(name: str, settings: Settings, instance: str) -> Iterator[None]:
     labels = {"application": name, "instance": instance, "tenant": settings.tenant}
     with (
         HealthServer(health, labels, settings.metrics_port, settings.metrics_host) as server,
-        closing(Announcer(settings.run_dir / "run" / f"{name}.{instance}.json", health, server.port)),
+        closing(ReadyFile(settings.run_dir / "run" / f"{name}.{instance}.json", health, server.port)),
     ):
         yield
 
 
-def announced(health: Callable[[], Health]) -> Callable[[], None]:
+def set_health_check(health: Callable[[], Health]) -> Callable[[], None]:
     """From now on ``health`` says whether this process is ready. Returns what ends that."""
     _REPORTS.append(health)
     return lambda: _REPORTS.remove(health)
 
 
-SEALING: Final = holders_of("payload_keys")
+SEALING: Final = list_holders("payload_keys")
 """The steps that open and seal envelopes."""
-DRAWS: Final = holders_of("epoch_keys")
+DRAWS: Final = list_holders("epoch_keys")
 """Who draws samples, and so needs the keys of the epochs."""
-KNOWS_AGENTS: Final = holders_of("agent_master")
+KNOWS_AGENTS: Final = list_holders("agent_master")
 """Who checks what agents sign, and so derives their keys from the master secret."""
 KNOWS_LOGINS: Final = ("web", "keys", "oversight")
 """Who learns from the desk which people have logged in."""
-KNOWS_NAMES: Final = holders_of("names_key")
+KNOWS_NAMES: Final = list_holders("names_key")
 """Who decrypts the names and addresses of those people."""
-SIGNERS: Final = holders_of("signing_key")
+SIGNERS: Final = list_holders("signing_key")
 """What lets a job run is signed by its writer."""
 SUBMITS: Final = "workflows"
 """Who submits jobs of its own, and so begins units of keys."""
@@ -253,7 +256,7 @@ SUBMITS: Final = "workflows"
 def _epoch_keys(settings: Settings) -> Callable[[int], bytes | None]:
     """The keys of the epochs of sampled audit. Raises BadInput without the master key, without which all is drawn."""
     master = load_audit_master(settings)
-    return lambda number: epoch_key(master, number)
+    return lambda number: derive_epoch_key(master, number)
 
 
 class StepControl:
@@ -265,20 +268,22 @@ class StepControl:
         self.codec, self._instance, self._tenant = codec, instance, settings.tenant
         check_trust(settings)
         self._master = load_master(settings) if name in KNOWS_AGENTS else None
-        self._signer = service_signer(settings, name) if name in SIGNERS else None
+        self._signer = load_service_signer(settings, name) if name in SIGNERS else None
         self._keys: SeedKeyring | None = None
         self.key_probe = Probe(None)
         if name in SEALING and settings.sealing != NONE:
-            client = key_client(settings, service_signer(settings, name), STEP_ANSWER_SEC_MAX)
-            self._keys = SeedKeyring(seeds_from(client), settings.tenant, creates=name == SUBMITS)
+            client = create_key_client(settings, load_service_signer(settings, name), STEP_TIMEOUT_SEC)
+            self._keys = SeedKeyring(make_seed_source(client), settings.tenant, creates=name == SUBMITS)
             self.key_probe = Probe(client.status)
         self._epoch_keys = _epoch_keys(settings) if name in DRAWS else None
         self._names_key = load_names_key(settings) if name in KNOWS_NAMES else None
-        self._operators = trusted_operators(settings)
-        self._others = {**trusted_monitors(settings), **trusted_services(settings)}
-        folding = CheckpointedFold(settings, name, codec, snapshot_terms, logins=name in KNOWS_LOGINS, history=history)
+        self._operators = load_trusted_operators(settings)
+        self._others = {**load_trusted_monitors(settings), **load_trusted_services(settings)}
+        folding = CheckpointedFold(
+            settings, name, codec, load_snapshot_terms, logins=name in KNOWS_LOGINS, history=history
+        )
         config = ControlConfig(
-            connection=kafka_config(settings, name),
+            connection=build_kafka_config(settings, name),
             user=name,
             instance=instance,
             tenant=settings.tenant,
@@ -287,9 +292,9 @@ class StepControl:
         )
         self.reader: ControlReader[ControlState] = ControlReader(
             config,
-            until_revoked(folding.fold, settings.enrolment),
+            with_revocation_check(folding.fold, settings.enrolment),
             ControlState(),
-            complete=lambda state: state.understood() and state.active is not None,
+            complete=lambda state: state.check_understood() and state.active is not None,
             acknowledge=self._acknowledge if name == "gate" else None,
             checkpoints=folding,
         )
@@ -311,7 +316,7 @@ class StepControl:
 
     def key(self, key_id: str) -> Verifier | None:
         """The key of a person, agent or service; whoever is unknown may have been published a moment ago."""
-        return self.current().key(key_id) or self._compiled(self.reader.renewed()).key(key_id)
+        return self.current().get_verifier(key_id) or self._compiled(self.reader.refresh()).get_verifier(key_id)
 
     def _compiled(self, state: ControlState) -> Control:
         if self._known is None or self._known[0] is not state:
@@ -353,9 +358,9 @@ class StepControl:
         return Out("job.decisions", key, self.codec.encode(event), (*headers, kind))
 
 
-def _control(name: str, settings: Settings, instance: str, stack: ExitStack) -> StepControl:
+def _start_control(name: str, settings: Settings, instance: str, stack: ExitStack) -> StepControl:
     """A control that is kept up to date until ``stack`` ends it."""
-    control = StepControl(settings, name, instance, Codec(registry_for(settings.registry_url)))
+    control = StepControl(settings, name, instance, Codec(get_registry(settings.registry_url)))
     stack.callback(control.stop)
     control.start()
     return control
@@ -370,19 +375,19 @@ def _run_step(
     config = EngineConfig(
         application=APPLICATIONS[name],
         instance=instance,
-        connection=kafka_config(settings, name),
-        state_dir=make_plain(settings.run_dir) / "state" / name / instance,
+        connection=build_kafka_config(settings, name),
+        state_dir=make_plain_path(settings.run_dir) / "state" / name / instance,
         tenant=settings.tenant,
         interval_ms=settings.commit_interval_ms,
         standby=settings.standby_state,
-        session_timeout_ms=session_timeout_ms(kafka_config(settings, name)),
+        session_timeout_ms=choose_session_timeout_ms(build_kafka_config(settings, name)),
     )
-    step = processor.bound(control.codec, settings.tenant, settings.partitions)
+    step = processor.bind(control.codec, settings.tenant, settings.partitions)
     engine: QuixEngine[Control] = QuixEngine(config, step, control)
 
     def status() -> EngineStatus:
         found = engine.status
-        reaches_all = control.is_fresh() and control.key_probe.answers
+        reaches_all = control.is_fresh() and control.key_probe.is_healthy
         return found if reaches_all else msgspec.structs.replace(found, ready=False)
 
     control.current()  # it takes no partitions before it can decide, however long the control log is
@@ -391,7 +396,7 @@ def _run_step(
     engine.run()
 
 
-def _health_of(status: Callable[[], Any], has_kafka: Callable[[], bool]) -> Callable[[], Health]:
+def _make_health_check(status: Callable[[], Any], has_kafka: Callable[[], bool]) -> Callable[[], Health]:
     """The health page of a processor, from its status."""
     from sluicegate.streams.process.health import Health
 
@@ -404,7 +409,7 @@ def _health_of(status: Callable[[], Any], has_kafka: Callable[[], bool]) -> Call
     return health
 
 
-def stopped_by_signals() -> threading.Event:
+def make_stop_event() -> threading.Event:
     """What is set when this process is told to end."""
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):

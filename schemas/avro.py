@@ -23,51 +23,55 @@ _ENUMS: Final = {
 
 @cache
 def schema_json(name: str) -> dict[str, Any]:
-    """The Avro schema of an event class as JSON. Raises KeyError for an unknown name."""
-    return cast(dict[str, Any], _type(EVENT_TYPES[name], set()))
+    """Return the Avro schema of an event class as JSON. Raises KeyError for an unknown name."""
+    return cast(dict[str, Any], _to_avro_type(EVENT_TYPES[name], set()))
 
 
 @cache
 def parsed_schema(name: str) -> dict[str, Any]:
-    """The same, parsed by fastavro."""
+    """Return `schema_json` of an event class, parsed by fastavro."""
     return cast(dict[str, Any], fastavro.parse_schema(schema_json(name)))
 
 
-def _type(kind: Any, seen: set[str]) -> Any:
-    """The Avro type of a Python type. A record or enum is written out once; later uses in a schema only name it."""
+def _to_avro_type(kind: Any, seen: set[str]) -> Any:
+    """Convert a Python type to Avro. A record or enum is defined once per schema; later uses only name it."""
     if kind in _PRIMITIVES:
         return _PRIMITIVES[kind]
     origin, parts = get_origin(kind), get_args(kind)
     if origin is Annotated:
-        return _type(parts[0], seen)
+        return _to_avro_type(parts[0], seen)
     if origin in (Union, types.UnionType):
-        return ["null", *(_type(part, seen) for part in parts if part is not types.NoneType)]
+        return ["null", *(_to_avro_type(part, seen) for part in parts if part is not types.NoneType)]
     if origin is list:
-        return {"type": "array", "items": _type(parts[0], seen)}
+        return {"type": "array", "items": _to_avro_type(parts[0], seen)}
     if origin is dict:
-        return {"type": "map", "values": _type(parts[1], seen)}
-    name, doc = _ENUMS[kind] if origin is Literal else (kind.__name__, _doc(kind))
+        return {"type": "map", "values": _to_avro_type(parts[1], seen)}
+    name, doc = _ENUMS[kind] if origin is Literal else (kind.__name__, _get_doc(kind))
     if name in seen:
         return f"{NAMESPACE}.{name}"
     seen.add(name)
     named = {"name": name, "namespace": NAMESPACE, "doc": doc}
     if origin is Literal:
         return {"type": "enum", **named, "symbols": list(parts)}
-    return {"type": "record", **named, "fields": [_field(field, seen) for field in msgspec.structs.fields(kind)]}
+    return {
+        "type": "record",
+        **named,
+        "fields": [_to_avro_field(field, seen) for field in msgspec.structs.fields(kind)],
+    }
 
 
-def _field(field: msgspec.structs.FieldInfo, seen: set[str]) -> dict[str, Any]:
-    made = {"name": field.encode_name, "type": _type(field.type, seen), "doc": _doc(field.type)}
+def _to_avro_field(field: msgspec.structs.FieldInfo, seen: set[str]) -> dict[str, Any]:
+    avro_field = {"name": field.encode_name, "type": _to_avro_type(field.type, seen), "doc": _get_doc(field.type)}
     if field.default_factory is not msgspec.NODEFAULT:
-        return made | {"default": field.default_factory()}
-    return made if field.required else made | {"default": field.default}
+        return avro_field | {"default": field.default_factory()}
+    return avro_field if field.required else avro_field | {"default": field.default}
 
 
-def _doc(kind: Any) -> str:
-    """What a type says about itself: the last text of an `Annotated`, or the first line of a class's docstring."""
+def _get_doc(kind: Any) -> str:
+    """Return a type's description: the last text of an `Annotated`, or the first line of a class's docstring."""
     origin, parts = get_origin(kind), get_args(kind)
     if origin is Annotated:
         return str(parts[-1])
     if origin in (Union, types.UnionType):
-        return _doc(parts[0])
+        return _get_doc(parts[0])
     return (getattr(kind, "__doc__", None) or "").partition("\n")[0]

@@ -67,7 +67,7 @@ class Command(Event, kw_only=True):
 
 
 class TokenChanged(Event, kw_only=True):
-    """An operator gave an agent a new token for the door, or revoked it. The earlier token no longer counts."""
+    """An operator gave an agent a new token for the agent API, or revoked it. The earlier token no longer counts."""
 
     command_id: CommandId
     scope: Annotated[str, "`agent:<id>`"]

@@ -109,7 +109,7 @@ CheckedAt = Annotated[int, "when the page asked the provider, ms since the epoch
 
 
 class LoginChecked(Event, kw_only=True):
-    """An enrolled page says what the OIDC provider has told it about a person; signed by the page."""
+    """An enrolled web UI says what the OIDC provider has told it about a person; signed by the web UI."""
 
     login_id: LoginId
     issuer: Issuer

@@ -43,7 +43,7 @@ class Unavailable(SluicegateError):
 
 
 class KeysUnavailable(Unavailable):
-    """A key cannot be had now. That says nothing about the envelope: a step keeps its input and asks again."""
+    """A key is temporarily unavailable. The envelope may be fine: a step keeps its input and retries."""
 
 
 class StaleControl(SluicegateError):
@@ -51,7 +51,7 @@ class StaleControl(SluicegateError):
 
 
 class NewerVersion(StaleControl):
-    """A newer version of Sluicegate wrote what this process must not ignore. Restarting it does not help."""
+    """A newer version of Sluicegate wrote data that this process must not ignore. Restarting does not help."""
 
 
 class InvariantBroken(SluicegateError):

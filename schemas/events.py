@@ -1,4 +1,4 @@
-"""Every event of Sluicegate, by name, and the words and records that events are made of."""
+"""All event classes by name, and the enums and records that events are made of."""
 
 from typing import Final
 

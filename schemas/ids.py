@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from typing import Final
 
-from sluicegate.schemas.payload import framed
+from sluicegate.schemas.payload import join_framed
 from sluicegate.schemas.records import Fact
 
 ID_HEX_DIGITS = 32
@@ -14,7 +14,7 @@ WORKFLOW: Final = "workflow/"
 CLOSED_BY_REVIEW: Final = "outputs"
 """`Closed.by` of a job that has a `Result`. The cause of that `Closed` is the result."""
 AGENT_POOL: Final = "agent-itself"
-"""The pool of jobs that their agent runs itself (`run_by: agent`). It has no workers: the door takes its grants."""
+"""The pool of jobs that their agent runs itself (`run_by: agent`). It has no workers: the API takes its grants."""
 RUN_BY_AGENT: Final = Fact(name="run_by_agent", value=1.0, source="actions.yaml")
 """The fact that marks each approval request about such a job."""
 NOT_ENFORCED: Final = (
@@ -26,12 +26,12 @@ BY_POLICY: Final = "policy:"
 """Prefix of the approver's name if a rule approved because nobody answered in time: `policy:layer/rule`."""
 
 
-def derived_id(kind: str, *parts: str | int) -> str:
-    """An id of ``kind`` made from its parts: ``grant-`` or ``request-`` and 32 hex digits of a SHA-256."""
-    digest = hashlib.sha256(framed(kind.encode(), *[str(part).encode() for part in parts])).hexdigest()
+def derive_id(kind: str, *parts: str | int) -> str:
+    """Return an id of ``kind`` made from its parts: ``grant-`` or ``request-`` and 32 hex digits of a SHA-256."""
+    digest = hashlib.sha256(join_framed(kind.encode(), *[str(part).encode() for part in parts])).hexdigest()
     return f"{kind}-{digest[:ID_HEX_DIGITS]}"
 
 
 def token_sha256(token: str) -> str:
-    """What is kept of the token of a person or an agent: its SHA-256 in hex."""
+    """Return the SHA-256 in hex of a person's or agent's token, which is what gets stored."""
     return hashlib.sha256(token.encode()).hexdigest()

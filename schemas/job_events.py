@@ -5,6 +5,7 @@ from typing import Annotated
 from sluicegate.schemas.records import (
     AgentId,
     AgentVersion,
+    ApiReview,
     Ask,
     Attempt,
     AttemptWord,
@@ -14,7 +15,6 @@ from sluicegate.schemas.records import (
     ControlOffset,
     CorrelationId,
     DecisionWord,
-    DoorReview,
     EndWord,
     Event,
     Fact,
@@ -60,7 +60,7 @@ from sluicegate.schemas.records import (
 )
 
 LATE_REPORT_MS_MAX = 70 * 3_600_000
-"""How long after its time an agent's report is still accepted: a weekend, and less than the door keeps a job."""
+"""How long after its time an agent's report is still accepted: a weekend, and less than the agent API keeps a job."""
 
 BeganBy = Annotated[str, "for a job of a workflow: the agent that began the run; its owner may not approve"]
 Classes = Annotated[list[str], "kinds of sensitive data found in the output, sorted; never a value"]
@@ -92,7 +92,9 @@ class Intent(Event, kw_only=True):
     tenant: Tenant
     constraints: Annotated[str, "constraints that the submitter adds to those of the policy, as canonical JSON"] = "{}"
     began_by: BeganBy | None = None
-    door_fault_at_ms: Annotated[int, "when the door started or last failed this agent, ms since the epoch; else 0"] = 0
+    api_fault_at_ms: Annotated[
+        int, "when the agent API started or last failed this agent, ms since the epoch; else 0"
+    ] = 0
     tool_hash: Annotated[str | None, "SHA-256 in hex of the tool's definition as its server lists it now"] = None
 
 
@@ -377,7 +379,7 @@ class Output(WorkerEvent, kw_only=True):
     output_size_bytes: Annotated[int, "size of the returned JSON, in bytes"]
     breached: Annotated[list[str], "constraints that the attempt broke or tried to break"] = []
     interrupted: Interrupted = False
-    door_review: Annotated[DoorReview | None, "only if `output` is the summary of a larger one"] = None
+    api_review: Annotated[ApiReview | None, "only if `output` is the summary of a larger one"] = None
 
 
 class AttemptOpened(SubmissionEvent, kw_only=True):

@@ -27,7 +27,7 @@ CLASSES: Final = (JOB, QUARANTINE)
 """Each unit has a separate key tree for each class, so that keys of one reveal nothing about the other."""
 MONTHS: Final = re.compile(r"[0-9]{4}-(?:0[1-9]|1[0-2])")
 _REQUEST_DIGITS: Final = 32
-_FORM: Final = re.compile(
+_KEY_ID_PATTERN: Final = re.compile(
     rf"(?P<tenant>[^/]+)/(?P<agent>[^/]+)/(?P<month>{MONTHS.pattern})/"
     rf"(?:(?P<job>[0-9a-f]{{{LEVELS}}})|"
     rf"{QUARANTINE}/(?P<held>[0-9a-f]{{{LEVELS}}})/(?P<request>[0-9a-f]{{{_REQUEST_DIGITS}}}))"
@@ -52,19 +52,19 @@ class KeyId(msgspec.Struct, frozen=True):
     @property
     def text(self) -> str:
         """The key id as text."""
-        unit = f"{_escaped(self.tenant)}/{_escaped(self.agent_id)}/{self.month}"
+        unit = f"{_escape(self.tenant)}/{_escape(self.agent_id)}/{self.month}"
         return f"{unit}/{QUARANTINE}/{self.job}/{self.request}" if self.request else f"{unit}/{self.job}"
 
 
-def month_of(at_ms: int) -> str:
-    """The month of a time in ms since the epoch, in UTC, as ``yyyy-mm``. Raises SealingError."""
+def to_month(at_ms: int) -> str:
+    """Return the month of a time in ms since the epoch, in UTC, as ``yyyy-mm``. Raises SealingError."""
     try:
         return f"{_EPOCH + datetime.timedelta(milliseconds=at_ms):%Y-%m}"
     except OverflowError:
         raise SealingError(f"`{at_ms}` is not a time in ms since the epoch; check the clock") from None
 
 
-def checked_month(text: str) -> str:
+def validate_month(text: str) -> str:
     """Check that a text is a month, ``yyyy-mm``, and return it. Raises SealingError."""
     if not MONTHS.fullmatch(text):
         raise SealingError(f"`{text[:40]}` is not a month; write `yyyy-mm`, such as `2026-11`")
@@ -72,39 +72,39 @@ def checked_month(text: str) -> str:
 
 
 def job_digits(job_id: str) -> str:
-    """The position of a job in the key tree."""
+    """Return the position of a job in the key tree."""
     return _digest(job_id)[:LEVELS]
 
 
 def request_digits(request_id: str) -> str:
-    """The request part of the key id of a quarantined output."""
+    """Return the request part of the key id of a quarantined output."""
     return _digest(request_id)[:_REQUEST_DIGITS]
 
 
 def job_key(tenant: str, agent_id: str, at_ms: int, job_id: str) -> KeyId:
-    """The key id of a job that is submitted at this time."""
-    return KeyId(tenant, agent_id, month_of(at_ms), job_digits(job_id))
+    """Return the key id of a job that is submitted at this time."""
+    return KeyId(tenant, agent_id, to_month(at_ms), job_digits(job_id))
 
 
 def quarantine_key(job: KeyId, request_id: str) -> KeyId:
-    """The key id of a job's raw output while it is quarantined."""
+    """Return the key id of a job's raw output while it is quarantined."""
     return KeyId(job.tenant, job.agent_id, job.month, job.job, request_digits(request_id))
 
 
 @lru_cache(maxsize=4_096)
 def parse_key_id(text: str) -> KeyId:
     """Parse a key id. Raises SealingError for any other text; each key has exactly one spelling."""
-    found = _FORM.fullmatch(text) if len(text) <= KEY_ID_CHARS_MAX else None
-    if found is not None:
-        job, request = found["job"] or found["held"], found["request"] or ""
-        key_id = KeyId(_unescaped(found["tenant"]), _unescaped(found["agent"]), found["month"], job, request)
+    match = _KEY_ID_PATTERN.fullmatch(text) if len(text) <= KEY_ID_CHARS_MAX else None
+    if match is not None:
+        job, request = match["job"] or match["held"], match["request"] or ""
+        key_id = KeyId(_unescape(match["tenant"]), _unescape(match["agent"]), match["month"], job, request)
         if key_id.text == text:
             return key_id
     raise SealingError(f"`{text[:80]}` is not a key id; write `tenant/agent/yyyy-mm/{'0' * LEVELS}`")
 
 
-def key_fault(text: str, tenant: str, agent_id: str, job_id: str) -> str | None:
-    """Why the key id of an envelope is wrong for this job, or None. The submitter chooses the key, so it is checked."""
+def check_key_id(text: str, tenant: str, agent_id: str, job_id: str) -> str | None:
+    """Return why an envelope's key id is wrong for this job, or None. The submitter chooses it, so it is checked."""
     try:
         key_id = parse_key_id(text)
     except SealingError as error:
@@ -118,9 +118,9 @@ def _digest(text: str) -> str:
     return hashlib.sha256(text.encode("utf-8", "surrogatepass")).hexdigest()
 
 
-def _escaped(part: str) -> str:
+def _escape(part: str) -> str:
     return part.replace("%", "%25").replace("/", "%2F")
 
 
-def _unescaped(part: str) -> str:
+def _unescape(part: str) -> str:
     return part.replace("%2F", "/").replace("%25", "%")

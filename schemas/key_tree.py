@@ -35,14 +35,14 @@ class Puncture(msgspec.Struct, frozen=True):
 
 
 def prefixes(digits: str) -> tuple[str, ...]:
-    """All nodes on the path to a leaf, from the root; at most one of them has a seed. Raises SealingError."""
+    """Return all nodes on the path to a leaf, from the root; at most one of them has a seed. Raises SealingError."""
     if len(digits) != LEVELS or not all(digit in _STEPS for digit in digits):
         raise SealingError(f"`{digits[:40]}` is not a position in the key tree; give {LEVELS} lower-case hex digits")
     return tuple([digits[:level] for level in range(LEVELS + 1)])
 
 
 def leaf(nodes: Mapping[str, bytes], digits: str) -> bytes | None:
-    """The key (32 bytes) at a leaf; None if it was erased. ``nodes`` needs only the entries of `prefixes`."""
+    """Return the key (32 bytes) at a leaf; None if it was erased. ``nodes`` needs only the entries of `prefixes`."""
     for prefix in prefixes(digits):
         seed = nodes.get(prefix)
         if seed is not None:
@@ -53,14 +53,14 @@ def leaf(nodes: Mapping[str, bytes], digits: str) -> bytes | None:
 
 
 def puncture(nodes: Mapping[str, bytes], digits: str) -> Puncture | None:
-    """How to erase one leaf; None if it is already erased. ``nodes`` as for `leaf`."""
+    """Return how to erase one leaf; None if it is already erased. ``nodes`` as for `leaf`."""
     for prefix in prefixes(digits):
         seed = nodes.get(prefix)
         if seed is not None:
-            stay: dict[str, bytes] = {}
+            siblings: dict[str, bytes] = {}
             for level in range(len(prefix), LEVELS):
                 children = {digit: hmac.digest(seed, step, "sha256") for digit, step in _STEPS.items()}
                 seed = children.pop(digits[level])
-                stay.update({digits[:level] + digit: child for digit, child in children.items()})
-            return Puncture(prefix, stay)
+                siblings.update({digits[:level] + digit: child for digit, child in children.items()})
+            return Puncture(prefix, siblings)
     return None

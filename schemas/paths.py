@@ -24,11 +24,11 @@ _STEP: Final = re.compile(
 )
 
 
-def path_problem(path: str, *, many: bool = False) -> tuple[str, str] | None:
-    """(message, fix) when ``path`` is not a valid path, else None. ``many``: it may lead to many values."""
+def check_path(path: str, *, many: bool = False) -> tuple[str, str] | None:
+    """Return (message, fix) if ``path`` is invalid, else None. With ``many`` it may match several values."""
     if not path or len(path) > PATH_CHARS_MAX:
         return f"a path has 1 to {PATH_CHARS_MAX} characters", "write keys joined by dots, like `order.total`"
-    steps = _steps(path)
+    steps = _parse_steps(path)
     if steps is None:
         fix = "write keys joined by dots, like `order.lines[0].price`; `#` at the end counts the entries"
         return f"`{path}` is not a valid path", fix
@@ -40,67 +40,67 @@ def path_problem(path: str, *, many: bool = False) -> tuple[str, str] | None:
 
 
 def compile_path(path: str) -> tuple[str | int, ...]:
-    """The steps of a valid path: keys, indexes, `#` for a count, and `[*]` for every entry."""
-    return _steps(path) or ()
+    """Return the steps of a valid path: keys, indexes, `#` for a count, and `[*]` for every entry."""
+    return _parse_steps(path) or ()
 
 
 def read_path(payload: Any, steps: Sequence[str | int]) -> Any:
-    """The value at a path, or `MISSING`."""
-    here = payload
+    """Return the value at a path, or `MISSING`."""
+    current = payload
     for step in steps:
         if step.__class__ is int:
-            if not isinstance(here, list) or step >= len(here):
+            if not isinstance(current, list) or step >= len(current):
                 return MISSING
-            here = here[step]
+            current = current[step]
         elif step == COUNT:
-            return len(here) if isinstance(here, list) else MISSING
-        elif isinstance(here, dict) and step in here:
-            here = here[step]
+            return len(current) if isinstance(current, list) else MISSING
+        elif isinstance(current, dict) and step in current:
+            current = current[step]
         else:
             return MISSING
-    return here
+    return current
 
 
 def read_all(payload: Any, steps: Sequence[str | int]) -> list[Any]:
-    """The values at a path with `[*]`. A value that is not there is `MISSING`, and so is a list that is none."""
+    """Return the values at a path with `[*]`. An absent value is `MISSING`, and so is a non-list at `[*]`."""
     if EVERY not in steps:
         return [read_path(payload, steps)]
-    at = steps.index(EVERY)
-    entries = read_path(payload, steps[:at])
+    index = steps.index(EVERY)
+    entries = read_path(payload, steps[:index])
     if not isinstance(entries, list):
         return [MISSING]
-    return [value for entry in entries for value in read_all(entry, steps[at + 1 :])]
+    return [value for entry in entries for value in read_all(entry, steps[index + 1 :])]
 
 
-def edit_fault(payload: Any, path: str, value: Any) -> str | None:
-    """Why a person must not write this value at a path, as "message; fix"; None if it fits.
+def check_edit(payload: Any, path: str, value: Any) -> str | None:
+    """Return why a person may not write this value at a path, as "message; fix", or None if it is allowed.
 
-    A value keeps its kind: where a number stands, `"50"` or `50,00` is a text, and the job would fail at the worker.
+    A value keeps its type: in place of a number, `"50"` or `50,00` is a string, and the job would fail at the worker.
     """
     steps = compile_path(path)
-    known = read_path(payload, steps)
-    if known is MISSING:
+    current = read_path(payload, steps)
+    if current is MISSING:
         return f"the payload has no `{path}`; edit a field that it has"
     if steps[-1] == COUNT:
         return f"`{path}` is not a field of the payload; edit the list itself"
-    was, becomes = _kind(known), _kind(value)
-    if known is None or was == becomes:
+    old_type, new_type = _describe_type(current), _describe_type(value)
+    if current is None or old_type == new_type:
         return None
-    example = {"a number": "50.25", "a text": '"two words"', "true or false": "true"}.get(was, "JSON")
-    return f"`{path}` holds {was}, and this is {becomes}; write {was}, like `{example}`"
+    example = {"a number": "50.25", "a text": '"two words"', "true or false": "true"}.get(old_type, "JSON")
+    return f"`{path}` holds {old_type}, and this is {new_type}; write {old_type}, like `{example}`"
 
 
 def write_edits(payload: Any, edits: Mapping[str, Any]) -> str | None:
-    """Write what a person changed into a payload, or return the first ``edit_fault``; then do not use the payload."""
+    """Apply a person's edits to a payload in place. Return the first fault, if any; the payload is then unusable."""
     for path, value in edits.items():
-        fault = edit_fault(payload, path, value)
+        fault = check_edit(payload, path, value)
         if fault is not None:
             return fault
         write_path(payload, compile_path(path), value)
     return None
 
 
-def _kind(value: Any) -> str:
+def _describe_type(value: Any) -> str:
     if isinstance(value, bool):
         return "true or false"
     if value is None:
@@ -113,19 +113,19 @@ def write_path(payload: Any, steps: Sequence[str | int], value: Any) -> bool:
     parent = read_path(payload, steps[:-1])
     if read_path(payload, steps) is MISSING or not isinstance(parent, dict | list) or steps[-1] == COUNT:
         return False
-    parent[steps[-1]] = value  # type: ignore[index]  # what reads by a step is written by it
+    parent[steps[-1]] = value  # type: ignore[index]  # the step was just read from this parent
     return True
 
 
-def _steps(path: str) -> tuple[str | int, ...] | None:
+def _parse_steps(path: str) -> tuple[str | int, ...] | None:
     text = path.removeprefix("$.")
     steps: list[str | int] = []
-    at = 0
-    while at < len(text):
-        found = None if text.startswith(".") else _STEP.match(text, at)
-        if found is None:
+    position = 0
+    while position < len(text):
+        match = None if text.startswith(".") else _STEP.match(text, position)
+        if match is None:
             return None
-        index = found["index"]
-        steps.append((found["key"] or COUNT) if index is None else EVERY if index == "*" else int(index))
-        at = found.end()
+        index = match["index"]
+        steps.append((match["key"] or COUNT) if index is None else EVERY if index == "*" else int(index))
+        position = match.end()
     return tuple(steps) or None

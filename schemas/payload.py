@@ -31,21 +31,21 @@ _LENGTHS: Final = tuple(size.to_bytes(4, "big") for size in range(2_048))
 """Every record is framed several times, and most parts are short."""
 
 
-def framed(*parts: bytes) -> bytes:
+def join_framed(*parts: bytes) -> bytes:
     """Join parts, each after its length in four bytes, so that two different lists never give the same bytes."""
-    found = []
+    chunks = []
     for part in parts:
         size = len(part)
-        found.append(_LENGTHS[size] if size < 2_048 else size.to_bytes(4, "big"))
-        found.append(part)
-    return b"".join(found)
+        chunks.append(_LENGTHS[size] if size < 2_048 else size.to_bytes(4, "big"))
+        chunks.append(part)
+    return b"".join(chunks)
 
 
 def job_hash(payload: bytes, topic: str, agent_id: str, risk_tags: Sequence[str], salt: bytes) -> str:
-    """The job hash: SHA-256 in hex over the payload's exact bytes, topic, agent, submitted tags and salt."""
-    tags = framed(*[tag.encode() for tag in risk_tags])
+    """Return the job hash: SHA-256 in hex over the payload's exact bytes, topic, agent, submitted tags and salt."""
+    tags = join_framed(*[tag.encode() for tag in risk_tags])
     return hashlib.sha256(
-        framed(b"sluicegate.job.v1", payload, topic.encode(), agent_id.encode(), tags, salt)
+        join_framed(b"sluicegate.job.v1", payload, topic.encode(), agent_id.encode(), tags, salt)
     ).hexdigest()
 
 
@@ -57,7 +57,7 @@ def seal(content: bytes, salt: bytes) -> Sealed:
 
 
 def unseal(sealed: Sealed) -> tuple[bytes, bytes]:
-    """The (content, salt) of an envelope without encryption. Raises SealingError for any other one."""
+    """Return the (content, salt) of an envelope without encryption. Raises SealingError for any other one."""
     if sealed.algorithm != NONE:
         raise SealingError(f"algorithm `{sealed.algorithm}` is not supported; this function opens only `{NONE}`")
     if len(sealed.content) < SALT_BYTES:
@@ -65,38 +65,41 @@ def unseal(sealed: Sealed) -> tuple[bytes, bytes]:
     return sealed.content[SALT_BYTES:], sealed.content[:SALT_BYTES]
 
 
-def _no_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    found = dict(pairs)
-    if len(found) != len(pairs):
+def _reject_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    mapping = dict(pairs)
+    if len(mapping) != len(pairs):
         seen: set[str] = set()
         for number, (key, _) in enumerate(pairs, 1):
             if key in seen:  # the message goes into the log, so it counts the keys and does not quote them
                 raise BadPayload(f"key {number} of an object with {len(pairs)} keys occurs twice; remove one")
             seen.add(key)
-    return found
+    return mapping
 
 
-def _no_constant(word: str) -> Any:
-    raise BadPayload(f"`{word}` is not JSON; send null or a string")
+def _reject_constant(constant: str) -> Any:
+    raise BadPayload(f"`{constant}` is not JSON; send null or a string")
 
 
-def _finite(text: str) -> float:
+def _parse_finite_float(text: str) -> float:
     value = float(text)
     if math.isinf(value):
         raise BadPayload("a number is too large; send it as a string")
     return value
 
 
-def _whole(text: str) -> int:
+def _parse_int(text: str) -> int:
     if len(text) > DIGITS_MAX:
         raise BadPayload(f"a whole number has more than {DIGITS_MAX} characters; send it as a string")
     return int(text)
 
 
 _DECODER: Final = json.JSONDecoder(
-    object_pairs_hook=_no_duplicates, parse_constant=_no_constant, parse_float=_finite, parse_int=_whole
+    object_pairs_hook=_reject_duplicates,
+    parse_constant=_reject_constant,
+    parse_float=_parse_finite_float,
+    parse_int=_parse_int,
 )
-_LENIENT_DECODER: Final = json.JSONDecoder(object_pairs_hook=_no_duplicates, parse_int=_whole)
+_LENIENT_DECODER: Final = json.JSONDecoder(object_pairs_hook=_reject_duplicates, parse_int=_parse_int)
 # Possessive, so that a string without an end is read once, too.
 _BRACKET: Final = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[\[{]|[\]}]', re.DOTALL)
 _ESCAPE: Final = re.compile(
@@ -105,12 +108,12 @@ _ESCAPE: Final = re.compile(
 
 
 def _is_deep(content: bytes) -> bool:
-    """Whether the brackets nest deeper than allowed; checked first, because a parser could run out of stack."""
+    """Return whether the brackets nest deeper than allowed; checked first, because a parser could run out of stack."""
     if content.count(b"{") + content.count(b"[") < DEPTH_MAX:
         return False
     depth = 0
-    for found in _BRACKET.finditer(content):
-        first = content[found.start()]
+    for match in _BRACKET.finditer(content):
+        first = content[match.start()]
         if first in b"[{":
             depth += 1
             if depth >= DEPTH_MAX:
@@ -134,7 +137,7 @@ def parse_strict(content: bytes, *, takes_any_value: bool = False) -> Any:
         raise BadPayload("not UTF-8; send one JSON value in UTF-8") from None
     if _is_deep(content):
         raise BadPayload(f"nested deeper than {DEPTH_MAX} levels; flatten it")
-    if not takes_any_value and b"\\u" in content and any(found.group(1) for found in _ESCAPE.finditer(content)):
+    if not takes_any_value and b"\\u" in content and any(match.group(1) for match in _ESCAPE.finditer(content)):
         raise BadPayload("the text has half a surrogate pair, which is not valid Unicode; send whole characters")
     try:
         return (_LENIENT_DECODER if takes_any_value else _DECODER).decode(text)

@@ -1,4 +1,4 @@
-"""What events are made of: words with a fixed list of values, fields that many events share, and nested records.
+"""Building blocks of events: enums, field types that many events share, and nested records.
 
 The text in an `Annotated` type describes the field in the Avro schema (see `avro.py`). A field without its own text
 has that of its type. Times are milliseconds since the epoch.
@@ -128,7 +128,7 @@ class Event(msgspec.Struct, kw_only=True):
 
 
 _STAMPED: Final[Any] = msgspec.NODEFAULT
-"""Marks a required field that `Turn.journal` fills in, so that the type checker asks a step only for the others."""
+"""Marks a required field that `StepContext.journal` fills in. The type checker asks a step only for the others."""
 
 
 class Journal(Event, kw_only=True):
@@ -298,8 +298,8 @@ class TrustScore(msgspec.Struct, kw_only=True):
     changed_slices: Annotated[list[ScoreSlice], "the slices that changed; one that no longer counts has zeros"] = []
 
 
-class DoorReview(msgspec.Struct, kw_only=True):
-    """The door's review of an output whose text is too large for the log."""
+class ApiReview(msgspec.Struct, kw_only=True):
+    """The agent API's review of an output whose text is too large for the log."""
 
     decision: SafetyWord
     rule: Annotated[str, "the output review rule that determined it"]

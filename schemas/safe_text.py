@@ -6,9 +6,9 @@ import re
 import unicodedata
 from typing import Final
 
-CUT: Final = "…"
+ELLIPSIS: Final = "…"
 LINE_CHARS_MAX: Final = 300
-"""How much of one text stands in a line for people; `--json` has all of it."""
+"""How many characters of a text a terminal line shows; `--json` has all of it."""
 BLANK: Final = re.compile(
     "[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u2800\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]"
 )
@@ -26,7 +26,7 @@ def escape_line(text: str, chars_max: int = LINE_CHARS_MAX) -> str:
     """Return one line for a terminal: hidden characters and line ends as Python escapes, cut after ``chars_max``."""
     line = text[:chars_max]
     if not (line.isascii() and line.isprintable()):
-        line = "".join([sign.encode("unicode_escape").decode() if _is_hidden(sign) else sign for sign in line])
+        line = "".join([char.encode("unicode_escape").decode() if _is_hidden(char) else char for char in line])
     return line if len(text) <= chars_max else f"{line}..."
 
 
@@ -37,7 +37,7 @@ def escape_text(text: str) -> str:
     """
     if text.isascii() and text.replace("\n", "").isprintable():
         return text
-    return "".join([f"\\u{ord(sign):04x}" if sign != "\n" and _is_hidden(sign) else sign for sign in text])
+    return "".join([f"\\u{ord(char):04x}" if char != "\n" and _is_hidden(char) else char for char in text])
 
 
 def strip_to_line(text: str, chars_max: int) -> str:
@@ -46,5 +46,5 @@ def strip_to_line(text: str, chars_max: int) -> str:
     People read those in a hurry, so escapes would only be in the way. The web UI shows the exact text.
     """
     spaced = _TERMINAL.sub("", text).translate({ord("\n"): " ", ord("\r"): " ", ord("\t"): " "})
-    line = " ".join("".join([sign for sign in spaced if not _is_hidden(sign)]).split())
-    return line if len(line) <= chars_max else line[: chars_max - len(CUT)].rstrip() + CUT
+    line = " ".join("".join([char for char in spaced if not _is_hidden(char)]).split())
+    return line if len(line) <= chars_max else line[: chars_max - len(ELLIPSIS)].rstrip() + ELLIPSIS

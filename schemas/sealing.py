@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from sluicegate.schemas.errors import SealingError
 from sluicegate.schemas.key_tree import SEED_BYTES
-from sluicegate.schemas.payload import NONE, SALT_BYTES, framed, seal, unseal
+from sluicegate.schemas.payload import NONE, SALT_BYTES, join_framed, seal, unseal
 from sluicegate.schemas.records import Sealed
 
 AES_256_GCM: Final = "AES-256-GCM"
@@ -26,15 +26,15 @@ NONCE_BYTES: Final = 12
 TAG_BYTES: Final = 16
 OVERHEAD_BYTES: Final = SALT_BYTES + TAG_BYTES
 """How many bytes encryption adds to the content."""
-_SEALS: Final = framed(b"sluicegate.seal.key.v1")
-_NONCES: Final = framed(b"sluicegate.seal.nonce.v1")
+_KEY_LABEL: Final = join_framed(b"sluicegate.seal.key.v1")
+_NONCE_LABEL: Final = join_framed(b"sluicegate.seal.nonce.v1")
 
 
 class Keyring(Protocol):
     """Encrypts and decrypts envelopes, with keys from any source."""
 
     def leaf(self, key_id: str) -> bytes:
-        """The key with this id, 32 bytes. Raises KeyErased, or SealingError if it is not available."""
+        """Return the key with this id, 32 bytes. Raises KeyErased, or SealingError if it is not available."""
         ...
 
     def seal(self, content: bytes, salt: bytes, key_id: str, event_id: str = "") -> Sealed:
@@ -42,7 +42,7 @@ class Keyring(Protocol):
         ...
 
     def open(self, sealed: Sealed) -> tuple[bytes, bytes]:
-        """The (content, salt) of an envelope. Raises as `leaf`, and SealingError if it was changed."""
+        """Return the (content, salt) of an envelope. Raises as `leaf`, and SealingError if it was changed."""
         ...
 
 
@@ -66,7 +66,7 @@ class LeafKeyring:
         if sealed.algorithm == NONE:
             return unseal(sealed)
         if sealed.algorithm != AES_256_GCM:
-            _unknown(sealed)
+            _raise_unsupported(sealed)
         return open_with(self.leaf(sealed.key_id), sealed)
 
 
@@ -98,25 +98,27 @@ def seal_with(leaf: bytes, content: bytes, salt: bytes, key_id: str, event_id: s
     if len(salt) != SALT_BYTES:
         raise SealingError(f"the salt has `{len(salt)}` bytes; give {SALT_BYTES}")
     plain = salt + content
-    cipher = _cipher(leaf)
-    told = framed(_NONCES, event_id.encode(), hashlib.sha256(plain).digest())
-    nonce = hmac.digest(leaf, told, "sha256")[:NONCE_BYTES]
+    cipher = _build_cipher(leaf)
+    nonce_input = join_framed(_NONCE_LABEL, event_id.encode(), hashlib.sha256(plain).digest())
+    nonce = hmac.digest(leaf, nonce_input, "sha256")[:NONCE_BYTES]
     return Sealed(
         algorithm=AES_256_GCM,
         key_id=key_id,
         nonce=nonce,
-        content=cipher.encrypt(nonce, plain, _bound(AES_256_GCM, key_id)),
+        content=cipher.encrypt(nonce, plain, _build_associated_data(AES_256_GCM, key_id)),
     )
 
 
 def open_with(leaf: bytes, sealed: Sealed) -> tuple[bytes, bytes]:
     """Decrypt an envelope to (content, salt). Raises SealingError for a wrong key or a changed envelope."""
     if sealed.algorithm != AES_256_GCM:
-        _unknown(sealed)
+        _raise_unsupported(sealed)
     if len(sealed.nonce) != NONCE_BYTES or len(sealed.content) < OVERHEAD_BYTES:
         raise SealingError(f"the envelope with key `{sealed.key_id[:80]}` is incomplete; it cannot be decrypted")
     try:
-        plain = _cipher(leaf).decrypt(sealed.nonce, sealed.content, _bound(sealed.algorithm, sealed.key_id))
+        plain = _build_cipher(leaf).decrypt(
+            sealed.nonce, sealed.content, _build_associated_data(sealed.algorithm, sealed.key_id)
+        )
     except InvalidTag:
         raise SealingError(
             f"the envelope with key `{sealed.key_id[:80]}` was changed or encrypted "
@@ -125,16 +127,16 @@ def open_with(leaf: bytes, sealed: Sealed) -> tuple[bytes, bytes]:
     return plain[SALT_BYTES:], plain[:SALT_BYTES]
 
 
-def _cipher(leaf: bytes) -> AESGCM:
+def _build_cipher(leaf: bytes) -> AESGCM:
     if len(leaf) != SEED_BYTES:
         raise SealingError(f"the key has `{len(leaf)}` bytes; give {SEED_BYTES}")
-    return AESGCM(hmac.digest(leaf, _SEALS, "sha256"))
+    return AESGCM(hmac.digest(leaf, _KEY_LABEL, "sha256"))
 
 
-def _bound(algorithm: str, key_id: str) -> bytes:
-    return framed(b"sluicegate.seal.v1", algorithm.encode(), key_id.encode("utf-8", "surrogatepass"))
+def _build_associated_data(algorithm: str, key_id: str) -> bytes:
+    return join_framed(b"sluicegate.seal.v1", algorithm.encode(), key_id.encode("utf-8", "surrogatepass"))
 
 
-def _unknown(sealed: Sealed) -> NoReturn:
-    known = f"this build opens `{NONE}` and `{AES_256_GCM}`"
-    raise SealingError(f"algorithm `{sealed.algorithm[:40]}` is not supported; {known}")
+def _raise_unsupported(sealed: Sealed) -> NoReturn:
+    supported = f"this build opens `{NONE}` and `{AES_256_GCM}`"
+    raise SealingError(f"algorithm `{sealed.algorithm[:40]}` is not supported; {supported}")

@@ -1,4 +1,4 @@
-"""The title of a job: the policy's words, with values from the payload in between.
+"""The title of a job: a template from the policy, filled with values from the payload.
 
 A title is as secret as its payload. Its key is derived one-way from the key of the job: it is erased with the job, and
 who has it cannot read the payload.
@@ -14,16 +14,16 @@ import msgspec
 
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import SealingError
-from sluicegate.schemas.payload import NONE, SALT_BYTES, framed, seal, unseal
+from sluicegate.schemas.payload import NONE, SALT_BYTES, join_framed, seal, unseal
 from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import Keyring, open_with, seal_with
 
 UNCONFIRMED_SEC_MAX: Final = 60.0
 """How long decrypted titles may be kept while the key service does not say whether something was erased."""
-_TITLES: Final = framed(b"sluicegate.title.v1")
+_TITLE_KEY_LABEL: Final = join_framed(b"sluicegate.title.v1")
 
 
-class Piece(msgspec.Struct, frozen=True):
+class TitlePart(msgspec.Struct, frozen=True):
     """A part of a title. It is ``quoted`` if it comes from the payload, so that the agent wrote it."""
 
     text: str
@@ -33,7 +33,7 @@ class Piece(msgspec.Struct, frozen=True):
 class Title(msgspec.Struct, frozen=True):
     """What a job does, in one line. ``stakes`` are values of the payload that matter most, such as an environment."""
 
-    pieces: tuple[Piece, ...]
+    pieces: tuple[TitlePart, ...]
     stakes: tuple[str, ...] = ()
 
     @property
@@ -45,7 +45,7 @@ class Title(msgspec.Struct, frozen=True):
     def line(self) -> str:
         """The title as plain text, then the stakes that it does not name. Each value is in quotation marks."""
         line = "".join(f"“{piece.text}”" if piece.quoted else piece.text for piece in self.pieces)
-        stakes = ", ".join(f"“{each}”" for each in self.stakes if Piece(each, quoted=True) not in self.pieces)
+        stakes = ", ".join(f"“{stake}”" for stake in self.stakes if TitlePart(stake, quoted=True) not in self.pieces)
         return f"{line} ({stakes})" if stakes else line
 
 
@@ -53,34 +53,34 @@ class TitleReader(Protocol):
     """Decrypts titles. Thread-safe. Both methods may wait for the key service, and raise Unavailable without it."""
 
     def open(self, sealed: Sequence[Sealed]) -> list[Title | None]:
-        """The titles in the same order; None for one that is erased or cannot be read."""
+        """Return the titles in the same order; None for one that is erased or cannot be read."""
         ...
 
     def generation(self) -> str:
-        """A text that changes when keys are erased or restored. Titles that are kept must then be opened again."""
+        """Return a token that changes when keys are erased or restored. Cached titles must then be opened again."""
         ...
 
 
 def title_key(job_key: bytes) -> bytes:
-    """The key of a job's titles, 32 bytes."""
-    return hmac.digest(job_key, _TITLES, "sha256")
+    """Return the key of a job's titles, 32 bytes."""
+    return hmac.digest(job_key, _TITLE_KEY_LABEL, "sha256")
 
 
 def seal_title(title: Title, keys: Keyring, key_id: str) -> Sealed:
-    """The envelope of a title; not encrypted if the job has no ``key_id``. Raises as `Keyring.leaf`."""
+    """Return the envelope of a title; not encrypted if the job has no ``key_id``. Raises as `Keyring.leaf`."""
     content, salt = msgspec.json.encode(title), bytes(SALT_BYTES)  # a salt only protects hashes, and titles have none
     return seal_with(title_key(keys.leaf(key_id)), content, salt, key_id) if key_id else seal(content, salt)
 
 
 def open_title(sealed: Sealed, key: bytes | None) -> Title | None:
-    """The title in an envelope; None if it needs another key, or is no title."""
+    """Return the title in an envelope; None if it needs another key, or is no title."""
     try:
         return from_json((unseal(sealed) if key is None else open_with(key, sealed))[0], Title)
     except (SealingError, msgspec.DecodeError, UnicodeDecodeError):
         return None
 
 
-class KeyringTitles:
+class KeyringTitleReader:
     """A `TitleReader` for those who have the keys of the jobs anyway, or need none."""
 
     def __init__(self, keys: Keyring) -> None:
@@ -88,10 +88,10 @@ class KeyringTitles:
 
     def open(self, sealed: Sequence[Sealed]) -> list[Title | None]:
         """As `TitleReader.open`."""
-        return [open_title(each, self._key(each)) for each in sealed]
+        return [open_title(envelope, self._key(envelope)) for envelope in sealed]
 
     def generation(self) -> str:
-        """Always the same: a keyring does not tell of erasures, so do not keep titles that were encrypted."""
+        """Return a constant: a keyring does not report erasures, so do not cache titles that were encrypted."""
         return ""
 
     def _key(self, sealed: Sealed) -> bytes | None:

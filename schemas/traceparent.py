@@ -1,4 +1,4 @@
-"""The header `traceparent`: where it comes from, and what a log line says of it."""
+"""Read the W3C `traceparent` header from records or OpenTelemetry, and add its trace id to log lines."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ TRACEPARENT: Final = re.compile(r"[0-9a-f]{2}-([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-
 """The id of a span in W3C Trace Context. The group is the id of its trace."""
 
 
-def traceparent_in(headers: Iterable[tuple[str, bytes]]) -> str:
-    """The `traceparent` in a record's headers; empty if it has none, or anything else under that name."""
-    found = dict(headers).get("traceparent", b"").decode("ascii", "replace")
-    return found if TRACEPARENT.fullmatch(found) else ""
+def get_traceparent(headers: Iterable[tuple[str, bytes]]) -> str:
+    """Return the `traceparent` in a record's headers; empty if it has none, or anything else under that name."""
+    value = dict(headers).get("traceparent", b"").decode("ascii", "replace")
+    return value if TRACEPARENT.fullmatch(value) else ""
 
 
 def current_traceparent() -> str:
-    """The `traceparent` of the caller's span if the program uses OpenTelemetry, else empty. Imports nothing."""
+    """Return the `traceparent` of the caller's span if the program uses OpenTelemetry, else empty. Imports nothing."""
     current = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
     if current is None or not (span := current().get_span_context()).is_valid:
         return ""
@@ -26,6 +26,6 @@ def current_traceparent() -> str:
 
 
 def log_fields(agent_id: str, job_id: str, traceparent: str) -> dict[str, str]:
-    """The `extra` of a log line about a job: agent, job, and trace if there is one."""
-    traced = TRACEPARENT.fullmatch(traceparent)
-    return {"agent_id": agent_id, "job_id": job_id} | ({"trace_id": traced[1]} if traced else {})
+    """Return the `extra` of a log line about a job: agent, job, and trace if there is one."""
+    match = TRACEPARENT.fullmatch(traceparent)
+    return {"agent_id": agent_id, "job_id": job_id} | ({"trace_id": match[1]} if match else {})

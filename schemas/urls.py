@@ -1,4 +1,4 @@
-"""URLs in messages. No URL parser is used: it takes a password with `/`, `?` or `#` for a port, a path or a query."""
+"""Mask credentials in URLs, without a URL parser: it would misread a password that contains `/`, `?` or `#`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ HIDDEN: Final = "***"
 
 
 def split_login(url: str) -> tuple[str, tuple[str, str] | None]:
-    """The URL without everything from its scheme to its last `@`, and the decoded user and password, if it has any."""
+    """Return the URL without its login (from the scheme to the last `@`), and the decoded (user, password) or None."""
     login = _LOGIN.match(url)
     if login is None:
         return url, None
@@ -21,12 +21,12 @@ def split_login(url: str) -> tuple[str, tuple[str, str] | None]:
 
 
 def mask_url(url: str) -> str:
-    """A URL or DSN, valid or not, without its login and without the values of secret parameters."""
+    """Return a URL or DSN, valid or not, without its login and without the values of secret parameters."""
     return split_login(_PARAMETER.sub(rf"\1{HIDDEN}", url))[0]
 
 
 def mask_passwords(text: str, url: str) -> str:
-    """A library's message without the passwords of a URL, and without the parts into which a parser may cut them."""
+    """Mask a URL's passwords in a library's message, including the fragments into which a parser may cut them."""
     login = _LOGIN.match(url)
     passwords = [value for _, value in _PARAMETER.findall(url)] + ([login[2].split(":", 1)[-1]] if login else [])
     parts = {part for password in passwords for part in (unquote(password), *re.split(r"[/?#@:\[\]]", password))}

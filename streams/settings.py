@@ -16,13 +16,14 @@ from typing import Annotated, Any, Final, Literal
 from pydantic import Field, ValidationError, field_validator
 from pydantic_settings import BaseSettings, NoDecode, PydanticBaseSettingsSource, SettingsConfigDict
 
+from sluicegate.schemas import former_names
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.files.faults import suggest
 from sluicegate.schemas.files.reading import read_source
 from sluicegate.schemas.urls import mask_url
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import DEFAULT_POOL, DEFAULT_TENANT, TOPICS
-from sluicegate.streams.keys.enrolment import Enrolment, is_private
+from sluicegate.streams.keys.enrolment import Enrolment, is_private_mode
 
 CONFIG_FILE: Final = "sluicegate.yaml"
 CONFIG_VARIABLE: Final = "SLUICEGATE_CONFIG"
@@ -31,7 +32,7 @@ TENANT_CHARS_MAX: Final = 20
 """The name of a changelog topic repeats the tenant for each input, and Kafka allows 249 characters."""
 PARKED_FOR_EACH_JOB: Final = 4
 """Messages of workers that `outputs` may read before their grant after a crash. What does not fit is refused and lost,
-so this covers a start, signs of life and an output for every open job of an agent."""
+so this covers a start, heartbeats and an output for every open job of an agent."""
 _WORD: Final = re.compile(r"[a-z0-9][a-z0-9_-]*")
 _SERVICE_URL: Final = r"^(https://[^\s/]+:[0-9]{1,5})?$"
 RESERVED: Final = frozenset(
@@ -113,24 +114,24 @@ class Settings(BaseSettings):
     audit_port: int = Field(default=0, ge=0, le=65_535)
     """Port for audit queries over HTTP; 0 takes a free one."""
     web_host: str = "127.0.0.1"
-    """Address on which the reviewers' page listens; any but loopback needs the TLS files or an https `web_url`."""
+    """Address on which the web UI listens; any but loopback needs the TLS files or an https `web_url`."""
     web_port: int = Field(default=0, ge=0, le=65_535)
-    """Port of the reviewers' page; 0 takes a free one and keeps it."""
+    """Port of the web UI; 0 takes a free one and keeps it."""
     web_retention_days: int = Field(default=90, ge=31, le=10_000)
     """How long the web UI lists a job after it has ended, in days; older jobs are read from ClickHouse by their id."""
     web_tls_cert: Path | None = None
-    """PEM file with the page's certificate chain."""
+    """PEM file with the web UI's certificate chain."""
     web_tls_key: Path | None = None
     """PEM file with the private key of that certificate."""
-    door_host: str = "127.0.0.1"
-    """Address on which the HTTP door for agents listens; any but loopback needs the two TLS files."""
-    door_port: int = Field(default=0, ge=0, le=65_535)
-    """Port of the door; 0 takes a free one and keeps it."""
-    door_url: str = Field(default="", pattern=r"^(https://[^\s/]+(/\S*)?)?$")
-    """URL under which agents reach a door on another host; commands print it with a token."""
-    door_tls_cert: Path | None = None
-    """PEM file with the door's certificate chain."""
-    door_tls_key: Path | None = None
+    api_host: str = "127.0.0.1"
+    """Address on which the agent API listens; any but loopback needs the two TLS files."""
+    api_port: int = Field(default=0, ge=0, le=65_535)
+    """Port of the agent API; 0 takes a free one and keeps it."""
+    api_url: str = Field(default="", pattern=r"^(https://[^\s/]+(/\S*)?)?$")
+    """URL under which agents reach an agent API on another host; commands print it with a token."""
+    api_tls_cert: Path | None = None
+    """PEM file with the agent API's certificate chain."""
+    api_tls_key: Path | None = None
     """PEM file with the private key of that certificate."""
     metrics_host: str = Field(default="127.0.0.1", min_length=1)
     """Address on which a process serves health and metrics, without a login; `0.0.0.0` in a container."""
@@ -140,7 +141,7 @@ class Settings(BaseSettings):
     notify_file: Path | None = None
     """File that says who is notified of what and where; default `notify.yaml` in `run_dir`, if it exists."""
     web_url: str = Field(default="", pattern=r"^(https?://[^\s/]+(/\S*)?)?$")
-    """URL at which browsers reach the reviewers' page; also for logins and for links in notifications."""
+    """URL at which browsers reach the web UI; also for logins and for links in notifications."""
 
     control_age_ms_max: int = Field(default=500, ge=100, le=8_000)
     """How old a process's knowledge of pauses and policies may be when it decides or starts a job, in ms."""
@@ -186,9 +187,9 @@ class Settings(BaseSettings):
 
     def __init__(self, **values: Any) -> None:
         try:
-            super().__init__(**values)
+            super().__init__(**_use_new_names(values))
         except ValidationError as error:
-            raise BadInput(_explain(error)) from None
+            raise BadInput(_explain_errors(error)) from None
 
     @field_validator("tenant")
     @classmethod
@@ -199,7 +200,7 @@ class Settings(BaseSettings):
             raise ValueError("this name is reserved; choose another")
         return value
 
-    @field_validator("bootstrap", "keys_url", "audit_url", "door_url", "web_url")
+    @field_validator("bootstrap", "keys_url", "audit_url", "api_url", "web_url")
     @classmethod
     def _refuse_login(cls, value: str) -> str:
         if mask_url(value) != value:
@@ -252,7 +253,7 @@ class Settings(BaseSettings):
             raise BadInput(f"{self.enrolment}, which cannot {work}; do that on the host that enrolled it")
 
     def instance(self, default: str) -> str:
-        """The name of a process that is given none. Processes of one kind with the same name push each other out."""
+        """Return the default instance name of a process. Two processes of one kind with one name fence each other."""
         return default if self.enrolment is None else self.enrolment.name
 
     @property
@@ -287,8 +288,10 @@ class Settings(BaseSettings):
 
     def step_settings(self) -> StepSettings:
         """The settings that decisions depend on, as they are recorded with the policy's activation."""
-        own = {name: getattr(self, name) for name in StepSettings.__struct_fields__ if name in type(self).model_fields}
-        return StepSettings(**own, parked_max=PARKED_FOR_EACH_JOB * self.in_flight_max)
+        values = {
+            name: getattr(self, name) for name in StepSettings.__struct_fields__ if name in type(self).model_fields
+        }
+        return StepSettings(**values, parked_max=PARKED_FOR_EACH_JOB * self.in_flight_max)
 
 
 class _FileSource(PydanticBaseSettingsSource):
@@ -298,31 +301,34 @@ class _FileSource(PydanticBaseSettingsSource):
         return None, field_name, False
 
     def __call__(self) -> dict[str, Any]:
-        named = os.environ.get(CONFIG_VARIABLE, "")
-        path = Path(named or CONFIG_FILE)
-        if not named and not path.exists():
+        configured = os.environ.get(CONFIG_VARIABLE, "")
+        path = Path(configured or CONFIG_FILE)
+        if not configured and not path.exists():
             return {}
         try:
             content = path.read_bytes()
         except OSError as error:
             raise BadInput(f"settings file `{path}` cannot be read ({error.strerror})") from None
         source = read_source(str(path), content, may_be_empty=True, secret=b"enrolment" in content or b"://" in content)
-        found: Any = source.root.plain() if source.root is not None else {}
-        for name in found:
+        values: Any = source.root.to_plain() if source.root is not None else {}
+        values = {former_names.SETTINGS.get(name, name): value for name, value in values.items()}
+        for name in values:
             if name not in Settings.model_fields:
-                source.fault((name,), f"unknown setting `{name}`", suggest(name, Settings.model_fields), at_key=True)
+                source.add_fault(
+                    (name,), f"unknown setting `{name}`", suggest(name, Settings.model_fields), at_key=True
+                )
         if source.faults:
             raise BadInput("\n".join([str(fault) for fault in source.faults]))
-        if isinstance(found.get("enrolment"), dict):
-            if not is_private(path.stat().st_mode):
+        if isinstance(values.get("enrolment"), dict):
+            if not is_private_mode(path.stat().st_mode):
                 raise BadInput(
                     f"`{path}` holds secrets and can be read by other users; run `chmod 600 {shlex.quote(str(path))}`"
                 )
-            found["enrolment"]["path"] = path.absolute()
-        return dict(found)
+            values["enrolment"]["path"] = path.absolute()
+        return dict(values)
 
 
-def _explain(error: ValidationError) -> str:
+def _explain_errors(error: ValidationError) -> str:
     lines = []
     for fault in error.errors(include_url=False):
         name = ".".join(str(part) for part in fault["loc"])
@@ -332,6 +338,17 @@ def _explain(error: ValidationError) -> str:
         if fault["type"] == "extra_forbidden":
             lines.append(f"unknown setting `{name}`; {suggest(name, Settings.model_fields)}")
             continue
-        said = fault["msg"].removeprefix("Value error, ")
-        lines.append(f"setting `{name}` cannot be `{mask_url(str(fault['input']))}`: {said[:1].lower()}{said[1:]}")
+        message = fault["msg"].removeprefix("Value error, ")
+        lines.append(
+            f"setting `{name}` cannot be `{mask_url(str(fault['input']))}`: {message[:1].lower()}{message[1:]}"
+        )
     return "; ".join(lines)
+
+
+def _use_new_names(arguments: dict[str, Any]) -> dict[str, Any]:
+    """Return the arguments under their current names, with the variables that have a former name."""
+    values = {former_names.SETTINGS.get(name, name): value for name, value in arguments.items()}
+    for old, new in former_names.SETTINGS.items():
+        if (value := os.environ.get(f"SLUICEGATE_{old.upper()}")) and f"SLUICEGATE_{new.upper()}" not in os.environ:
+            values.setdefault(new, value)
+    return values

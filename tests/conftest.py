@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 import effort
 import pytest
+from fixtures_api import site
 from fixtures_clickhouse import chdb_dsn, clickhouse_dsn, opened_room, prepared_database, room
-from fixtures_door import site
 from fixtures_engine import kafka_site
 from fixtures_kafka import broker, kafka_dir, lasting_tenant, tenant
 from handler_world import either, inside, outside, run_dir

@@ -17,7 +17,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
-from local import READY_SEC, started
+from local import READY_SEC, start_sluicegate
 
 from demo import (
     attacks,
@@ -28,26 +28,26 @@ from demo import (
     trust_scenes,
     workflow_scenes,
 )
-from demo.stage import EXPECT_SEC, Stage
+from demo.stage import EXPECT_SEC, DemoRunner
 from sluicegate import Settings, Worker
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.infra.supervisor import PROCESSORS
 from sluicegate.schemas.errors import SluicegateError
 
-QUICK: Final = {"attempt_lease_sec": 10, "unmatched_wait_sec": 3, "request_timeout_sec": 600}
+DEMO_SETTINGS: Final = {"attempt_lease_sec": 10, "unmatched_wait_sec": 3, "request_timeout_sec": 600}
 """Settings with which nothing in the story takes longer than it must."""
-NEEDED: Final = ("gate", "outputs", "desk", "keys")
+SHORT_DEMO_PROCESSORS: Final = ("gate", "outputs", "desk", "keys")
 """The processors that the six scenes need; the whole story needs all."""
-Scene = Callable[[Stage], str | None]
-"""Plays on a stage and returns a job whose timeline is worth reading."""
-SIX: Final[tuple[Scene, ...]] = (
+Scene = Callable[[DemoRunner], str | None]
+"""One scenario of the demo. It returns the id of a job whose timeline is worth reading, or None."""
+SHORT_SCENES: Final[tuple[Scene, ...]] = (
     gate_scenes.deploy,
     gate_scenes.delete,
     gate_scenes.external_call,
     output_scenes.redacted,
 )
-"""The first four; an attack and `verify` follow."""
-STORY: Final[tuple[Scene, ...]] = (
+"""The first four of the six scenes; an attack and `verify` follow."""
+ALL_SCENES: Final[tuple[Scene, ...]] = (
     gate_scenes.read,
     gate_scenes.external_call,
     gate_scenes.deploy,
@@ -73,7 +73,7 @@ STORY: Final[tuple[Scene, ...]] = (
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Play the demo; the exit code."""
+    """Play the demo and return the exit code."""
     parser = argparse.ArgumentParser(prog="make demo", description=__doc__)
     parser.add_argument("--all", action="store_true", help="play every scene and every attack")
     parser.add_argument("--without", choices=PROCESSORS, help="leave out a processor, and see the demo fail")
@@ -96,36 +96,36 @@ def main(arguments: list[str] | None = None) -> int:
     return 0
 
 
-def workers(settings: Settings) -> tuple[Worker, Worker]:
+def build_workers(settings: Settings) -> tuple[Worker, Worker]:
     """One worker for each pool, with the handlers of all scenes."""
-    ordinary, deploying = Worker(settings, "default"), Worker(settings, "deploy")
-    gate_scenes.handle(ordinary, deploying)
+    default_worker, deploy_worker = Worker(settings, "default"), Worker(settings, "deploy")
+    gate_scenes.register_handlers(default_worker, deploy_worker)
     for scenes in (output_scenes, office_scenes, workflow_scenes, trust_scenes):
-        scenes.handle(ordinary)
-    return ordinary, deploying
+        scenes.register_handlers(default_worker)
+    return default_worker, deploy_worker
 
 
 def _play(options: argparse.Namespace) -> list[str]:
-    names = tuple(name for name in (PROCESSORS if options.all else NEEDED) if name != options.without)
+    names = tuple(name for name in (PROCESSORS if options.all else SHORT_DEMO_PROCESSORS) if name != options.without)
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="sluicegate-demo-"))
-        prepared = stack.enter_context(started(Path(folder), names, options.ready_sec, **QUICK))
+        prepared = stack.enter_context(start_sluicegate(Path(folder), names, options.ready_sec, **DEMO_SETTINGS))
         settings, broker = prepared.settings, prepared.broker
         assert broker is not None
         print("ready; each line below was read back from the log: time, topic/partition/offset, what happened")
-        with Stage(settings, options.expect_sec) as stage, ExitStack() as working:
-            for worker in workers(settings):
+        with DemoRunner(settings, options.expect_sec) as demo, ExitStack() as worker_stack:
+            for worker in build_workers(settings):
                 worker.start()
-                working.callback(worker.stop)
-            jobs = [scene(stage) for scene in (STORY if options.all else SIX)]
-            attack = attacks.every if options.all else attacks.first
-            attack(stage, broker.log_path)
+                worker_stack.callback(worker.stop)
+            jobs = [scene(demo) for scene in (ALL_SCENES if options.all else SHORT_SCENES)]
+            attack = attacks.play_all_attacks if options.all else attacks.play_basic_attacks
+            attack(demo, broker.log_path)
         if options.all:
-            reports.policy_impact(stage, shipped_policies())
-            reports.error_estimate(stage)
-            reports.queries(stage, [job_id for job_id in jobs if job_id])
-        reports.verify(stage, options.copy, forged=options.all)
-        return stage.missed
+            reports.show_policy_impact(demo, get_built_in_folder())
+            reports.show_error_estimate(demo)
+            reports.show_queries(demo, [job_id for job_id in jobs if job_id])
+        reports.verify(demo, options.copy, forged=options.all)
+        return demo.missed
 
 
 if __name__ == "__main__":

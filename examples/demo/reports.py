@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from demo import attacks, trust_scenes
-from demo.stage import Stage
+from demo.stage import DemoRunner
 from sluicegate.admin.policy_folder import write_texts
 from sluicegate.admin.reporter import Reporter
 from sluicegate.admin.verify_log import verify_whole
 from sluicegate.clients.auditor import Auditor, Table
-from sluicegate.infra.supervisor import settings_environment
-from sluicegate.policies.changes.difference import difference
+from sluicegate.infra.supervisor import settings_to_env
+from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.streams.log.copy import write_copy
 
@@ -37,81 +37,81 @@ QUERIES: Final = {
     "approvals with evidence": "SELECT job_id, outcome, approver_id FROM approvals_with_evidence ORDER BY job_id",
     "starts without a grant": "SELECT job_id, worker_id FROM executions_without_grant",
 }
-TIMELINE: Final = ("timestamp", "topic", "partition", "offset", "type", "outcome", "by", "reason")
-FORGED: Final = ("foreign", "job.grants.default")
+TIMELINE_COLUMNS: Final = ("timestamp", "topic", "partition", "offset", "type", "outcome", "by", "reason")
+FORGED_FAULT: Final = ("foreign", "job.grants.default")
 """The one fault in the log of the whole story: the grant that an attack altered."""
 
 
-def policy_impact(stage: Stage, folder: Path) -> None:
+def show_policy_impact(demo: DemoRunner, folder: Path) -> None:
     """Judge the whole story again under a changed policy."""
-    stage.title("What a changed policy would have decided, before anyone publishes it (sluicegate policy impact)")
+    demo.print_title("What a changed policy would have decided, before anyone publishes it (sluicegate policy impact)")
     files = read_folder(folder)
     active = parse_bundle(files)
     for file, before, after in CHANGES:
         files[file] = files[file].replace(before, after)
-    for line in difference(active, parse_bundle(files)):
+    for line in diff_bundles(active, parse_bundle(files)):
         print(f"  {line}")
-    changed = stage.settings.run_dir / "changed-policies"
+    changed = demo.settings.run_dir / "changed-policies"
     write_texts(changed, files)
-    report = _run_command(stage, "policy", "impact", "--policies", str(changed))
+    report = _run_command(demo, "policy", "impact", "--policies", str(changed))
     if not any(change["job_id"] == "delete-bucket" for change in report["widened"]):
-        stage.miss("the impact report names the denied deletion that the changed policy would let through")
+        demo.report_missing("the impact report names the denied deletion that the changed policy would let through")
 
 
-def error_estimate(stage: Stage) -> None:
+def show_error_estimate(demo: DemoRunner) -> None:
     """Estimate the error rate from the sample that a person checked."""
-    stage.title("What the checked sample says about all articles (sluicegate audit report --since 1d)")
-    whole = _run_command(stage, "audit", "report", "--since", "1d", "--agent", trust_scenes.WHO)["whole"]
-    if whole["wrong"] != 1 or not whole["low"] < whole["high"]:
-        stage.miss("the audit report estimates the error rate from the one article that was found wrong")
+    demo.print_title("What the checked sample says about all articles (sluicegate audit report --since 1d)")
+    total = _run_command(demo, "audit", "report", "--since", "1d", "--agent", trust_scenes.AGENT)["whole"]
+    if total["wrong"] != 1 or not total["low"] < total["high"]:
+        demo.report_missing("the audit report estimates the error rate from the one article that was found wrong")
 
 
-def _run_command(stage: Stage, *words: str) -> Any:
-    """Run `sluicegate WORDS` as a person would, and once more for its JSON, which is returned."""
-    command, variables = [sys.executable, "-m", "sluicegate", *words], os.environ | settings_environment(stage.settings)
+def _run_command(demo: DemoRunner, *args: str) -> Any:
+    """Run a `sluicegate` command and print its output; run it again with --json and return the parsed result."""
+    command, variables = [sys.executable, "-m", "sluicegate", *args], os.environ | settings_to_env(demo.settings)
     print(subprocess.check_output(command, env=variables, text=True, timeout=COMMAND_SEC_MAX), end="")
     return json.loads(subprocess.check_output([*command, "--json"], env=variables, timeout=COMMAND_SEC_MAX))
 
 
-def queries(stage: Stage, jobs: Iterable[str]) -> None:
+def show_queries(demo: DemoRunner, jobs: Iterable[str]) -> None:
     """Ask ClickHouse for the timeline of each job, and for some figures."""
-    stage.title("What an auditor reads in ClickHouse")
-    auditor = Auditor(stage.settings)
+    demo.print_title("What an auditor reads in ClickHouse")
+    auditor = Auditor(demo.settings)
     auditor.coverage(30)
     for job_id in jobs:
         table = auditor.timeline(job_id)
         print(f"  sluicegate audit job {job_id}:")
-        _print(table, TIMELINE)
+        _print_table(table, TIMELINE_COLUMNS)
         if not table.rows:
-            stage.miss(f"ClickHouse has a timeline of `{job_id}`")
-    for what, sql in QUERIES.items():
+            demo.report_missing(f"ClickHouse has a timeline of `{job_id}`")
+    for title, sql in QUERIES.items():
         table = auditor.query(sql)
-        print(f'  {what} (sluicegate audit query "{sql}"):')
-        _print(table, tuple(table.columns))
+        print(f'  {title} (sluicegate audit query "{sql}"):')
+        _print_table(table, tuple(table.columns))
     forged = [row["job_id"] for row in table.dicts()]
     if forged != [attacks.FORGED_JOB]:
-        stage.miss(f"the only start without a grant is the forged one (found: {forged})")
+        demo.report_missing(f"the only start without a grant is the forged one (found: {forged})")
 
 
-def _print(table: Table, columns: tuple[str, ...]) -> None:
+def _print_table(table: Table, columns: tuple[str, ...]) -> None:
     rows = [[str(row[name]) for name in columns] for row in table.dicts()]
     widths = [max([len(row[index]) for row in rows], default=0) for index in range(len(columns))]
     for row in rows:
         print("    " + "  ".join(text.ljust(width) for text, width in zip(row, widths, strict=True)).rstrip())
 
 
-def verify(stage: Stage, copy: Path | None, *, forged: bool) -> None:
+def verify(demo: DemoRunner, copy: Path | None, *, forged: bool) -> None:
     """Recompute everything from the log; ``forged`` says whether an attack left an altered grant in it."""
-    stage.title("sluicegate verify: every decision is recomputed from the log")
-    report, log = verify_whole(stage.settings, Reporter())
+    demo.print_title("sluicegate verify: every decision is recomputed from the log")
+    report, log = verify_whole(demo.settings, Reporter())
     if copy is not None:
         write_copy(copy, log.tenant, log.partitions, log.starts, log.records)
     for name, count in sorted(report.recomputed.items()):
         print(f"    {count:>4} {name}")
     for fault in report.faults:
         print(f"    {fault.kind} at {fault.topic}/{fault.partition}/{fault.offset}: {fault.message}")
-    if [(fault.kind, fault.topic) for fault in report.faults] != ([FORGED] if forged else []):
-        stage.miss("verify finds nothing wrong" + (" but the altered grant of the attack" if forged else ""))
+    if [(fault.kind, fault.topic) for fault in report.faults] != ([FORGED_FAULT] if forged else []):
+        demo.report_missing("verify finds nothing wrong" + (" but the altered grant of the attack" if forged else ""))
     elif forged:
         print("    everything is as recomputed; the one foreign record is the altered grant of the attack above")
     else:

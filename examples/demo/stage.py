@@ -1,4 +1,4 @@
-"""The demo's stage: it holds the agents and reviewers, reads the whole log, and prints only what it read there.
+"""The demo's runner: it holds the agents and reviewers, reads the whole log, and prints only what it read there.
 
 An event that was expected and does not appear is printed as "DID NOT HAPPEN", and the demo then fails.
 """
@@ -12,67 +12,67 @@ from typing import Any, Final, Self, TypeVar
 
 from sluicegate import Agent, Reviewer, Settings
 from sluicegate.clients.pending import Pending
-from sluicegate.processors.reports.sentences import sentence
+from sluicegate.processors.reports.sentences import describe_event
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import ApprovalRequest, VerdictAccepted
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Tail
-from sluicegate.streams.log.reading import log_topics
+from sluicegate.streams.log.reading import list_log_topics
 
 POLL_SEC: Final = 0.1
 EXPECT_SEC: Final = 20.0
-CONTROL: Final = ("control.commands", "policy.snapshots")
+CONTROL_TOPICS: Final = ("control.commands", "policy.snapshots")
 T = TypeVar("T")
 
 
-class Stage:
+class DemoRunner:
     """Everything that was read back so far, and what was missed. Closes its clients at the end of a `with` block."""
 
     def __init__(self, settings: Settings, expect_sec: float = EXPECT_SEC) -> None:
         self.settings, self.expect_sec = settings, expect_sec
-        self.codec = Codec(registry_for(settings.registry_url))
+        self.codec = Codec(get_registry(settings.registry_url))
         self.missed: list[str] = []
         self._seen: list[tuple[Record, Any]] = []
         self._clients: dict[str, Any] = {}
-        self._open = ExitStack()
+        self._stack = ExitStack()
         self._began = time.monotonic()
-        topics = [name for name in log_topics(settings) if name not in CONTROL]
+        topics = [name for name in list_log_topics(settings) if name not in CONTROL_TOPICS]
         self._tail = Tail(settings, "auditor", topics, start="beginning")
-        self._open.callback(self._tail.close)
+        self._stack.callback(self._tail.close)
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._open.close()
+        self._stack.close()
 
     def agent(self, name: str) -> Agent:
         """The client of this agent, made at the first call."""
         if name not in self._clients:
-            self._clients[name] = self._open.enter_context(Agent(self.settings, name))
-        found: Agent = self._clients[name]
-        return found
+            self._clients[name] = self._stack.enter_context(Agent(self.settings, name))
+        client: Agent = self._clients[name]
+        return client
 
     def reviewer(self, name: str) -> Reviewer:
         """The client of this person, made at the first call."""
         if name not in self._clients:
-            self._clients[name] = self._open.enter_context(Reviewer(self.settings, name))
-        found: Reviewer = self._clients[name]
-        return found
+            self._clients[name] = self._stack.enter_context(Reviewer(self.settings, name))
+        client: Reviewer = self._clients[name]
+        return client
 
     # --- printing
 
-    def title(self, text: str) -> None:
+    def print_title(self, text: str) -> None:
         """A heading; the only text that was not read from somewhere."""
         print(f"\n{text}", flush=True)
 
-    def line(self, place: str, text: str) -> None:
+    def print_line(self, source: str, text: str) -> None:
         """One line of the story: where it was read, and what it says."""
-        print(f"  {time.monotonic() - self._began:6.1f} s  {place:<28} {text}", flush=True)
+        print(f"  {time.monotonic() - self._began:6.1f} s  {source:<28} {text}", flush=True)
 
-    def miss(self, what: str) -> None:
+    def report_missing(self, what: str) -> None:
         """Say that something did not happen; the demo fails for it."""
         self.missed.append(what)
         print(f"  {'':6}    DID NOT HAPPEN: {what}", flush=True)
@@ -81,11 +81,11 @@ class Stage:
 
     def expect(self, cls: type[T], *, longer_sec: float = 0, **fields: Any) -> T | None:
         """Wait for the first event of this class with these field values and print it; None if it does not appear."""
-        found = self.find(cls, longer_sec=longer_sec, **fields)
-        if found is None:
+        match = self.find(cls, longer_sec=longer_sec, **fields)
+        if match is None:
             return None
-        record, event = found
-        self.line(f"{record.topic}/{record.partition}/{record.offset}", sentence(event))  # type: ignore[arg-type]
+        record, event = match
+        self.print_line(f"{record.topic}/{record.partition}/{record.offset}", describe_event(event))  # type: ignore[arg-type]
         return event
 
     def find(self, cls: type[T], *, longer_sec: float = 0, **fields: Any) -> tuple[Record, T] | None:
@@ -93,21 +93,21 @@ class Stage:
         deadline = time.monotonic() + self.expect_sec + longer_sec
         checked = 0
         while True:
-            found = self._fitting(cls, fields, checked)
-            if found:
-                return found[0]
+            matches = self._filter_events(cls, fields, checked)
+            if matches:
+                return matches[0]
             checked = len(self._seen)
             if time.monotonic() > deadline:
-                wanted = " and ".join(f"{name} `{value}`" for name, value in fields.items())
-                self.miss(f"{cls.__name__} with {wanted}")
+                description = " and ".join(f"{name} `{value}`" for name, value in fields.items())
+                self.report_missing(f"{cls.__name__} with {description}")
                 return None
             self._read()
 
-    def all(self, cls: type[T], **fields: Any) -> list[tuple[Record, T]]:
+    def find_all(self, cls: type[T], **fields: Any) -> list[tuple[Record, T]]:
         """All such records that were read so far."""
-        return self._fitting(cls, fields, 0)
+        return self._filter_events(cls, fields, 0)
 
-    def _fitting(self, cls: type[T], fields: dict[str, Any], begin: int) -> list[tuple[Record, T]]:
+    def _filter_events(self, cls: type[T], fields: dict[str, Any], begin: int) -> list[tuple[Record, T]]:
         return [
             (record, event)
             for record, event in self._seen[begin:]
@@ -123,24 +123,24 @@ class Stage:
 
     # --- what many scenes do
 
-    def request(self, job_id: str, kind: str = "intent") -> str:
+    def expect_request(self, job_id: str, kind: str = "intent") -> str:
         """Wait for the approval request about this job and print it; its id, empty if it does not appear."""
-        found = self.expect(ApprovalRequest, job_id=job_id, kind=kind)
-        return "" if found is None else found.request_id
+        event = self.expect(ApprovalRequest, job_id=job_id, kind=kind)
+        return "" if event is None else event.request_id
 
-    def approve(self, who: str, job_id: str, reason: str, **more: Any) -> None:
+    def approve(self, person: str, job_id: str, reason: str, **options: Any) -> None:
         """Wait for the request about this job, approve it, and print the verdict."""
-        request_id = self.request(job_id)
+        request_id = self.expect_request(job_id)
         if request_id:
-            self.reviewer(who).approve(request_id, reason=reason, timeout_sec=self.expect_sec, **more)
-        self.expect(VerdictAccepted, request_id=request_id, approver_id=who)
+            self.reviewer(person).approve(request_id, reason=reason, timeout_sec=self.expect_sec, **options)
+        self.expect(VerdictAccepted, request_id=request_id, approver_id=person)
 
-    def answer(self, pending: Pending) -> Any:
+    def expect_result(self, pending: Pending) -> Any:
         """Print what the agent got back for its job, and return it; None if it got no result."""
         outcome = pending.result(self.expect_sec)
         value = getattr(outcome, "value", None)
         if value is None:
-            self.miss(f"the agent of `{pending.job_id}` got no result")
+            self.report_missing(f"the agent of `{pending.job_id}` got no result")
         else:
-            self.line("read by the agent", f"{pending.job_id}: {json.dumps(value)}")
+            self.print_line("read by the agent", f"{pending.job_id}: {json.dumps(value)}")
         return value

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from demo.stage import Stage
+from demo.stage import DemoRunner
 from sluicegate import Call, Worker
 from sluicegate.clients.runs import Runs
 from sluicegate.schemas.events import ApprovalRequest, RunEnded, RunStarted, StepChanged
@@ -13,7 +13,7 @@ from sluicegate.schemas.events import ApprovalRequest, RunEnded, RunStarted, Ste
 TRIGGER: Final = "support.refund.wanted"
 
 
-def handle(worker: Worker) -> None:
+def register_handlers(worker: Worker) -> None:
     """Register the handler that looks an order up."""
 
     @worker.handles("job.support.assess")
@@ -22,45 +22,49 @@ def handle(worker: Worker) -> None:
         return {"total_usd": order["total_usd"], "prior_refunds": customer["prior_refunds"]}
 
 
-def _start(stage: Stage, runs: Runs, run_id: str, total_usd: float) -> None:
+def _start(demo: DemoRunner, runs: Runs, run_id: str, total_usd: float) -> None:
     order = {"id": f"o-{run_id}", "total_usd": total_usd, "age_days": 4}
     runs.begin(TRIGGER, {"order": order, "customer": {"prior_refunds": 0}}, run_id=run_id)
-    stage.expect(RunStarted, run_id=run_id)
+    demo.expect(RunStarted, run_id=run_id)
 
 
-def _end(stage: Stage, runs: Runs, run_id: str) -> None:
-    stage.expect(RunEnded, run_id=run_id, outcome="completed")
-    result = runs.result(run_id, stage.expect_sec)
+def _expect_end(demo: DemoRunner, runs: Runs, run_id: str) -> None:
+    demo.expect(RunEnded, run_id=run_id, outcome="completed")
+    result = runs.result(run_id, demo.expect_sec)
     if result.value is None:
-        stage.miss(f"the agent that started `{run_id}` gets its result")
+        demo.report_missing(f"the agent that started `{run_id}` gets its result")
     else:
-        stage.line("read by the agent", f"{run_id}: {json.dumps(result.value)}")
+        demo.print_line("read by the agent", f"{run_id}: {json.dumps(result.value)}")
 
 
-def small_refund(stage: Stage) -> str:
+def small_refund(demo: DemoRunner) -> str:
     """Play the run that needs nobody."""
-    stage.title("A workflow pays a small refund: it looks the order up, decides, and pays; each step passes the gate")
-    with Runs(stage.settings, "supporter") as runs:
-        _start(stage, runs, "refund-45", 45)
+    demo.print_title(
+        "A workflow pays a small refund: it looks the order up, decides, and pays; each step passes the gate"
+    )
+    with Runs(demo.settings, "supporter") as runs:
+        _start(demo, runs, "refund-45", 45)
         for step in ("weigh", "pay"):
-            stage.expect(StepChanged, run_id="refund-45", step=step, word="completed")
-        _end(stage, runs, "refund-45")
+            demo.expect(StepChanged, run_id="refund-45", step=step, word="completed")
+        _expect_end(demo, runs, "refund-45")
     return "refund-45/pay/1"
 
 
-def large_refund(stage: Stage) -> str:
+def large_refund(demo: DemoRunner) -> str:
     """Play the run that waits for a person."""
-    stage.title("The same workflow with a large refund: one request covers the workflow's step and the gate's rule")
+    demo.print_title(
+        "The same workflow with a large refund: one request covers the workflow's step and the gate's rule"
+    )
     job_id = "refund-1400/pay/1"
-    with Runs(stage.settings, "supporter") as runs:
-        _start(stage, runs, "refund-1400", 1400)
-        stage.expect(StepChanged, run_id="refund-1400", step="second-opinion", word="requested")
-        asked = stage.find(ApprovalRequest, job_id=job_id)
-        rules = [] if asked is None else [f"{rule.layer}/{rule.id}" for rule in asked[1].rules]
-        stage.line("the request lists", ", ".join(rules))
+    with Runs(demo.settings, "supporter") as runs:
+        _start(demo, runs, "refund-1400", 1400)
+        demo.expect(StepChanged, run_id="refund-1400", step="second-opinion", word="requested")
+        match = demo.find(ApprovalRequest, job_id=job_id)
+        rules = [] if match is None else [f"{rule.layer}/{rule.id}" for rule in match[1].rules]
+        demo.print_line("the request lists", ", ".join(rules))
         if len(rules) < 2:
-            stage.miss("one request for the workflow's approval and the gate's own rule")
-        stage.approve("mei", job_id, "the parcel was lost")
-        stage.expect(StepChanged, run_id="refund-1400", step="second-opinion", word="approved")
-        _end(stage, runs, "refund-1400")
+            demo.report_missing("one request for the workflow's approval and the gate's own rule")
+        demo.approve("mei", job_id, "the parcel was lost")
+        demo.expect(StepChanged, run_id="refund-1400", step="second-opinion", word="approved")
+        _expect_end(demo, runs, "refund-1400")
     return job_id

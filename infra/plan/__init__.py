@@ -1,1 +1,1 @@
-"""What a tenant needs in Kafka: as a value, as commands and Terraform, and compared with what Kafka allows."""
+"""The Kafka resources that a tenant needs: as data, as a script or Terraform, and checked against a cluster."""

@@ -8,20 +8,20 @@ from typing import TYPE_CHECKING, Final
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 
-from sluicegate.infra.admin import drift
-from sluicegate.infra.plan.probe import Gap, login_gaps
-from sluicegate.infra.plan.wanted import Plan, wanted_topics
+from sluicegate.infra.admin import find_drift
+from sluicegate.infra.plan.desired import Plan, plan_topics
+from sluicegate.infra.plan.probe import Gap, find_login_gaps
 from sluicegate.schemas.errors import BadInput, LoginRefused, Unavailable
-from sluicegate.streams.contract.topics import logical
+from sluicegate.streams.contract.topics import to_logical_name
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.keys.logins import (
     ADMIN,
-    READER,
+    AUDITOR_LOGIN,
     SERVICES,
-    kafka_config,
+    build_kafka_config,
+    generate_password,
     load_logins,
-    login_of,
-    new_password,
+    resolve_login,
     save_logins,
 )
 
@@ -32,57 +32,61 @@ REMEDY: Final = "`sluicegate kafka plan` prints what Kafka needs, and `sluicegat
 _LOGINS_AT_ONCE: Final = 8
 
 
-def administered(settings: Settings) -> bool:
+def is_self_managed(settings: Settings) -> bool:
     """Whether Sluicegate sets up Kafka itself: the embedded one, or one whose `admin` is in the logins file."""
     return settings.embedded or ADMIN in load_logins(settings.logins_path)
 
 
 def make_passwords(settings: Settings, plan: Plan) -> int:
-    """Add a password to the logins file for each SCRAM login of the plan that has none; how many. Raises BadInput."""
-    known = load_logins(settings.logins_path)
-    fresh = {login: new_password() for login in plan.logins if plan.scram and login not in known}
+    """Add missing passwords for the plan's SCRAM logins to the logins file, and return how many. Raises BadInput."""
+    stored_passwords = load_logins(settings.logins_path)
+    new_passwords = {
+        login: generate_password() for login in plan.logins if plan.scram and login not in stored_passwords
+    }
     try:
-        if fresh:
-            save_logins(settings.logins_path, known | fresh)
+        if new_passwords:
+            save_logins(settings.logins_path, stored_passwords | new_passwords)
     except OSError as error:
         raise BadInput(
             f"logins file `{settings.logins_path}` cannot be written ({error.strerror}); "
-            f"add passwords for {', '.join(fresh)} yourself"
+            f"add passwords for {', '.join(new_passwords)} yourself"
         ) from None
-    return len(fresh)
+    return len(new_passwords)
 
 
-def gaps(settings: Settings, plan: Plan | None = None) -> list[Gap]:
-    """How the tenant's topics, and the logins of ``plan``, differ from what they should be. Raises Unavailable.
+def find_gaps(settings: Settings, plan: Plan | None = None) -> list[Gap]:
+    """List how the tenant's topics, and the logins of ``plan``, differ from what is expected. Raises Unavailable.
 
     Quotas are not compared: Kafka shows them only to whoever may read the settings of the whole cluster.
     """
     try:
-        connection = kafka_config(settings, READER)
+        connection = build_kafka_config(settings, AUDITOR_LOGIN)
         await_broker(connection)
     except (BadInput, LoginRefused):
-        reader = login_of(settings, READER)
+        reader = resolve_login(settings, AUDITOR_LOGIN)
         return [Gap(f"login `{reader}` does not exist, or its password is not in `{settings.logins_path}`", fatal=True)]
     try:
-        differences = drift(settings, AdminClient(connection, logger=LOGGER))
+        differences = find_drift(settings, AdminClient(connection, logger=LOGGER))
     except (KafkaException, TimeoutError) as error:
         raise Unavailable(f"Kafka did not describe the topics: {error}; try again") from None
-    unseen = {each.topic for each in differences if each.setting == "topic"}
+    missing_topics = {difference.topic for difference in differences if difference.setting == "topic"}
     hint = f" that `{connection['sasl.username']}` may see"
-    found = [Gap(f"{each}{hint * (each.topic in unseen)}", fatal=True) for each in differences]
+    all_gaps = [
+        Gap(f"{difference}{hint * (difference.topic in missing_topics)}", fatal=True) for difference in differences
+    ]
     if plan is not None and settings.enrolment is None:  # an enrolled host has no other passwords
-        topics = [name for name in wanted_topics(settings) if name not in unseen]
+        topics = [name for name in plan_topics(settings) if name not in missing_topics]
         with ThreadPoolExecutor(_LOGINS_AT_ONCE) as pool:
-            for more in pool.map(lambda login: _of_login(settings, plan, login, topics), plan.logins):
-                found += more
-    return found
+            for new_gaps in pool.map(lambda login: _check_login(settings, plan, login, topics), plan.logins):
+                all_gaps += new_gaps
+    return all_gaps
 
 
-def _of_login(settings: Settings, plan: Plan, login: str, topics: list[str]) -> list[Gap]:
-    user = logical(settings.tenant, login)
-    needed = user in SERVICES  # an agent that uses the door never logs in
+def _check_login(settings: Settings, plan: Plan, login: str, topics: list[str]) -> list[Gap]:
+    user = to_logical_name(settings.tenant, login)
+    is_required = user in SERVICES  # an agent that uses the agent API never logs in
     try:
-        connection = kafka_config(settings, user)
+        connection = build_kafka_config(settings, user)
     except BadInput:
-        return [Gap(f"login `{login}` has no password in `{settings.logins_path}`", needed)]
-    return login_gaps(connection, plan.only([login]).rights, topics, needed=needed)
+        return [Gap(f"login `{login}` has no password in `{settings.logins_path}`", is_required)]
+    return find_login_gaps(connection, plan.filter_logins([login]).rights, topics, needed=is_required)

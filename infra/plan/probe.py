@@ -1,4 +1,4 @@
-"""Finds out without an admin whether a login has the rights of a plan: it logs in and asks Kafka what it may do.
+"""Checks a login's rights against a plan without admin access: it logs in and asks Kafka what it may do.
 
 Kafka answers for topics and groups (KIP-430), whatever rules lead to the answer. So this also finds a rule for
 `User:*`, and a cluster without an authorizer. A transactional id can only be tried.
@@ -17,17 +17,17 @@ from sluicegate.infra.acls import Right
 from sluicegate.schemas.errors import LoginRefused, Unavailable
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 
-ANSWER_SEC_MAX: Final = 30.0
-_PROBE: Final = "check+rights"
-"""Ends the group and the transactional id that are tried. No instance has this name, so none is fenced."""
-_MOVING: Final = (
+REQUEST_TIMEOUT_SEC: Final = 30.0
+_PROBE_SUFFIX: Final = "check+rights"
+"""Suffix of the group and transactional id used for probing. No instance has this name, so none is fenced."""
+_COORDINATOR_ERRORS: Final = (
     KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
     KafkaError.COORDINATOR_NOT_AVAILABLE,
     KafkaError.NOT_COORDINATOR,
 )
 """What a new or restarted broker answers for a moment; librdkafka does not ask again."""
-_AGAIN_SEC: Final = 0.1
-_HARMLESS: Final = frozenset({"DESCRIBE", "DESCRIBE_CONFIGS"})
+_RETRY_SEC: Final = 0.1
+_HARMLESS_OPERATIONS: Final = frozenset({"DESCRIBE", "DESCRIBE_CONFIGS"})
 
 
 class Gap(NamedTuple):
@@ -37,84 +37,88 @@ class Gap(NamedTuple):
     fatal: bool
 
 
-def login_gaps(
+def find_login_gaps(
     connection: Mapping[str, str], rights: Sequence[Right], topics: Collection[str], *, needed: bool
 ) -> list[Gap]:
-    """What this login lacks of its ``rights``, and what else it may do with the tenant's existing ``topics``.
+    """List the ``rights`` that this login lacks, and any extra rights it has on the tenant's existing ``topics``.
 
-    A right too many is always fatal; a missing one only if the login is ``needed``. Raises Unavailable.
+    An extra right is always fatal; a missing one only if the login is ``needed``. Raises Unavailable.
     """
     login = connection["sasl.username"]
     try:
         await_broker(connection)
         client = AdminClient(dict(connection), logger=LOGGER)
-        allowed = _on_topics(client, topics)
-        lacks = list(_lacks_elsewhere(client, connection, rights))
+        allowed = _fetch_topic_operations(client, topics)
+        missing_rights = list(_find_missing_non_topic_rights(client, connection, rights))
     except LoginRefused:
         return [Gap(f"login `{login}` does not exist, or has another password", needed)]
     except (KafkaException, TimeoutError) as error:
         raise Unavailable(f"Kafka did not say what the login `{login}` may do: {error}; try again") from None
-    found = []
+    surplus_gaps = []
     for topic in topics:
-        wanted = {right.operation for right in rights if _covers(right, topic)}
-        there = allowed.get(topic, set())
-        if missing := sorted(wanted - there):
-            lacks.append(f"{', '.join(missing)} on topic `{topic}`")
-        if surplus := sorted(there - wanted - _HARMLESS):
-            found.append(Gap(f"login `{login}` must not have {', '.join(surplus)} on topic `{topic}`", fatal=True))
-    return found + [Gap(f"login `{login}` lacks {what}", needed) for what in lacks]
+        wanted = {right.operation for right in rights if _is_for_topic(right, topic)}
+        granted = allowed.get(topic, set())
+        if missing := sorted(wanted - granted):
+            missing_rights.append(f"{', '.join(missing)} on topic `{topic}`")
+        if surplus := sorted(granted - wanted - _HARMLESS_OPERATIONS):
+            surplus_gaps.append(
+                Gap(f"login `{login}` must not have {', '.join(surplus)} on topic `{topic}`", fatal=True)
+            )
+    return surplus_gaps + [Gap(f"login `{login}` lacks {description}", needed) for description in missing_rights]
 
 
-def _covers(right: Right, topic: str) -> bool:
-    named = topic.startswith(right.name) if right.pattern == "PREFIXED" else topic == right.name
-    return right.resource == "TOPIC" and named
+def _is_for_topic(right: Right, topic: str) -> bool:
+    name_matches = topic.startswith(right.name) if right.pattern == "PREFIXED" else topic == right.name
+    return right.resource == "TOPIC" and name_matches
 
 
-def _on_topics(client: AdminClient, topics: Collection[str]) -> dict[str, set[str]]:
-    """Only topics that the login can see are asked for: the others would fill the broker's log with denials."""
-    seen = [name for name in client.list_topics(timeout=ANSWER_SEC_MAX).topics if name in topics]
-    if not seen:
+def _fetch_topic_operations(client: AdminClient, topics: Collection[str]) -> dict[str, set[str]]:
+    """Fetch the authorized operations per topic. Skips hidden topics, which would fill Kafka's log with denials."""
+    visible = [name for name in client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics if name in topics]
+    if not visible:
         return {}
-    answers = client.describe_topics(
-        TopicCollection(seen), include_authorized_operations=True, request_timeout=ANSWER_SEC_MAX
+    futures = client.describe_topics(
+        TopicCollection(visible), include_authorized_operations=True, request_timeout=REQUEST_TIMEOUT_SEC
     )
-    return {name: _operations(answer) for name, answer in answers.items()}
+    return {name: _await_operations(future) for name, future in futures.items()}
 
 
-def _operations(answer: Any) -> set[str]:
-    return {each.name for each in answer.result(ANSWER_SEC_MAX).authorized_operations or ()}
+def _await_operations(future: Any) -> set[str]:
+    return {operation.name for operation in future.result(REQUEST_TIMEOUT_SEC).authorized_operations or ()}
 
 
-def _lacks_elsewhere(client: AdminClient, connection: Mapping[str, str], rights: Sequence[Right]) -> Iterator[str]:
+def _find_missing_non_topic_rights(
+    client: AdminClient, connection: Mapping[str, str], rights: Sequence[Right]
+) -> Iterator[str]:
     for right in rights:
         prefixed = right.pattern == "PREFIXED"
-        name, shown = right.name + _PROBE * prefixed, right.name + "*" * prefixed
-        if right.resource == "GROUP" and right.operation not in _on_group(client, name):
-            yield f"{right.operation} on group `{shown}`"
-        if right.resource == "TRANSACTIONAL_ID" and not _may_transact(connection, name):
-            yield f"{right.operation} on transactional id `{shown}`"
+        name, label = right.name + _PROBE_SUFFIX * prefixed, right.name + "*" * prefixed
+        if right.resource == "GROUP" and right.operation not in _fetch_group_operations(client, name):
+            yield f"{right.operation} on group `{label}`"
+        if right.resource == "TRANSACTIONAL_ID" and not _can_transact(connection, name):
+            yield f"{right.operation} on transactional id `{label}`"
 
 
-def _on_group(client: AdminClient, name: str) -> set[str]:
-    deadline = time.monotonic() + ANSWER_SEC_MAX
+def _fetch_group_operations(client: AdminClient, name: str) -> set[str]:
+    deadline = time.monotonic() + REQUEST_TIMEOUT_SEC
     while True:
-        asked = client.describe_consumer_groups(
-            [name], include_authorized_operations=True, request_timeout=ANSWER_SEC_MAX
+        futures = client.describe_consumer_groups(
+            [name], include_authorized_operations=True, request_timeout=REQUEST_TIMEOUT_SEC
         )
         try:
-            return _operations(asked[name])
+            return _await_operations(futures[name])
         except KafkaException as error:
             if error.args[0].code() == KafkaError.GROUP_AUTHORIZATION_FAILED:
                 return set()
-            if error.args[0].code() not in _MOVING or time.monotonic() > deadline:
+            if error.args[0].code() not in _COORDINATOR_ERRORS or time.monotonic() > deadline:
                 raise
-        time.sleep(_AGAIN_SEC)
+        time.sleep(_RETRY_SEC)
 
 
-def _may_transact(connection: Mapping[str, str], name: str) -> bool:
+def _can_transact(connection: Mapping[str, str], name: str) -> bool:
     producer = Producer({**connection, "transactional.id": name, "transaction.timeout.ms": 10_000}, logger=LOGGER)
     try:
-        producer.init_transactions(ANSWER_SEC_MAX)
+        producer.init_transactions(REQUEST_TIMEOUT_SEC)
     except KafkaException as error:
         if error.args[0].code() == KafkaError.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
             return False

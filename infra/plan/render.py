@@ -13,14 +13,14 @@ from shlex import quote
 from typing import Final
 
 from sluicegate.infra.acls import Right
-from sluicegate.infra.plan.wanted import SCRAM_ITERATIONS, Plan
+from sluicegate.infra.plan.desired import SCRAM_ITERATIONS, Plan
 from sluicegate.schemas.errors import BadInput
 
 _SCRIPT: Final = """\
 #!/bin/sh
 # Made by `sluicegate kafka plan`. It can run again. It changes no topic that exists, and removes nothing.
 """
-_START: Final = """\
+_PREAMBLE: Final = """\
 set -eu
 : "${BOOTSTRAP:?set it to host:port of a broker}"
 : "${COMMAND_CONFIG:?set it to the client properties of an administrator}"
@@ -86,82 +86,93 @@ resource "kafka_user_scram_credential" "sluicegate" {{
   password         = sensitive(jsondecode(file(var.logins_file))[each.key])
 }}
 """
-_FOREIGN_LOGINS: Final = "# Kafka stores only SCRAM logins. Create each login below where your brokers look it up."
-_NEXT: Final = " \\\n  "
+_NON_SCRAM_NOTE: Final = "# Kafka stores only SCRAM logins. Create each login below where your brokers look it up."
+_CONTINUATION: Final = " \\\n  "
 
 
-def as_commands(plan: Plan) -> str:
-    """A POSIX shell script. A login gets its quotas first, so that it is never without them."""
-    lines = [_SCRIPT + _START, _LOGIN if plan.scram else _FOREIGN_LOGINS]
+def render_script(plan: Plan) -> str:
+    """Render a plan as a POSIX shell script. A login gets its quotas first, so that it is never without them."""
+    lines = [_SCRIPT + _PREAMBLE, _LOGIN if plan.scram else _NON_SCRAM_NOTE]
     for name, topic in plan.topics.items():
         size = f"--partitions {topic.partitions}" + f" --replication-factor {topic.replicas}" * (topic.replicas > 0)
         config = [f"--config {quote(f'{key}={value}')}" for key, value in topic.config.items()]
         create = f"kafka kafka-topics.sh --create --if-not-exists --topic {quote(name)} {size}"
-        lines += ["", _NEXT.join([create, *config])]
+        lines += ["", _CONTINUATION.join([create, *config])]
     for login, quotas in plan.logins.items():
         limits = ",".join(f"{key}={value}" for key, value in quotas.items())
-        lines += ["", f"kafka kafka-configs.sh --alter --user {quote(login)}{_NEXT}--add-config {quote(limits)}"]
+        lines += [
+            "",
+            f"kafka kafka-configs.sh --alter --user {quote(login)}{_CONTINUATION}--add-config {quote(limits)}",
+        ]
         if plan.scram:
             lines.append(f"login {quote(login)} {plan.mechanism}=iterations={SCRAM_ITERATIONS}")
-        lines += _acl_commands(login, [right for right in plan.rights if right.login == login])
+        lines += _render_acl_commands(login, [right for right in plan.rights if right.login == login])
     return "\n".join(lines)
 
 
-def as_removal(plan: Plan) -> str:
-    """A script that removes the logins of a plan. Rights go first, because only that affects open connections."""
-    lines = ["#!/bin/sh", _START]
+def render_removal_script(plan: Plan) -> str:
+    """Render a script that removes a plan's logins. Rights go first, because only that affects open connections."""
+    lines = ["#!/bin/sh", _PREAMBLE]
     for login in plan.logins:
-        lines += _acl_commands(login, plan.only([login]).rights, "--remove --force")
+        lines += _render_acl_commands(login, plan.filter_logins([login]).rights, "--remove --force")
         if plan.scram:
             lines.append(f"kafka kafka-configs.sh --alter --user {quote(login)} --delete-config {plan.mechanism}")
     return "\n".join(lines)
 
 
-def _acl_commands(login: str, rights: Iterable[Right], verb: str = "--add") -> Iterator[str]:
-    """Each command starts Java, so one names all resources of an operation."""
+def _render_acl_commands(login: str, rights: Iterable[Right], verb: str = "--add") -> Iterator[str]:
+    """Yield one `kafka-acls.sh` command per operation and pattern type, because each command starts a JVM."""
     groups = defaultdict[tuple[str, str], list[str]](list)
     for right in rights:
         option = right.resource.lower().replace("_", "-")
         groups[right.pattern, right.operation].append(f"--{option} {quote(right.name)}")
     for (pattern, operation), resources in groups.items():
-        how = f"--operation {_camel(operation)} --resource-pattern-type {pattern.lower()}"
-        yield _NEXT.join([f"kafka kafka-acls.sh {verb} --allow-principal {quote(f'User:{login}')} {how}", *resources])
+        options = f"--operation {_to_camel_case(operation)} --resource-pattern-type {pattern.lower()}"
+        yield _CONTINUATION.join(
+            [f"kafka kafka-acls.sh {verb} --allow-principal {quote(f'User:{login}')} {options}", *resources]
+        )
 
 
-def as_terraform(plan: Plan) -> str:
-    """A module for the provider `Mongey/kafka`. Raises BadInput if the number of replicas is left to the cluster."""
+def render_terraform(plan: Plan) -> str:
+    """Render a module for the provider `Mongey/kafka`. Raises BadInput if replication is left to the cluster."""
     if any(topic.replicas < 1 for topic in plan.topics.values()):
         raise BadInput("Terraform needs the number of replicas; give the setting `replication`, usually 3")
     credentials = _CREDENTIALS.format(mechanism=plan.mechanism, iterations=SCRAM_ITERATIONS)
     rights = [
-        [right.login, _camel(right.operation), _camel(right.resource), _camel(right.pattern), right.name]
+        [
+            right.login,
+            _to_camel_case(right.operation),
+            _to_camel_case(right.resource),
+            _to_camel_case(right.pattern),
+            right.name,
+        ]
         for right in plan.rights
     ]
     return "\n".join(
         [
             _MODULE,
-            credentials if plan.scram else _FOREIGN_LOGINS,
+            credentials if plan.scram else _NON_SCRAM_NOTE,
             "locals {",
-            *_table("topics", {name: topic._asdict() for name, topic in plan.topics.items()}),
-            *_table("logins", plan.logins),
+            *_render_map("topics", {name: topic._asdict() for name, topic in plan.topics.items()}),
+            *_render_map("logins", plan.logins),
             "  rights = [",
-            *[f"    {_hcl(right)}," for right in rights],
+            *[f"    {_to_hcl(right)}," for right in rights],
             "  ]",
             "}",
         ]
     )
 
 
-def _table(name: str, rows: Mapping[str, object]) -> list[str]:
-    return [f"  {name} = {{", *[f"    {_hcl(key)} : {_hcl(row)}" for key, row in rows.items()], "  }"]
+def _render_map(name: str, rows: Mapping[str, object]) -> list[str]:
+    return [f"  {name} = {{", *[f"    {_to_hcl(key)} : {_to_hcl(row)}" for key, row in rows.items()], "  }"]
 
 
-def _hcl(value: object) -> str:
-    """A value as `terraform fmt` writes it. JSON is valid there, but `${` and `%{` would begin a template."""
+def _to_hcl(value: object) -> str:
+    """Format a value as `terraform fmt` would. JSON is valid HCL, but `${` and `%{` would begin a template."""
     if isinstance(value, Mapping):
-        return "{ " + ", ".join(f"{_hcl(key)} : {_hcl(each)}" for key, each in value.items()) + " }"
+        return "{ " + ", ".join(f"{_to_hcl(key)} : {_to_hcl(item)}" for key, item in value.items()) + " }"
     return json.dumps(value).replace("${", "$${").replace("%{", "%%{")
 
 
-def _camel(word: str) -> str:
+def _to_camel_case(word: str) -> str:
     return "".join(part if part == "ID" else part.title() for part in word.split("_"))

@@ -72,50 +72,56 @@ QUESTIONS: Final = (
 )
 
 
-def called_for(answers: Mapping[str, bool]) -> tuple[Question, ...]:
-    """The questions with the answer yes."""
+def select_affirmed_questions(answers: Mapping[str, bool]) -> tuple[Question, ...]:
+    """Return the questions with the answer yes."""
     return tuple(question for question in QUESTIONS if answers[question.name])
 
 
-def cautions(answers: Mapping[str, bool]) -> tuple[str, ...]:
-    """Notes on combinations of answers."""
-    found = []
+def list_cautions(answers: Mapping[str, bool]) -> tuple[str, ...]:
+    """Return notes on combinations of answers."""
+    notes = []
     if not any(answers.values()):
-        found.append(
+        notes.append(
             "no answer needs a special pattern: actions described as harmless run, and all others wait for approval"
         )
     if answers["new"] and answers["high_volume"]:
-        found.append(
+        notes.append(
             "every action of a new agent waits for approval: give it little work until it has reached a higher level"
         )
     if not answers["sensitive"]:
-        found.append("outputs are always scanned, by the rules that come with Sluicegate")
-    return tuple(found)
+        notes.append("outputs are always scanned, by the rules that come with Sluicegate")
+    return tuple(notes)
 
 
-def option_of(name: str, answer: bool) -> str:
-    """The command line option for an answer: `--new`, `--no-new`."""
+def format_option(name: str, answer: bool) -> str:
+    """Return the command line option for an answer: `--new`, `--no-new`."""
     return f"--{'' if answer else 'no-'}{name.replace('_', '-')}"
 
 
-def documents(answers: Mapping[str, bool], templates: Mapping[str, str], shipped_output_policy: str) -> dict[str, str]:
-    """The documents for these answers, by the names of their templates."""
+def render_documents(
+    answers: Mapping[str, bool], templates: Mapping[str, str], shipped_output_policy: str
+) -> dict[str, str]:
+    """Render the policy templates for these answers, keyed by template name. Empty results are left out."""
     environment = Environment(
         autoescape=False,  # noqa: S701 - YAML for people, made from our own words
         undefined=StrictUndefined,
         line_statement_prefix="#:",
     )
-    words = {
+    variables = {
         **answers,
-        "command": " ".join(["sluicegate policy new", *(option_of(name, answer) for name, answer in answers.items())]),
+        "command": " ".join(
+            ["sluicegate policy new", *(format_option(name, answer) for name, answer in answers.items())]
+        ),
         "shipped_output_policy": shipped_output_policy,
     }
-    made = {name: environment.from_string(text).render(words).rstrip() for name, text in sorted(templates.items())}
-    return {name: f"{text}\n" for name, text in made.items() if text}
+    rendered = {
+        name: environment.from_string(text).render(variables).rstrip() for name, text in sorted(templates.items())
+    }
+    return {name: f"{text}\n" for name, text in rendered.items() if text}
 
 
-def opening_words(text: str) -> str:
-    """What a document is for: the first sentence of its opening comment."""
+def extract_summary(text: str) -> str:
+    """Return the first sentence of a document's opening comment, starting in lower case."""
     comment = itertools.takewhile(lambda line: line.startswith("#"), text.splitlines())
     sentence = " ".join([line.removeprefix("# ") for line in comment]).split(". ", maxsplit=1)[0].rstrip(".")
     return sentence[:1].lower() + sentence[1:]

@@ -1,11 +1,11 @@
-"""Cases beside a bundle: an intent, and what its author expects policy to say of it. Pure.
+"""Test cases for a bundle: each has an intent and the judgement that its author expects. Pure.
 
     cases:
       - name: a large refund waits
         intent: { topic: job.support.refund, payload: { amount_usd: 1400 } }
         expect: { decision: REQUIRE_APPROVAL, rules: [escalation-policy/0] }
 
-What ``expect`` does not name is not compared, the decision always is.
+The decision is always compared; other fields only if ``expect`` has them.
 """
 
 from __future__ import annotations
@@ -21,26 +21,26 @@ from sluicegate.policies.authoring.explain import Explanation, explain
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.parsing.fields import Text
 from sluicegate.policies.rules.evaluate import FactValue
-from sluicegate.policies.rules.intents import IntentDocument, Named, facts_in
+from sluicegate.policies.rules.intents import BoundedName, IntentDocument, extract_facts
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.schemas.files.faults import Fault
-from sluicegate.schemas.files.models import Strict, validated
+from sluicegate.schemas.files.models import StrictModel, validate_source
 from sluicegate.schemas.files.reading import read_source
 from sluicegate.schemas.records import DecisionWord
 
-SOMEONE: Final = "someone"
+DEFAULT_AGENT_ID: Final = "someone"
 """The agent of a case that names none. It is not in agents.yaml, so it has the class `default` and level 0."""
 
 
 class CaseIntent(IntentDocument):
     """The intent of a case. Only the topic is required."""
 
-    agent_id: Named = SOMEONE
-    job_id: Named = "case"
+    agent_id: BoundedName = DEFAULT_AGENT_ID
+    job_id: BoundedName = "case"
 
 
-class Expected(Strict):
+class Expected(StrictModel):
     """The expected judgement. ``observed`` is the decision in observe mode; null when there is none."""
 
     decision: DecisionWord
@@ -50,7 +50,7 @@ class Expected(Strict):
     observed: DecisionWord | None = None
 
 
-class CaseDocument(Strict):
+class CaseDocument(StrictModel):
     """One case. ``facts`` replace those of the intent, ``level`` replaces the agent's own."""
 
     name: Text
@@ -60,7 +60,7 @@ class CaseDocument(Strict):
     expect: Expected
 
 
-class CasesDocument(Strict):
+class CasesDocument(StrictModel):
     """A file of cases."""
 
     cases: Annotated[list[CaseDocument], Field(min_length=1)]
@@ -78,18 +78,18 @@ class Case(msgspec.Struct, frozen=True):
 
 
 def read_cases(files: dict[str, str]) -> tuple[Case, ...]:
-    """The cases in these texts by file name, in order. Raises PolicyFaults with all faults of all files."""
+    """Return the cases in these texts by file name, in order. Raises PolicyFaults with all faults of all files."""
     cases: list[Case] = []
     faults: list[Fault] = []
     for file in sorted(files):
         source = read_source(file, files[file])
-        document = validated(source, CasesDocument)
+        document = validate_source(source, CasesDocument)
         names: set[str] = set()
         for index, case in enumerate(document.cases if document is not None else ()):
             if case.name in names:
-                source.fault(("cases", index, "name"), "two cases have this name", "give each case its own name")
+                source.add_fault(("cases", index, "name"), "two cases have this name", "give each case its own name")
             names.add(case.name)
-            facts = facts_in(source, ("cases", index, "facts"))
+            facts = extract_facts(source, ("cases", index, "facts"))
             cases.append(Case(file, case.name, case.intent, facts, case.level, case.expect))
         faults += source.faults
     if faults:
@@ -98,50 +98,52 @@ def read_cases(files: dict[str, str]) -> tuple[Case, ...]:
 
 
 def run_case(bundle: Bundle, policy: CompiledPolicy, case: Case) -> str | None:
-    """Why a case fails, or None when the judgement is as expected. ``policy`` is the compiled ``bundle``."""
+    """Return why a case fails, or None when the judgement is as expected. ``policy`` is the compiled ``bundle``."""
     if case.level is not None and policy.levels is not None and case.level not in policy.levels:
         return f"there is no level {case.level}; the levels are {', '.join(map(str, policy.levels))}"
-    said = explain(bundle, policy, case.intent, case.facts, case.level)
-    differences = list(_differences(case.expect, said))
-    return "; ".join(differences) + f"; {_because(said)}" if differences else None
+    explanation = explain(bundle, policy, case.intent, case.facts, case.level)
+    differences = list(_find_mismatches(case.expect, explanation))
+    return "; ".join(differences) + f"; {_describe_causes(explanation)}" if differences else None
 
 
-def _differences(expect: Expected, said: Explanation) -> Iterator[str]:
-    if said.decision != expect.decision:
-        yield f"expected {expect.decision}, got {said.decision}"
-    rules = [f"{rule.layer}/{rule.id}" for rule in said.rules]
+def _find_mismatches(expect: Expected, explanation: Explanation) -> Iterator[str]:
+    if explanation.decision != expect.decision:
+        yield f"expected {expect.decision}, got {explanation.decision}"
+    rules = [f"{rule.layer}/{rule.id}" for rule in explanation.rules]
     if expect.rules is not None and sorted(expect.rules) != sorted(rules):
-        yield f"expected the rules {_names(expect.rules)}, got {_names(rules)}"
-    if expect.constraints is not None and _canonical(expect.constraints) != _canonical(said.constraints):
-        yield f"expected the constraints {_json(expect.constraints)}, got {_json(said.constraints)}"
-    if expect.missing is not None and sorted(set(expect.missing)) != list(said.missing):
-        yield f"expected to miss {_names(sorted(expect.missing))}, missed {_names(said.missing)}"
+        yield f"expected the rules {_format_names(expect.rules)}, got {_format_names(rules)}"
+    if expect.constraints is not None and _canonicalize(expect.constraints) != _canonicalize(explanation.constraints):
+        yield f"expected the constraints {_to_json(expect.constraints)}, got {_to_json(explanation.constraints)}"
+    if expect.missing is not None and sorted(set(expect.missing)) != list(explanation.missing):
+        yield f"expected to miss {_format_names(sorted(expect.missing))}, missed {_format_names(explanation.missing)}"
     if "observed" in expect.model_fields_set:
-        observed = said.observed.decision if said.observed is not None else None
+        observed = explanation.observed.decision if explanation.observed is not None else None
         if observed != expect.observed:
             yield f"expected to observe {expect.observed or 'nothing'}, observed {observed or 'nothing'}"
 
 
-def _because(said: Explanation) -> str:
-    """Which rules decided and why, and what was missing or wrong."""
-    named = [f"`{rule.layer}/{rule.id}`" + (f" ({rule.reason})" if rule.reason else "") for rule in said.rules]
-    parts = [f"{said.decision} is by {', '.join(named)}"]
-    for layer in said.steps:
+def _describe_causes(explanation: Explanation) -> str:
+    """Return which rules decided and why, and what was missing or wrong."""
+    rule_texts = [
+        f"`{rule.layer}/{rule.id}`" + (f" ({rule.reason})" if rule.reason else "") for rule in explanation.rules
+    ]
+    parts = [f"{explanation.decision} is by {', '.join(rule_texts)}"]
+    for layer in explanation.steps:
         parts += [f"`{layer.layer}/{step.id}` is open: {step.why}" for step in layer.rules if step.outcome == "open"]
-    parts += [f"`{error.layer}/{error.id}` failed: {error.error}" for error in said.errors]
+    parts += [f"`{error.layer}/{error.id}` failed: {error.error}" for error in explanation.errors]
     return "; ".join(parts)
 
 
-def _names(names: Any) -> str:
+def _format_names(names: Any) -> str:
     return ", ".join(f"`{name}`" for name in names) or "none"
 
 
-def _json(value: Any) -> str:
+def _to_json(value: Any) -> str:
     return rfc8785.dumps(value).decode()
 
 
-def _canonical(constraints: dict[str, Any]) -> bytes:
-    """Constraints as bytes that are equal when they mean the same: `1` is not `true`, the order of lists is ignored."""
+def _canonicalize(constraints: dict[str, Any]) -> bytes:
+    """Encode constraints for comparison: `1` differs from `true`, and the order of lists is ignored."""
     unordered = {
         name: sorted(value, key=str) if isinstance(value, list) else value for name, value in constraints.items()
     }

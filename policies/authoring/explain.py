@@ -13,19 +13,19 @@ from typing import Any, Final, Literal
 import msgspec
 import rfc8785
 
-from sluicegate.policies.authoring.request import RequestShown, request_shown
+from sluicegate.policies.authoring.request import RequestPreview, preview_request
 from sluicegate.policies.documents.models import Rule
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.rules.constraints import Constraints
 from sluicegate.policies.rules.evaluate import RANKS, FactValue, Judgement, Subject
-from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE, FactTest, tests_of
+from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE, FactTest, compile_fact_tests
 from sluicegate.policies.rules.intents import IntentDocument
-from sluicegate.policies.rules.windows import window_of
+from sluicegate.policies.rules.windows import parse_window
 from sluicegate.policies.snapshot.compile import AUTONOMY, DEFAULT_LAYER, CompiledPolicy
 from sluicegate.policies.snapshot.load import Bundle
-from sluicegate.policies.snapshot.subject import written_subject
-from sluicegate.schemas.files.faults import nearest
+from sluicegate.policies.snapshot.subject import build_subject_from_file
+from sluicegate.schemas.files.faults import find_nearest
 from sluicegate.schemas.payload import job_hash
 from sluicegate.schemas.records import DecisionWord, RuleError
 
@@ -35,7 +35,7 @@ _CONSTRAIN: Final = RANKS["ALLOW_WITH_CONSTRAINTS"]
 FactSource = Literal["given", "claimed", "payload", "computed"]
 
 
-class Reason(msgspec.Struct, frozen=True):
+class DecidingRule(msgspec.Struct, frozen=True):
     """A rule that decided; ``reason`` is None when the rule has none."""
 
     layer: str
@@ -43,7 +43,7 @@ class Reason(msgspec.Struct, frozen=True):
     reason: str | None
 
 
-class FactShown(msgspec.Struct, frozen=True):
+class FactView(msgspec.Struct, frozen=True):
     """A fact that rules could use; ``value`` is None when it is declared but missing."""
 
     name: str
@@ -74,18 +74,18 @@ class LayerSteps(msgspec.Struct, frozen=True):
     unasked: int
 
 
-class Said(msgspec.Struct, frozen=True):
+class JudgementView(msgspec.Struct, frozen=True):
     """A judgement for display."""
 
     decision: DecisionWord
-    rules: tuple[Reason, ...]
+    rules: tuple[DecidingRule, ...]
     constraints: Constraints
     missing: tuple[str, ...]
     errors: tuple[RuleError, ...]
     reason: str
 
 
-class Explanation(Said, frozen=True, kw_only=True):
+class Explanation(JudgementView, frozen=True, kw_only=True):
     """The complete explanation.
 
     ``observed`` is the decision if everything in observe mode were enforced; None when nothing is in observe mode.
@@ -95,13 +95,13 @@ class Explanation(Said, frozen=True, kw_only=True):
     policy_snapshot: str
     job_hash: str
     title: str | None
-    """How people see the job named; None if they see its topic."""
+    """The job's title as reviewers see it; None if they see its topic."""
     level: int
     agent_class: str
     risk_tags: tuple[str, ...]
-    facts: tuple[FactShown, ...]
-    observed: Said | None
-    request: RequestShown | None
+    facts: tuple[FactView, ...]
+    observed: JudgementView | None
+    request: RequestPreview | None
     """The approval request; None when there is none."""
     steps: tuple[LayerSteps, ...]
 
@@ -110,22 +110,22 @@ def explain(
     bundle: Bundle,
     policy: CompiledPolicy,
     intent: IntentDocument,
-    given: Mapping[str, FactValue],
+    overrides: Mapping[str, FactValue],
     level: int | None = None,
     *,
     timeout_sec: int = 3_600,
 ) -> Explanation:
-    """Judge an intent as the first one of its agent, with ``given`` facts in place of its own, and explain the result.
+    """Judge and explain an intent as if it were its agent's first. Facts in ``overrides`` replace its own.
 
     ``policy`` is the compiled ``bundle``. ``level`` is by default the agent's own. ``timeout_sec`` is the deadline when
     no rule sets one.
     """
-    subject = written_subject(policy, intent, given, level=level)
+    subject = build_subject_from_file(policy, intent, overrides, level=level)
     judgement = policy.judge(subject)
-    template = policy.action(intent.topic).title
-    title = None if template is None else template.fill(intent.payload)
+    template = policy.get_action(intent.topic).title
+    title = None if template is None else template.render(intent.payload)
     return Explanation(
-        **msgspec.structs.asdict(_said(judgement)),
+        **msgspec.structs.asdict(_to_view(judgement)),
         policy_snapshot=bundle.snapshot_name,
         job_hash=job_hash(rfc8785.dumps(intent.payload), intent.topic, intent.agent_id, intent.risk_tags, b""),
         title=None if title is None else title.line,
@@ -133,40 +133,43 @@ def explain(
         agent_class=subject.agent_class,
         risk_tags=subject.risk_tags,
         facts=tuple(
-            FactShown(name, subject.facts[name], _source(policy, name, given)) for name in sorted(subject.facts)
+            FactView(name, subject.facts[name], _get_fact_source(policy, name, overrides))
+            for name in sorted(subject.facts)
         ),
-        observed=None if judgement.observed is None else _said(judgement.observed),
-        request=request_shown(policy, subject, judgement, timeout_sec),
-        steps=tuple(_layer_steps(name, mode, rules, subject) for name, mode, rules in _layers(bundle, subject.level)),
+        observed=None if judgement.observed is None else _to_view(judgement.observed),
+        request=preview_request(policy, subject, judgement, timeout_sec),
+        steps=tuple(
+            _trace_layer(name, mode, rules, subject) for name, mode, rules in _list_layers(bundle, subject.level)
+        ),
     )
 
 
-def notes_on(
+def collect_notes(
     bundle: Bundle,
     policy: CompiledPolicy,
     intent: IntentDocument,
-    given: Mapping[str, FactValue],
+    overrides: Mapping[str, FactValue],
     level: int | None = None,
 ) -> tuple[str, ...]:
-    """Notes on differences from the gate, and on likely mistakes."""
-    found = []
-    if policy.agent(intent.agent_id) is None:
-        found.append(f"agent `{intent.agent_id}` is not in agents.yaml, so the gate would refuse its intent")
-    fault = policy.action(intent.topic).fault(intent.payload)
+    """Return notes on differences from the gate, and on likely mistakes."""
+    notes = []
+    if policy.get_agent(intent.agent_id) is None:
+        notes.append(f"agent `{intent.agent_id}` is not in agents.yaml, so the gate would refuse its intent")
+    fault = policy.get_action(intent.topic).find_schema_violation(intent.payload)
     if fault is not None:
-        found.append(f"the payload does not match the topic's schema, so the gate would refuse it: {fault}")
+        notes.append(f"the payload does not match the topic's schema, so the gate would refuse it: {fault}")
     if level is not None and bundle.autonomy is None:
-        found.append("the bundle has no autonomy document, so a level changes nothing")
-    asked = {*policy.facts_asked, *(window.fact for window in policy.windows)}
-    for name in sorted(set(given) - asked):
-        close = nearest(name, asked, cutoff=0.8)
-        hint = f"; did you mean `{close}`?" if close else ""
-        found.append(f"no rule uses the fact `{name}`{hint}")
-    return tuple(found)
+        notes.append("the bundle has no autonomy document, so a level changes nothing")
+    used_facts = {*policy.used_facts, *(window.fact for window in policy.windows)}
+    for name in sorted(set(overrides) - used_facts):
+        similar = find_nearest(name, used_facts, cutoff=0.8)
+        hint = f"; did you mean `{similar}`?" if similar else ""
+        notes.append(f"no rule uses the fact `{name}`{hint}")
+    return tuple(notes)
 
 
-def shown(value: FactValue) -> str:
-    """A fact for display."""
+def format_fact(value: FactValue) -> str:
+    """Format a fact's value for display."""
     if value is None:
         return "absent"
     if isinstance(value, bool):
@@ -174,12 +177,14 @@ def shown(value: FactValue) -> str:
     return str(int(value)) if float(value).is_integer() and abs(value) < 1e15 else str(value)
 
 
-def _said(judgement: Judgement) -> Said:
+def _to_view(judgement: Judgement) -> JudgementView:
     refs = sorted(judgement.rules, key=lambda ref: ref.layer)
-    return Said(
+    return JudgementView(
         decision=judgement.decision,
         # The reason of the default comes from us and not from an author; it is in ``reason``.
-        rules=tuple(Reason(ref.layer, ref.id, None if ref.layer == DEFAULT_LAYER else ref.reason) for ref in refs),
+        rules=tuple(
+            DecidingRule(ref.layer, ref.id, None if ref.layer == DEFAULT_LAYER else ref.reason) for ref in refs
+        ),
         constraints=judgement.constraints,
         missing=judgement.missing,
         errors=judgement.errors,
@@ -187,48 +192,55 @@ def _said(judgement: Judgement) -> Said:
     )
 
 
-def _source(policy: CompiledPolicy, name: str, given: Mapping[str, FactValue]) -> FactSource:
-    if name in given:
+def _get_fact_source(policy: CompiledPolicy, name: str, overrides: Mapping[str, FactValue]) -> FactSource:
+    if name in overrides:
         return "given"
     if name == CONFIDENCE:
         return "claimed"
-    return "computed" if name in {*COMPUTED_FACTS, *policy.between} or window_of(name) is not None else "payload"
+    return "computed" if name in {*COMPUTED_FACTS, *policy.between} or parse_window(name) is not None else "payload"
 
 
-def _layers(bundle: Bundle, level: int) -> list[tuple[str, Literal["enforce", "observe"], list[tuple[str, Rule]]]]:
-    """(layer, mode, rules with their ids), sorted by name, including the layer for the agent's level."""
-    found = [
-        (name, layer.document.mode, _identified(name, layer.document.rules)) for name, layer in bundle.layers.items()
+def _list_layers(bundle: Bundle, level: int) -> list[tuple[str, Literal["enforce", "observe"], list[tuple[str, Rule]]]]:
+    """Return (layer, mode, rules with their ids), sorted by name, including the layer for the agent's level."""
+    layers = [
+        (name, layer.document.mode, _attach_ids(name, layer.document.rules)) for name, layer in bundle.layers.items()
     ]
     if bundle.autonomy is not None:
         name = f"level_{level}"
-        held = bundle.autonomy.document.autonomy_levels.get(name)
-        found.append((AUTONOMY, bundle.autonomy.document.mode, [] if held is None else _identified(name, held.rules)))
-    return sorted(found, key=lambda each: each[0])
+        level_entry = bundle.autonomy.document.autonomy_levels.get(name)
+        layers.append(
+            (
+                AUTONOMY,
+                bundle.autonomy.document.mode,
+                [] if level_entry is None else _attach_ids(name, level_entry.rules),
+            )
+        )
+    return sorted(layers, key=lambda entry: entry[0])
 
 
-def _identified(place: str, rules: Sequence[Rule]) -> list[tuple[str, Rule]]:
-    """Each rule with its id, or with its index in the layer or level if it has none."""
-    return [(rule.id or f"{place}/{index}", rule) for index, rule in enumerate(rules)]
+def _attach_ids(prefix: str, rules: Sequence[Rule]) -> list[tuple[str, Rule]]:
+    """Return each rule with its id, or with its index in the layer or level if it has none."""
+    return [(rule.id or f"{prefix}/{index}", rule) for index, rule in enumerate(rules)]
 
 
-def _layer_steps(
+def _trace_layer(
     layer: str, mode: Literal["enforce", "observe"], rules: Sequence[tuple[str, Rule]], subject: Subject
 ) -> LayerSteps:
     steps: list[RuleStep] = []
     floor = -1
     for name, rule in rules:
-        outcome, why = _tried(rule, subject)
+        outcome, why = _trace_rule(rule, subject)
         steps.append(RuleStep(name, DECISIONS[rule.decision], outcome, why))
         if outcome == "matched":
             floor = RANKS[DECISIONS[rule.decision]]
             break
     steps = [
-        msgspec.structs.replace(step, effect=_effect(step, floor)) if step.outcome == "open" else step for step in steps
+        msgspec.structs.replace(step, effect=_describe_effect(step, floor)) if step.outcome == "open" else step
+        for step in steps
     ]
-    counted = [step.decision for step in steps if step.outcome == "matched" or step.effect == _STRICTER]
+    counted = [step.decision for step in steps if step.outcome == "matched" or step.effect == _EFFECT_STRICTER]
     decision = max(counted, key=RANKS.__getitem__, default=None)
-    if decision == "ALLOW" and any(step.effect == _ADDS for step in steps):
+    if decision == "ALLOW" and any(step.effect == _EFFECT_ADDS for step in steps):
         decision = "ALLOW_WITH_CONSTRAINTS"
     return LayerSteps(
         layer=layer,
@@ -239,71 +251,71 @@ def _layer_steps(
     )
 
 
-_STRICTER: Final = "counts, because it is stricter than the rule that matches"
-_ADDS: Final = "adds its constraints"
-_NOTHING: Final = "has no effect"
+_EFFECT_STRICTER: Final = "counts, because it is stricter than the rule that matches"
+_EFFECT_ADDS: Final = "adds its constraints"
+_EFFECT_NONE: Final = "has no effect"
 
 
-def _effect(step: RuleStep, floor: int) -> str:
-    """The effect of an open rule. ``floor`` is the strictness of the rule that matched, or -1."""
+def _describe_effect(step: RuleStep, floor: int) -> str:
+    """Return the effect of an open rule. ``floor`` is the strictness of the rule that matched, or -1."""
     rank = RANKS[step.decision]
     if rank >= _APPROVE:
-        return _STRICTER if rank > floor else _ADDS if rank == floor else _NOTHING
-    return _ADDS if rank == _CONSTRAIN else _NOTHING
+        return _EFFECT_STRICTER if rank > floor else _EFFECT_ADDS if rank == floor else _EFFECT_NONE
+    return _EFFECT_ADDS if rank == _CONSTRAIN else _EFFECT_NONE
 
 
-def _tried(rule: Rule, subject: Subject) -> tuple[Literal["matched", "open", "failed"], str]:
-    """The result of a rule, in words."""
-    misfit = _misfit(rule, subject)
-    if misfit is not None:
-        return "failed", misfit
-    held: list[str] = []
+def _trace_rule(rule: Rule, subject: Subject) -> tuple[Literal["matched", "open", "failed"], str]:
+    """Evaluate one rule and return its outcome with an explanation."""
+    mismatch = _describe_mismatch(rule, subject)
+    if mismatch is not None:
+        return "failed", mismatch
+    satisfied: list[str] = []
     unknown: list[str] = []
-    for test in tests_of(rule.match.fact_tests()):
-        outcome, words = _compared(test, subject.facts)
+    for test in compile_fact_tests(rule.match.get_fact_tests()):
+        outcome, text = _trace_fact_test(test, subject.facts)
         if outcome == "failed":
-            return "failed", words
-        (held if outcome == "holds" else unknown).append(words)
+            return "failed", text
+        (satisfied if outcome == "holds" else unknown).append(text)
     if unknown:
         return "open", " and ".join(unknown)
-    return "matched", ", ".join([*_fitting(rule, subject), *held])
+    return "matched", ", ".join([*_describe_static_match(rule, subject), *satisfied])
 
 
-def _misfit(rule: Rule, subject: Subject) -> str | None:
-    """Why topic or tags do not match, or None."""
+def _describe_mismatch(rule: Rule, subject: Subject) -> str | None:
+    """Return why topic or tags do not match, or None."""
     match, tags = rule.match, set(subject.risk_tags)
-    have = _listed(subject.risk_tags) if tags else "none"
-    if match.topics is not None and not any(Glob(each).matches(subject.topic) for each in match.topics):
-        return f"topic `{subject.topic}` does not match {_listed(match.topics, ' or ')}"
+    actual_tags = _format_names(subject.risk_tags) if tags else "none"
+    if match.topics is not None and not any(Glob(pattern).matches(subject.topic) for pattern in match.topics):
+        return f"topic `{subject.topic}` does not match {_format_names(match.topics, ' or ')}"
     if match.risk_tags is not None and tags.isdisjoint(match.risk_tags):
-        return f"has none of the tags {_listed(match.risk_tags)}; its tags are {have}"
+        return f"has none of the tags {_format_names(match.risk_tags)}; its tags are {actual_tags}"
     if match.risk_tags_all is not None and not tags.issuperset(match.risk_tags_all):
         lacking = [tag for tag in match.risk_tags_all if tag not in tags]
-        return f"does not have the tag {_listed(lacking)}; its tags are {have}"
+        return f"does not have the tag {_format_names(lacking)}; its tags are {actual_tags}"
     if match.risk_tags_only is not None and not tags.issubset(match.risk_tags_only):
-        further = sorted(tags.difference(match.risk_tags_only))
-        return f"has another tag, {_listed(further)}"
+        extra_tags = sorted(tags.difference(match.risk_tags_only))
+        return f"has another tag, {_format_names(extra_tags)}"
     return None
 
 
-def _fitting(rule: Rule, subject: Subject) -> list[str]:
-    """How topic and tags match."""
-    match, found = rule.match, []
+def _describe_static_match(rule: Rule, subject: Subject) -> list[str]:
+    """Return how topic and tags match."""
+    match, parts = rule.match, []
     if match.topics is not None:
-        fitting = next(each for each in match.topics if Glob(each).matches(subject.topic))
-        found.append(f"topic `{subject.topic}` matches `{fitting}`")
+        matched_pattern = next(pattern for pattern in match.topics if Glob(pattern).matches(subject.topic))
+        parts.append(f"topic `{subject.topic}` matches `{matched_pattern}`")
     if match.risk_tags is not None:
-        found.append(f"tagged {_listed([tag for tag in match.risk_tags if tag in subject.risk_tags])}")
+        parts.append(f"tagged {_format_names([tag for tag in match.risk_tags if tag in subject.risk_tags])}")
     if match.risk_tags_all is not None:
-        found.append(f"tagged {_listed(match.risk_tags_all)}")
+        parts.append(f"tagged {_format_names(match.risk_tags_all)}")
     if match.risk_tags_only is not None:
-        only = _listed(match.risk_tags_only)
-        found.append(f"tagged only with {only}" if match.risk_tags_only else "without tags")
-    return found
+        only = _format_names(match.risk_tags_only)
+        parts.append(f"tagged only with {only}" if match.risk_tags_only else "without tags")
+    return parts
 
 
-def _compared(test: FactTest, facts: Mapping[str, Any]) -> tuple[Literal["holds", "failed", "unknown"], str]:
-    """The result of one comparison, in words."""
+def _trace_fact_test(test: FactTest, facts: Mapping[str, Any]) -> tuple[Literal["holds", "failed", "unknown"], str]:
+    """Evaluate one fact comparison and return its outcome with an explanation."""
     name = test.fact
     if name not in facts:
         return "failed", f"the fact {name} is not declared for this topic"
@@ -312,19 +324,19 @@ def _compared(test: FactTest, facts: Mapping[str, Any]) -> tuple[Literal["holds"
         return "unknown", f"{name} is absent"
     if test.operator == "is":
         if not isinstance(value, bool):
-            return "unknown", f"{name} is {shown(value)}, not true or false"
+            return "unknown", f"{name} is {format_fact(value)}, not true or false"
         holds = value is test.threshold
-        return ("holds" if holds else "failed"), f"{name} is {shown(value)}" + (
-            "" if holds else f", not {shown(test.threshold)}"
+        return ("holds" if holds else "failed"), f"{name} is {format_fact(value)}" + (
+            "" if holds else f", not {format_fact(test.threshold)}"
         )
     if isinstance(value, bool) or not math.isfinite(value):
-        return "unknown", f"{name} is {shown(value)}, which is not a number"
+        return "unknown", f"{name} is {format_fact(value)}, which is not a number"
     holds = value > test.threshold if test.operator == "above" else value < test.threshold
     is_or_not = "is" if holds else "is not"
     return (
         "holds" if holds else "failed"
-    ), f"{name} {shown(value)} {is_or_not} {test.operator} {shown(test.threshold)}"
+    ), f"{name} {format_fact(value)} {is_or_not} {test.operator} {format_fact(test.threshold)}"
 
 
-def _listed(names: Sequence[str], between: str = ", ") -> str:
-    return between.join(f"`{name}`" for name in names)
+def _format_names(names: Sequence[str], separator: str = ", ") -> str:
+    return separator.join(f"`{name}`" for name in names)

@@ -11,7 +11,7 @@ from pydantic import Field
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.intents import IntentDocument
 from sluicegate.schemas.files.faults import Fault
-from sluicegate.schemas.files.models import validated
+from sluicegate.schemas.files.models import validate_source
 from sluicegate.schemas.files.reading import read_lines, read_source
 from sluicegate.schemas.files.source import INTEGER_MAX, Source
 
@@ -27,47 +27,49 @@ class RecordedIntent(IntentDocument):
 
 
 def read_recorded(file: str, text: str) -> list[RecordedIntent]:
-    """The intents in a file's text, in order. Raises PolicyFaults with the line of every fault.
+    """Return the intents in a file's text, in order. Raises PolicyFaults with the line of every fault.
 
     Files ending in `.yaml` or `.yml`, and texts beginning with `[`, have a list. In other files each line is the JSON
-    of one intent. An agent may use a job id only once, because the gate answers a repeated id from memory.
+    of one intent. An agent may use a job id only once, because the gate does not judge a repeated id again.
     """
-    listed = file.endswith(LIST_SUFFIXES) or text.lstrip()[:1] == "["
-    found: list[RecordedIntent] = []
+    is_list = file.endswith(LIST_SUFFIXES) or text.lstrip()[:1] == "["
+    intents: list[RecordedIntent] = []
     faults: list[Fault] = []
     lines: dict[tuple[str, str], int] = {}
-    for source in _listed(file, text) if listed else read_lines(file, text):
-        line = source.above + source.line_of(())
-        intent = validated(source, RecordedIntent)
+    for source in _iter_list_entries(file, text) if is_list else read_lines(file, text):
+        line = source.above + source.get_line(())
+        intent = validate_source(source, RecordedIntent)
         if intent is not None:
-            first = lines.setdefault((intent.agent_id, intent.job_id), line)
-            if first != line:
-                message = f"job `{intent.job_id}` of agent `{intent.agent_id}` is listed twice, first in line {first}"
-                source.fault(("job_id",), message, "remove one of them")
-            found.append(intent)
+            first_line = lines.setdefault((intent.agent_id, intent.job_id), line)
+            if first_line != line:
+                message = (
+                    f"job `{intent.job_id}` of agent `{intent.agent_id}` is listed twice, first in line {first_line}"
+                )
+                source.add_fault(("job_id",), message, "remove one of them")
+            intents.append(intent)
         faults += source.faults
         if len(lines) > RECORDED_MAX:
             faults.append(Fault(file, line, 1, "", f"more than {RECORDED_MAX} intents", "split the file"))
             break
-    if not found and not faults:
+    if not intents and not faults:
         faults.append(Fault(file, 1, 1, "", "the file has no intents", "write at least one"))
     if faults:
         raise PolicyFaults(faults)
-    return found
+    return intents
 
 
-def _listed(file: str, text: str) -> Iterator[Source]:
-    """Each entry of a list as its own source. If the file cannot be read, the result is one source without a root."""
-    whole = read_source(file if file.endswith(LIST_SUFFIXES) else f"{file}.json", text, "list")
-    if whole.root is None or whole.faults:
-        wrong = Source(file)
-        wrong.faults = [msgspec.structs.replace(fault, file=file) for fault in whole.faults]
-        yield wrong
+def _iter_list_entries(file: str, text: str) -> Iterator[Source]:
+    """Yield each list entry as its own source, or one source without a root if the file cannot be read."""
+    list_source = read_source(file if file.endswith(LIST_SUFFIXES) else f"{file}.json", text, "list")
+    if list_source.root is None or list_source.faults:
+        failed = Source(file)
+        failed.faults = [msgspec.structs.replace(fault, file=file) for fault in list_source.faults]
+        yield failed
         return
-    for node in whole.root.value:
+    for node in list_source.root.value:
         source = Source(file)
         if node.kind == "map":
             source.root = node
         else:
-            source.fault_at(node.line, node.column, node.text, "an intent must be a mapping", "write `job_id: ...`")
+            source.add_fault_at(node.line, node.column, node.text, "an intent must be a mapping", "write `job_id: ...`")
         yield source

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from sluicegate.policies.people.requests import Asked, RequestTerms
+from sluicegate.policies.people.requests import RequestedAction, RequestSettings
 from sluicegate.schemas.records import Permit, TierWord, TimeoutWord
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from sluicegate.schemas.records import RuleRef
 
 
-class RequestShown(msgspec.Struct, frozen=True):
+class RequestPreview(msgspec.Struct, frozen=True):
     """A request for display. ``people`` says who can approve, for each rule.
 
     ``escalates_to`` is the next queue; None when there is none.
@@ -34,7 +34,7 @@ class RequestShown(msgspec.Struct, frozen=True):
     editable: tuple[str, ...]
 
     @property
-    def silence(self) -> str:
+    def timeout_text(self) -> str:
         """What happens if nobody decides in time."""
         if self.on_timeout == "approve":
             return "approves it; the log records which rule did"
@@ -43,36 +43,40 @@ class RequestShown(msgspec.Struct, frozen=True):
         return "expires it, and nothing runs"
 
 
-def request_shown(
+def preview_request(
     policy: CompiledPolicy, subject: Subject, judgement: Judgement, timeout_sec: int
-) -> RequestShown | None:
-    """The request of a judgement; None when there is none. ``timeout_sec`` is the deadline when no rule sets one."""
+) -> RequestPreview | None:
+    """Describe the request that a judgement creates, or return None. ``timeout_sec`` is the default deadline."""
     if judgement.decision != "REQUIRE_APPROVAL":
         return None
-    asked = Asked(subject.agent_id, subject.topic, frozenset(subject.risk_tags), subject.facts)
-    action = policy.action(subject.topic)
-    terms = policy.requests.terms(judgement.rules, action, asked, silence_approves=not judgement.errors)
-    return RequestShown(
-        queue=terms.queue,
-        tier=terms.tier,
-        on_timeout=terms.on_timeout,
-        timeout_sec=timeout_sec if terms.timeout_sec is None else terms.timeout_sec,
-        people=tuple(_people(judgement.rules, terms)),
-        escalates_to=policy.desk.above(terms.queue),
-        extension_sec=terms.extension_sec,
-        permit=terms.permit,
-        editable=policy.editable(judgement.rules),
+    requested = RequestedAction(subject.agent_id, subject.topic, frozenset(subject.risk_tags), subject.facts)
+    action = policy.get_action(subject.topic)
+    settings = policy.requests.resolve_settings(
+        judgement.rules, action, requested, timeout_may_approve=not judgement.errors
+    )
+    return RequestPreview(
+        queue=settings.queue,
+        tier=settings.tier,
+        on_timeout=settings.on_timeout,
+        timeout_sec=timeout_sec if settings.timeout_sec is None else settings.timeout_sec,
+        people=tuple(_describe_approvers(judgement.rules, settings)),
+        escalates_to=policy.desk.get_escalation_queue(settings.queue),
+        extension_sec=settings.extension_sec,
+        permit=settings.permit,
+        editable=policy.get_editable_paths(judgement.rules),
     )
 
 
-def _people(rules: Iterable[RuleRef], terms: RequestTerms) -> Iterable[str]:
+def _describe_approvers(rules: Iterable[RuleRef], settings: RequestSettings) -> Iterable[str]:
     for rule in rules:
-        ways = [way for way in terms.thresholds if (way.layer, way.rule) == (rule.layer, rule.id)]
-        said = [f"{way.approve} of {_group(way.groups, terms.queue)}" for way in ways] or [
-            f"1 of {_group('', terms.queue)}"
+        thresholds = [
+            threshold for threshold in settings.thresholds if (threshold.layer, threshold.rule) == (rule.layer, rule.id)
         ]
-        yield f"`{rule.layer}/{rule.id}`: {' or '.join(said)}"
+        texts = [
+            f"{threshold.approve} of {_format_groups(threshold.groups, settings.queue)}" for threshold in thresholds
+        ] or [f"1 of {_format_groups('', settings.queue)}"]
+        yield f"`{rule.layer}/{rule.id}`: {' or '.join(texts)}"
 
 
-def _group(groups: str, queue: str) -> str:
+def _format_groups(groups: str, queue: str) -> str:
     return " or ".join(f"`{group}`" for group in groups.split(",")) if groups else f"the members of `{queue}`"

@@ -1,4 +1,4 @@
-"""Whether the workers there are can enforce what the rules constrain, said before anything is granted. Pure.
+"""Check, before anything is granted, that the known workers can enforce the constraints of the rules. Pure.
 
 A worker's manifest is what `Worker.manifest()` gives; a file of them is a list:
 
@@ -10,8 +10,8 @@ A worker's manifest is what `Worker.manifest()` gives; a file of them is a list:
 
 A job goes to the pool of its action and there to the first handler of a worker that takes its topic. For each rule and
 each such handler every constraint must be enforced, by it or by another worker of the pool that takes the same topics;
-else a grant would be refused, and that is an error here. Rules that want a tag are held only against actions that carry
-it, as far as there are any: an agent that adds the tag to another job makes its own job harder.
+else a grant would be refused, and that is an error here. Rules that need a tag are checked only against actions that
+carry it, if there are any: an agent that adds the tag to another job only restricts its own job.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from sluicegate.policies.rules.actions import DEFAULT_POOL
 from sluicegate.policies.rules.constraints import ConstraintType
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.schemas.files.faults import Fault
-from sluicegate.schemas.files.models import Refused, Strict, validated
+from sluicegate.schemas.files.models import InvalidValue, StrictModel, validate_source
 from sluicegate.schemas.files.reading import read_source
 from sluicegate.schemas.files.source import Source
 from sluicegate.schemas.ids import AGENT_POOL
@@ -45,30 +45,30 @@ HARMLESS_FALSE: Final = frozenset({"read_only", "dry_run"})
 
 Enforcer = Literal["worker", "argument", "budget", "handler"]
 Path = tuple[str | int, ...]
-ListProblem = Callable[[Sequence[str]], str | None]
+AllowlistCheck = Callable[[Sequence[str]], str | None]
 """Returns what is wrong with a `network_allowlist` for its worker, or None."""
 
 
-def _check_set(name: str) -> str:
+def _check_credential_set(name: str) -> str:
     parts = name.split("+") if name else []
     if parts != sorted(set(parts)) or "" in parts:
         fix = "join the names of its constraints with `+` in alphabetical order"
-        raise Refused(f"`{name}` is not a valid name of a credential set", fix)
+        raise InvalidValue(f"`{name}` is not a valid name of a credential set", fix)
     return name
 
 
-class Handles(Strict):
+class Handles(StrictModel):
     """A handler: its topics, and who enforces which constraint."""
 
     topics: Pattern
     constraints: dict[FactName, Enforcer] = {}
 
 
-class Manifest(Strict):
+class Manifest(StrictModel):
     """One worker: its pool, the names of its credential sets, and its handlers in order."""
 
     pool: PoolName
-    credentials: list[Annotated[str, AfterValidator(_check_set)]] = []
+    credentials: list[Annotated[str, AfterValidator(_check_credential_set)]] = []
     handles: Annotated[list[Handles], Field(min_length=1)]
 
 
@@ -79,15 +79,15 @@ class WorkersDocument(RootModel[Annotated[list[Manifest], Field(min_length=1)]])
 
 
 def read_workers(file: str, text: str) -> tuple[Manifest, ...]:
-    """The manifests in a file. Raises PolicyFaults with all its faults."""
+    """Return the manifests in a file. Raises PolicyFaults with all its faults."""
     source = read_source(file, text, "list")
-    document = validated(source, WorkersDocument) if source.root is not None else None
+    document = validate_source(source, WorkersDocument) if source.root is not None else None
     if document is None or source.faults:
         raise PolicyFaults(source.faults)
     return tuple(document.root)
 
 
-class _Binding(msgspec.Struct, frozen=True):
+class _ConstraintUse(msgspec.Struct, frozen=True):
     """Constraints for a job: those of a rule, or the default ones of the bundle. ``path`` is where they are."""
 
     file: str
@@ -97,7 +97,7 @@ class _Binding(msgspec.Struct, frozen=True):
     constraints: Mapping[str, Any]
 
 
-class _Cell(msgspec.Struct, frozen=True):
+class _TopicScope(msgspec.Struct, frozen=True):
     """The topics that match the pattern of a rule and that of an action, with the pool of their jobs."""
 
     rule: str
@@ -105,7 +105,7 @@ class _Cell(msgspec.Struct, frozen=True):
     pool: str
 
 
-class _Taker(msgspec.Struct, frozen=True):
+class _Candidate(msgspec.Struct, frozen=True):
     """A handler that may get a job, with its worker."""
 
     worker: int
@@ -114,173 +114,183 @@ class _Taker(msgspec.Struct, frozen=True):
 
 
 def check_workers(
-    files: Mapping[str, str], bundle: Bundle, workers: Sequence[Manifest], list_problem: ListProblem
+    files: Mapping[str, str], bundle: Bundle, workers: Sequence[Manifest], check_allowlist: AllowlistCheck
 ) -> tuple[Fault, ...]:
-    """Constraints that no worker can enforce (errors), and actions without a handler (warnings), in file order.
+    """Return constraints that no worker can enforce (errors), and actions without a handler (warnings), in file order.
 
     ``files`` are the texts of ``bundle``, for the positions of the faults.
     """
     sources = {name: read_source(name, text) for name, text in files.items()}
-    told: set[tuple[str, Path]] = set()
-    for binding in _bindings(bundle):
-        source = sources[binding.file]
-        for name, value in binding.constraints.items():
-            where = (*binding.path, name)
-            if (binding.file, where) in told:
+    reported: set[tuple[str, Path]] = set()
+    for use in _iter_constraint_uses(bundle):
+        source = sources[use.file]
+        for name, value in use.constraints.items():
+            path = (*use.path, name)
+            if (use.file, path) in reported:
                 continue
-            problem = list_problem(value) if name == NETWORK else None
-            fault = (problem, "correct the entry") if problem else _unenforced(bundle, binding, name, workers)
+            problem = check_allowlist(value) if name == NETWORK else None
+            fault = (problem, "correct the entry") if problem else _find_enforcement_gap(bundle, use, name, workers)
             if fault is not None:
-                told.add((binding.file, where))
-                source.fault(where, *fault, at_key=True)
-    _check_taken(sources, bundle, workers)
+                reported.add((use.file, path))
+                source.add_fault(path, *fault, at_key=True)
+    _check_handled(sources, bundle, workers)
     return tuple(sorted(fault for source in sources.values() for fault in source.faults))
 
 
-def _bindings(bundle: Bundle) -> Iterator[_Binding]:
+def _iter_constraint_uses(bundle: Bundle) -> Iterator[_ConstraintUse]:
     lists: list[tuple[str, Path, str, list[docs.Rule]]] = [
-        (placed.file, ("rules",), layer, placed.document.rules) for layer, placed in bundle.layers.items()
+        (named.file, ("rules",), layer, named.document.rules) for layer, named in bundle.layers.items()
     ]
     if bundle.autonomy is not None:
         levels = bundle.autonomy.document.autonomy_levels.items()
-        lists += [(bundle.autonomy.file, ("autonomy_levels", name, "rules"), name, each.rules) for name, each in levels]
+        lists += [
+            (bundle.autonomy.file, ("autonomy_levels", name, "rules"), name, level.rules) for name, level in levels
+        ]
     for file, path, layer, rules in lists:
         for index, rule in enumerate(rules):
             name = rule.id or f"{layer}/{index}"
             if rule.constraints and rule.decision != "deny":
-                yield _Binding(file, (*path, index, "constraints"), name, rule.match, rule.constraints)
+                yield _ConstraintUse(file, (*path, index, "constraints"), name, rule.match, rule.constraints)
             elif rule.decision == "allow_with_constraints":
-                yield from _by_default(bundle, name, rule.match)
+                yield from _iter_default_use(bundle, name, rule.match)
     if bundle.settings.default == "allow_with_constraints":
-        yield from _by_default(bundle, "default", Match(topics=["*"]))
+        yield from _iter_default_use(bundle, "default", Match(topics=["*"]))
 
 
-def _by_default(bundle: Bundle, name: str, match: Match) -> Iterator[_Binding]:
+def _iter_default_use(bundle: Bundle, name: str, match: Match) -> Iterator[_ConstraintUse]:
     constraints = bundle.settings.default_constraints
-    file = next((each for each in bundle.documents if docs.stem_of(each) == "bundle"), None)
+    file = next((file_name for file_name in bundle.documents if docs.get_file_stem(file_name) == "bundle"), None)
     if constraints and file is not None:
-        yield _Binding(file, ("default_constraints",), name, match, constraints)
+        yield _ConstraintUse(file, ("default_constraints",), name, match, constraints)
 
 
-def _unenforced(bundle: Bundle, binding: _Binding, name: str, workers: Sequence[Manifest]) -> tuple[str, str] | None:
-    """(message, fix) when a handler may get the constraint and no worker can enforce it."""
+def _find_enforcement_gap(
+    bundle: Bundle, use: _ConstraintUse, name: str, workers: Sequence[Manifest]
+) -> tuple[str, str] | None:
+    """Return (message, fix) when a handler may get the constraint and no worker can enforce it."""
     kind = bundle.constraint_types[name]
     lacking: dict[str, None] = {}
-    for cell in _cells(bundle, binding.match):
-        takers = _takers(cell, workers)
-        able = [each for each in takers if _enforces(each, name, kind, binding.constraints)]
-        for taker in takers:
-            topics = taker.handler.topics
-            instead = (each for each in able if each.worker != taker.worker)
-            if taker not in able and not any(
-                _meet(cell.rule, cell.action, topics, each.handler.topics) for each in instead
+    for scope in _list_scopes(bundle, use.match):
+        candidates = _list_candidates(scope, workers)
+        enforcing = [other for other in candidates if _can_enforce(other, name, kind, use.constraints)]
+        for candidate in candidates:
+            topics = candidate.handler.topics
+            alternatives = (other for other in enforcing if other.worker != candidate.worker)
+            if candidate not in enforcing and not any(
+                _have_common_topic(scope.rule, scope.action, topics, other.handler.topics) for other in alternatives
             ):
-                lacking[f"`{topics}` in pool `{cell.pool}`"] = None
+                lacking[f"`{topics}` in pool `{scope.pool}`"] = None
     if not lacking:
         return None
-    shown = ", ".join(list(lacking)[:SHOWN_MAX]) + (", ..." if len(lacking) > SHOWN_MAX else "")
-    return f"no worker enforces `{name}` of `{binding.name}` for {shown}", _remedy(name, kind, binding.constraints)
+    handlers_text = ", ".join(list(lacking)[:SHOWN_MAX]) + (", ..." if len(lacking) > SHOWN_MAX else "")
+    return f"no worker enforces `{name}` of `{use.name}` for {handlers_text}", _suggest_fix(name, kind, use.constraints)
 
 
-def _remedy(name: str, kind: ConstraintType, constraints: Mapping[str, Any]) -> str:
+def _suggest_fix(name: str, kind: ConstraintType, constraints: Mapping[str, Any]) -> str:
     if kind.kind == "boolean" and constraints[name]:
-        wanted = "+".join(sorted(each for each, value in constraints.items() if value is True))
-        return f"give the worker the credential set `{wanted}`, or register its handler with `enforces`"
+        credential_set = "+".join(sorted(flag for flag, value in constraints.items() if value is True))
+        return f"give the worker the credential set `{credential_set}`, or register its handler with `enforces`"
     if kind.kind in ("boolean", "list") or kind.merge == "max":
         return "register the handler with `enforces` if it applies the constraint itself, or remove the constraint"
     return "register the handler with `limits`, `spends` or `enforces`, or remove the constraint"
 
 
-def _enforces(taker: _Taker, name: str, kind: ConstraintType, constraints: Mapping[str, Any]) -> bool:
-    by = taker.handler.constraints
+def _can_enforce(candidate: _Candidate, name: str, kind: ConstraintType, constraints: Mapping[str, Any]) -> bool:
+    enforcers = candidate.handler.constraints
     value = constraints[name]
     if kind.kind == "list" and name != NETWORK:
-        return by.get(name) == "handler"  # a worker compares only numbers
+        return enforcers.get(name) == "handler"  # a worker compares only numbers
     if not isinstance(value, bool):
         # A worker compares with an upper limit, which is wrong for a constraint that merges to the larger value.
-        return name in by and (kind.merge != "max" or by[name] == "handler")
-    if by.get(name) == "handler" or (not value and name in HARMLESS_FALSE):
+        return name in enforcers and (kind.merge != "max" or enforcers[name] == "handler")
+    if enforcers.get(name) == "handler" or (not value and name in HARMLESS_FALSE):
         return True
     if not value:
         return False
-    true = {each for each, said in constraints.items() if said is True}
-    left = {each for each in true if by.get(each) != "handler"}
-    return any("+".join(sorted(names)) in taker.credentials for names in (true, left))
+    enabled = {flag for flag, flag_value in constraints.items() if flag_value is True}
+    unhandled = {flag for flag in enabled if enforcers.get(flag) != "handler"}
+    return any("+".join(sorted(names)) in candidate.credentials for names in (enabled, unhandled))
 
 
-def _cells(bundle: Bundle, match: Match) -> list[_Cell]:
+def _list_scopes(bundle: Bundle, match: Match) -> list[_TopicScope]:
     entries = [entry for entry in bundle.actions.actions if not entry.is_only_title]
-    wanted = [set(match.risk_tags or ()), *({tag} for tag in match.risk_tags_all or ())]
-    carriers = [entry for entry in entries if all(not tags or tags & set(entry.risk_tags) for tags in wanted)]
-    tagged = any(wanted)
-    cells: list[_Cell] = []
+    required_tags = [set(match.risk_tags or ()), *({tag} for tag in match.risk_tags_all or ())]
+    tagged_entries = [
+        entry for entry in entries if all(not tags or tags & set(entry.risk_tags) for tags in required_tags)
+    ]
+    needs_tags = any(required_tags)
+    scopes: list[_TopicScope] = []
     for rule in match.topics or ["*"]:
-        for entry in carriers if carriers and tagged else entries:
+        for entry in tagged_entries if tagged_entries and needs_tags else entries:
             for action in entry.topics:
-                if _meet(rule, action):
-                    cells.append(_Cell(rule, action, _pool(entries, entry, rule, action)))  # noqa: PERF401
-        known = any(_covers(action, rule) for entry in entries for action in entry.topics)
-        if not known and not (carriers and tagged):
-            cells.append(_Cell(rule, "*", DEFAULT_POOL))  # topics without an action
-    return [cell for cell in dict.fromkeys(cells) if cell.pool != AGENT_POOL]
+                if _have_common_topic(rule, action):
+                    scopes.append(_TopicScope(rule, action, _resolve_pool(entries, entry, rule, action)))  # noqa: PERF401
+        has_action = any(_covers(action, rule) for entry in entries for action in entry.topics)
+        if not has_action and not (tagged_entries and needs_tags):
+            scopes.append(_TopicScope(rule, "*", DEFAULT_POOL))  # topics without an action
+    return [scope for scope in dict.fromkeys(scopes) if scope.pool != AGENT_POOL]
 
 
-def _pool(entries: Iterable[docs.ActionEntry], own: docs.ActionEntry, rule: str, action: str) -> str:
-    """The pool of the first entry that has one and covers all these topics, else the entry's own, else the default."""
+def _resolve_pool(entries: Iterable[docs.ActionEntry], current: docs.ActionEntry, rule: str, action: str) -> str:
+    """Return the pool of the first entry that sets one and is ``current`` or covers these topics, else the default."""
     for entry in entries:
-        fits = any(_covers(each, rule) or _covers(each, action) for each in entry.topics)
-        if entry.runs_in is not None and (entry is own or fits):
-            return entry.runs_in
+        covers = any(_covers(pattern, rule) or _covers(pattern, action) for pattern in entry.topics)
+        if entry.effective_pool is not None and (entry is current or covers):
+            return entry.effective_pool
     return DEFAULT_POOL
 
 
-def _takers(cell: _Cell, workers: Sequence[Manifest]) -> list[_Taker]:
-    """The handlers that may get such a job. Handlers behind a wider one of the same worker never get it."""
-    takers: list[_Taker] = []
+def _list_candidates(scope: _TopicScope, workers: Sequence[Manifest]) -> list[_Candidate]:
+    """Return the handlers that may get such a job. Handlers behind a wider one of the same worker never get it."""
+    candidates: list[_Candidate] = []
     for number, worker in enumerate(workers):
-        if worker.pool != cell.pool:
+        if worker.pool != scope.pool:
             continue
-        before: list[str] = []
+        earlier: list[str] = []
         for handler in worker.handles:
-            topics = (handler.topics, cell.rule, cell.action)
-            if _meet(*topics) and not any(_covers(wide, each) for wide in before for each in topics):
-                takers.append(_Taker(number, frozenset(worker.credentials), handler))
-            before.append(handler.topics)
-    return takers
+            topics = (handler.topics, scope.rule, scope.action)
+            if _have_common_topic(*topics) and not any(
+                _covers(wide, pattern) for wide in earlier for pattern in topics
+            ):
+                candidates.append(_Candidate(number, frozenset(worker.credentials), handler))
+            earlier.append(handler.topics)
+    return candidates
 
 
-def _check_taken(sources: Mapping[str, Source], bundle: Bundle, workers: Sequence[Manifest]) -> None:
-    file = next((each for each in bundle.documents if docs.stem_of(each) == "actions"), None)
+def _check_handled(sources: Mapping[str, Source], bundle: Bundle, workers: Sequence[Manifest]) -> None:
+    file = next((file_name for file_name in bundle.documents if docs.get_file_stem(file_name) == "actions"), None)
     entries = bundle.actions.actions
     for index, entry in enumerate(entries if file is not None else ()):
         for number, action in enumerate(() if entry.is_only_title else entry.topics):
-            pool = _pool(entries, entry, action, action)
-            if not _takers(_Cell(action, action, pool), workers):
+            pool = _resolve_pool(entries, entry, action, action)
+            if not _list_candidates(_TopicScope(action, action, pool), workers):
                 message = f"no handler in pool `{pool}` handles `{action}`"
                 path = ("actions", index, "topics", number)
                 fix = "register one, or give the action another pool"
-                sources[file or ""].fault(path, message, fix, severity="warning")
+                sources[file or ""].add_fault(path, message, fix, severity="warning")
 
 
 def _covers(wide: str, narrow: str) -> bool:
-    """Whether ``wide`` matches all that ``narrow`` matches: a character of no pattern replaces each `*`."""
+    """Return whether ``wide`` matches every topic that ``narrow`` does, testing with NUL in place of each `*`."""
     return Glob(wide).matches(narrow.replace("*", "\0"))
 
 
-def _meet(*patterns: str) -> bool:
-    """Whether some topic matches all of these patterns: a search over the positions in each."""
+def _have_common_topic(*patterns: str) -> bool:
+    """Return whether some topic matches all of these patterns: a search over the positions in each."""
     pending = [(0,) * len(patterns)]
     seen = set(pending)
     while pending and len(seen) <= STATES_MAX:
         state = pending.pop()
-        rests = [pattern[at : at + 1] for pattern, at in zip(patterns, state, strict=True)]
-        if not any(rests):
+        next_chars = [pattern[position : position + 1] for pattern, position in zip(patterns, state, strict=True)]
+        if not any(next_chars):
             return True
-        following = [
-            (*state[:index], state[index] + 1, *state[index + 1 :]) for index, sign in enumerate(rests) if sign == "*"
+        successors = [
+            (*state[:index], state[index] + 1, *state[index + 1 :])
+            for index, char in enumerate(next_chars)
+            if char == "*"
         ]
-        if all(rests) and len({*rests} - {"*"}) == 1:
-            following.append(tuple(at + (sign != "*") for at, sign in zip(state, rests, strict=True)))
-        pending += [each for each in following if each not in seen]
-        seen.update(following)
+        if all(next_chars) and len({*next_chars} - {"*"}) == 1:
+            successors.append(tuple(position + (char != "*") for position, char in zip(state, next_chars, strict=True)))
+        pending += [successor for successor in successors if successor not in seen]
+        seen.update(successors)
     return bool(pending)

@@ -1,1 +1,1 @@
-"""What differs between two policies, in words, and what the change would allow."""
+"""Describe the differences between two policies, and mark the changes that may allow more."""

@@ -5,27 +5,27 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from sluicegate.policies.changes.keys import Change, Place, compare, pairs_of, widenings
-from sluicegate.policies.changes.wording import canonical, list_change, named, quoted
+from sluicegate.policies.changes.keys import Change, DiffContext, build_widenings, diff_values, pair_entries
+from sluicegate.policies.changes.wording import canonicalize, describe_list_change, format_mapping, quote_value
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.rules.evaluate import RANKS
 from sluicegate.policies.rules.facts import MATCH_FIELDS, split_key
-from sluicegate.policies.rules.windows import window_of
+from sluicegate.policies.rules.windows import parse_window
 
 TOPICS_NAMED_MAX: Final = 3
 """How many topics are shown as the name of an entry."""
 
 Json = Mapping[str, Any]
 
-_SHOWN: Final = ("title", "stakes")
+_DISPLAY_KEYS: Final = ("title", "stakes")
 """These keys change no decision."""
-_TABLE: Final = widenings(higher=["reversible"], none=_SHOWN)
-_BY_TOPIC: Final = ("topics", "risk_tags", "facts")
+_WIDENINGS: Final = build_widenings(higher=["reversible"], none=_DISPLAY_KEYS)
+_ADDITIVE_KEYS: Final = ("topics", "risk_tags", "facts")
 """Every matching entry adds to these keys. For all others the first entry with a value applies."""
 
 
-class _Asked:
-    """How rules use tags and facts: whether one more may make a weaker rule match, or a stricter one not match."""
+class _RuleUsage:
+    """The tags and facts that rules use, to tell whether adding one to an action may allow more."""
 
     def __init__(self, rules: Iterable[Json]) -> None:
         self._tags: set[str] = set()
@@ -41,106 +41,113 @@ class _Asked:
             for key in match:
                 if key not in MATCH_FIELDS:
                     fact = split_key(key)[0]
-                    window = window_of(fact)
+                    window = parse_window(fact)
                     self._facts.add(window.fact if window is not None else fact)
 
-    def tag(self, tag: str) -> bool:
-        """Whether one more tag may allow more."""
+    def can_tag_widen(self, tag: str) -> bool:
+        """Return whether one more tag may allow more."""
         return tag in self._tags or any(tag not in only for only in self._only)
 
-    def fact(self, fact: str) -> bool:
-        """Whether one more declared fact may allow more."""
+    def can_fact_widen(self, fact: str) -> bool:
+        """Return whether one more declared fact may allow more."""
         return fact in self._facts
 
 
-def action_changes(section: int, old: Json, new: Json, rules: Iterable[Json]) -> Iterator[Change]:
-    """The changes of the entries; ``rules`` are all rules after the change."""
-    olds, news = (list(each.get("actions") or ()) for each in (old, new))
-    if canonical(olds) == canonical(news):
+def diff_actions(section: int, old: Json, new: Json, rules: Iterable[Json]) -> Iterator[Change]:
+    """Yield the changes of the entries; ``rules`` are all rules after the change."""
+    old_entries, new_entries = (list(document.get("actions") or ()) for document in (old, new))
+    if canonicalize(old_entries) == canonicalize(new_entries):
         return
-    asked = _Asked(rules)
-    pairs = pairs_of(olds, news, (_by_topics, _by_rest))
-    kept_old, kept_new = {pair[0] for pair in pairs}, {pair[1] for pair in pairs}
-    for index, entry in enumerate(news):
-        if index not in kept_new:
+    usage = _RuleUsage(rules)
+    pairs = pair_entries(old_entries, new_entries, (_by_topics, _by_rest))
+    paired_old, paired_new = {pair[0] for pair in pairs}, {pair[1] for pair in pairs}
+    for index, entry in enumerate(new_entries):
+        if index not in paired_new:
             wider = (
-                any(key not in (*_BY_TOPIC, *_SHOWN) for key in entry)
-                or any(map(asked.tag, entry.get("risk_tags", ())))
-                or any(map(asked.fact, entry.get("facts", {})))
+                any(key not in (*_ADDITIVE_KEYS, *_DISPLAY_KEYS) for key in entry)
+                or any(map(usage.can_tag_widen, entry.get("risk_tags", ())))
+                or any(map(usage.can_fact_widen, entry.get("facts", {})))
             )
-            yield Change(section, f"{_label(entry)} is new: {_said(entry)}", wider)
-    for index, entry in enumerate(olds):
-        if index not in kept_old:
-            wider = not set(entry) <= {"topics", *_SHOWN}
-            yield Change(section, f"{_label(entry)} was removed: {_said(entry)}", wider)
-    for at_old, at_new in pairs:
-        yield from _entry(section, olds[at_old], news[at_new], asked)
+            yield Change(section, f"{_format_label(entry)} is new: {_format_settings(entry)}", wider)
+    for index, entry in enumerate(old_entries):
+        if index not in paired_old:
+            wider = not set(entry) <= {"topics", *_DISPLAY_KEYS}
+            yield Change(section, f"{_format_label(entry)} was removed: {_format_settings(entry)}", wider)
+    for old_index, new_index in pairs:
+        yield from _diff_entry(section, old_entries[old_index], new_entries[new_index], usage)
     order = [pair[0] for pair in pairs]
     if order != sorted(order):
         yield Change(section, "actions: the entries are in a different order, and the first match applies", wider=True)
 
 
-def _label(entry: Json) -> str:
+def _format_label(entry: Json) -> str:
     topics = entry["topics"]
-    more = len(topics) - TOPICS_NAMED_MAX
-    return f"action {', '.join(map(quoted, topics[:TOPICS_NAMED_MAX]))}" + f" and {more} more" * (more > 0)
+    omitted = len(topics) - TOPICS_NAMED_MAX
+    return f"action {', '.join(map(quote_value, topics[:TOPICS_NAMED_MAX]))}" + f" and {omitted} more" * (omitted > 0)
 
 
 def _is_only_title(entry: Json) -> bool:
-    return entry.get("title") is not None and set(entry) <= {"topics", *_SHOWN}
+    return entry.get("title") is not None and set(entry) <= {"topics", *_DISPLAY_KEYS}
 
 
-def _said(entry: Json) -> str:
-    return named({key: value for key, value in entry.items() if key != "topics"}) or "nothing"
+def _format_settings(entry: Json) -> str:
+    return format_mapping({key: value for key, value in entry.items() if key != "topics"}) or "nothing"
 
 
 def _by_topics(_: int, entry: Json) -> Any:
-    return canonical(sorted(entry["topics"]))
+    return canonicalize(sorted(entry["topics"]))
 
 
 def _by_rest(_: int, entry: Json) -> Any:
     rest = {key: value for key, value in entry.items() if key != "topics"}
-    return canonical(rest) if rest else None
+    return canonicalize(rest) if rest else None
 
 
-def _entry(section: int, old: Json, new: Json, asked: _Asked) -> Iterator[Change]:
-    subject = _label(new)
-    if canonical(old["topics"]) != canonical(new["topics"]):
+def _diff_entry(section: int, old: Json, new: Json, usage: _RuleUsage) -> Iterator[Change]:
+    subject = _format_label(new)
+    if canonicalize(old["topics"]) != canonicalize(new["topics"]):
         wider = {*old["topics"]} != {*new["topics"]}
-        yield Change(section, f"{_label(old)}: the list of topics {list_change(old['topics'], new['topics'])}", wider)
+        yield Change(
+            section,
+            f"{_format_label(old)}: the list of topics {describe_list_change(old['topics'], new['topics'])}",
+            wider,
+        )
     if _is_only_title(old) != _is_only_title(new):
         how = "no longer" if _is_only_title(new) else "now"
         yield Change(section, f"{subject}: its topics {how} have their own count of jobs", wider=True)
     tags = [entry.get("risk_tags", []) for entry in (old, new)]
-    if canonical(tags[0]) != canonical(tags[1]):
-        wider = not {*tags[0]} <= {*tags[1]} or any(map(asked.tag, {*tags[1]} - {*tags[0]}))
-        yield Change(section, f"{subject}: `risk_tags` {list_change(*tags)}", wider)
+    if canonicalize(tags[0]) != canonicalize(tags[1]):
+        wider = not {*tags[0]} <= {*tags[1]} or any(map(usage.can_tag_widen, {*tags[1]} - {*tags[0]}))
+        yield Change(section, f"{subject}: `risk_tags` {describe_list_change(*tags)}", wider)
     facts = [entry.get("facts", {}) for entry in (old, new)]
     for name in sorted({*facts[0], *facts[1]}):
         if name not in facts[0]:
-            text = f"the fact {quoted(name)} is new, read from {quoted(facts[1][name])}"
-            yield Change(section, f"{subject}: {text}", asked.fact(name))
+            text = f"the fact {quote_value(name)} is new, read from {quote_value(facts[1][name])}"
+            yield Change(section, f"{subject}: {text}", usage.can_fact_widen(name))
         elif name not in facts[1]:
-            text = f"the fact {quoted(name)} was removed; it was read from {quoted(facts[0][name])}"
+            text = f"the fact {quote_value(name)} was removed; it was read from {quote_value(facts[0][name])}"
             yield Change(section, f"{subject}: {text}", wider=True)
         elif facts[0][name] != facts[1][name]:
-            text = f"the fact {quoted(name)} is read from {quoted(facts[1][name])}, no longer {quoted(facts[0][name])}"
+            text = (
+                f"the fact {quote_value(name)} is read from {quote_value(facts[1][name])}, no longer "
+                f"{quote_value(facts[0][name])}"
+            )
             yield Change(section, f"{subject}: {text}", wider=True)
-    rest = [{key: value for key, value in entry.items() if key not in _BY_TOPIC} for entry in (old, new)]
-    for key in _BY_TOPIC[1:]:
+    rest = [{key: value for key, value in entry.items() if key not in _ADDITIVE_KEYS} for entry in (old, new)]
+    for key in _ADDITIVE_KEYS[1:]:
         if (key in old) != (key in new) and not old.get(key) and not new.get(key):
-            yield Change(section, f"{subject}: an empty {quoted(key)} was added or removed")
+            yield Change(section, f"{subject}: an empty {quote_value(key)} was added or removed")
     if "payload_schema" in new and "payload_schema" not in old:
         yield Change(section, f"{subject}: payloads are now checked against a schema")
         del rest[1]["payload_schema"]
-    was, becomes = (each.pop("retry", None) for each in rest)
-    if was != becomes:
-        words = {"safe": "it is retried automatically", "ask": "a person is asked", None: "there is no setting"}
-        text = f"`retry`: if the worker is lost, {words[becomes]}; before, {words[was]}"
-        yield Change(section, f"{subject}: {text}", wider=becomes == "safe")
-    was, becomes = (entry.pop("failures_count", None) for entry in rest)
-    if was != becomes:
+    old_value, new_value = (settings.pop("retry", None) for settings in rest)
+    if old_value != new_value:
+        retry_texts = {"safe": "it is retried automatically", "ask": "a person is asked", None: "there is no setting"}
+        text = f"`retry`: if the worker is lost, {retry_texts[new_value]}; before, {retry_texts[old_value]}"
+        yield Change(section, f"{subject}: {text}", wider=new_value == "safe")
+    old_value, new_value = (entry.pop("failures_count", None) for entry in rest)
+    if old_value != new_value:
         effects = {True: "count against the agent", False: "do not count", None: "count as by default"}
-        text = f"`failures_count`: failures {effects[becomes]}; until now they {effects[was]}"
-        yield Change(section, f"{subject}: {text}", wider=becomes is not True)
-    yield from compare(Place(subject, section, _TABLE), *rest)
+        text = f"`failures_count`: failures {effects[new_value]}; until now they {effects[old_value]}"
+        yield Change(section, f"{subject}: {text}", wider=new_value is not True)
+    yield from diff_values(DiffContext(subject, section, _WIDENINGS), *rest)

@@ -11,7 +11,13 @@ from typing import Any, Final, Literal, TypeVar
 
 import msgspec
 
-from sluicegate.policies.changes.wording import canonical, from_to, gains_and_losses, list_change, quoted
+from sluicegate.policies.changes.wording import (
+    canonicalize,
+    describe_list_change,
+    describe_value_change,
+    diff_items,
+    quote_value,
+)
 from sluicegate.policies.parsing.patterns import Glob
 
 Widening = Literal["higher", "lower", "shorter", "gained", "lost", "any", "none"]
@@ -29,76 +35,76 @@ ABSENT: Final = object()
 
 
 class Change(msgspec.Struct, frozen=True):
-    """One line. Lines with a lower ``section`` come first."""
+    """One line of a policy diff. ``wider`` means it may allow more. Lines with a lower ``section`` come first."""
 
     section: int
     text: str
     wider: bool = False
 
 
-class Place(msgspec.Struct, frozen=True):
-    """What is compared: the beginning of its lines, their section, and which changes allow more."""
+class DiffContext(msgspec.Struct, frozen=True):
+    """The context of a comparison: the prefix of its lines, their section, and which changes allow more."""
 
     subject: str
     section: int
     widenings: Widenings = ()
 
 
-def widenings(**by_kind: Sequence[str]) -> Widenings:
-    """The table for these patterns of key paths; earlier patterns win."""
+def build_widenings(**by_kind: Sequence[str]) -> Widenings:
+    """Build a table of `Widenings` from patterns of key paths, by kind. Earlier patterns win."""
     return [(Glob(path), kind) for kind, paths in by_kind.items() for path in paths]  # type: ignore[misc]
 
 
-def pairs_of(old: Sequence[E], new: Sequence[E], keys: Sequence[Callable[[int, E], Any]]) -> list[tuple[int, int]]:
-    """(index before, index after) of each entry in both lists, found by the first of ``keys`` that is equal.
+def pair_entries(old: Sequence[E], new: Sequence[E], keys: Sequence[Callable[[int, E], Any]]) -> list[tuple[int, int]]:
+    """Return (old index, new index) for each entry in both lists, matching by each of ``keys`` in turn.
 
     A key is a function of index and entry; None matches nothing.
     """
     pairs: list[tuple[int, int]] = []
-    left = [dict(enumerate(entries)) for entries in (old, new)]
-    for key_of in keys:
-        free: dict[Any, list[int]] = {}
-        for index, entry in left[0].items():
-            free.setdefault(key_of(index, entry), []).append(index)
-        for index, entry in list(left[1].items()):
-            key = key_of(index, entry)
-            if key is not None and free.get(key):
-                at = free[key].pop(0)
-                pairs.append((at, index))
-                del left[0][at], left[1][index]
+    unpaired = [dict(enumerate(entries)) for entries in (old, new)]
+    for get_key in keys:
+        old_by_key: dict[Any, list[int]] = {}
+        for index, entry in unpaired[0].items():
+            old_by_key.setdefault(get_key(index, entry), []).append(index)
+        for index, entry in list(unpaired[1].items()):
+            key = get_key(index, entry)
+            if key is not None and old_by_key.get(key):
+                old_index = old_by_key[key].pop(0)
+                pairs.append((old_index, index))
+                del unpaired[0][old_index], unpaired[1][index]
     return sorted(pairs, key=lambda pair: pair[1])
 
 
-def compare(place: Place, old: Any, new: Any, *, path: tuple[str, ...] = ()) -> Iterator[Change]:
-    """The changes between two values, by sorted key path. List entries with ids are compared by id."""
-    if old is not ABSENT and new is not ABSENT and canonical(old) == canonical(new):
+def diff_values(context: DiffContext, old: Any, new: Any, *, path: tuple[str, ...] = ()) -> Iterator[Change]:
+    """Yield the changes between two values, by sorted key path. List entries with ids are compared by id."""
+    if old is not ABSENT and new is not ABSENT and canonicalize(old) == canonicalize(new):
         return
     if isinstance(old, Mapping) and isinstance(new, Mapping):
         for key in sorted({*old, *new}):
-            yield from compare(place, old.get(key, ABSENT), new.get(key, ABSENT), path=(*path, key))
+            yield from diff_values(context, old.get(key, ABSENT), new.get(key, ABSENT), path=(*path, key))
     elif isinstance(old, list) and isinstance(new, list) and not _have_ids(old + new):
-        yield _change(place, path, list_change(old, new), old, new)
+        yield _make_change(context, path, describe_list_change(old, new), old, new)
     elif isinstance(old, list) and isinstance(new, list):
-        entries, others = ({item["id"]: item for item in items} for items in (old, new))
-        yield from compare(place, entries, others, path=path)
-        if canonical(entries) == canonical(others):
-            yield _change(place, path, "is in a different order", ABSENT, ABSENT)
+        old_by_id, new_by_id = ({item["id"]: item for item in items} for items in (old, new))
+        yield from diff_values(context, old_by_id, new_by_id, path=path)
+        if canonicalize(old_by_id) == canonicalize(new_by_id):
+            yield _make_change(context, path, "is in a different order", ABSENT, ABSENT)
     elif old is ABSENT:
-        yield _change(place, path, f"is new: {quoted(new)}", old, new)
+        yield _make_change(context, path, f"is new: {quote_value(new)}", old, new)
     elif new is ABSENT:
-        yield _change(place, path, f"was removed; it was {quoted(old)}", old, new)
+        yield _make_change(context, path, f"was removed; it was {quote_value(old)}", old, new)
     else:
-        yield _change(place, path, from_to(old, new), old, new)
+        yield _make_change(context, path, describe_value_change(old, new), old, new)
 
 
 def _have_ids(items: Sequence[Any]) -> bool:
     ids = [item.get("id") for item in items if isinstance(item, Mapping)]
-    return len(ids) == len(items) > 0 and all(isinstance(each, str) for each in ids)
+    return len(ids) == len(items) > 0 and all(isinstance(item_id, str) for item_id in ids)
 
 
-def _change(place: Place, path: tuple[str, ...], words: str, old: Any, new: Any) -> Change:
-    name = f"{quoted('.'.join(path))} " if path else ""
-    return Change(place.section, f"{place.subject}: {name}{words}", _permits_more(place.widenings, path, old, new))
+def _make_change(context: DiffContext, path: tuple[str, ...], text: str, old: Any, new: Any) -> Change:
+    name = f"{quote_value('.'.join(path))} " if path else ""
+    return Change(context.section, f"{context.subject}: {name}{text}", _permits_more(context.widenings, path, old, new))
 
 
 def _permits_more(table: Widenings, path: tuple[str, ...], old: Any, new: Any) -> bool:
@@ -110,16 +116,18 @@ def _permits_more(table: Widenings, path: tuple[str, ...], old: Any, new: Any) -
             return any(_permits_more(table, (*path, key), *(side.get(key, ABSENT) for side in sides)) for key in inner)
     name = ".".join(path)
     kind: Widening = next((kind for pattern, kind in table if pattern.matches(name)), "any")
-    return widens(kind, old, new)
+    return is_widening(kind, old, new)
 
 
-def widens(kind: Widening, old: Any, new: Any) -> bool:
-    """Whether a change of a value allows more. Removing a limit does, adding one does not."""
+def is_widening(kind: Widening, old: Any, new: Any) -> bool:
+    """Return whether a change of a value allows more. Removing a limit does, adding one does not."""
     if kind in ("any", "none"):
         return kind == "any"
     if kind in ("gained", "lost"):
-        came, went = (value if isinstance(value, list) else [value] * (value is not ABSENT) for value in (new, old))
-        gained, lost = gains_and_losses(went, came)
+        new_items, old_items = (
+            value if isinstance(value, list) else [value] * (value is not ABSENT) for value in (new, old)
+        )
+        gained, lost = diff_items(old_items, new_items)
         return bool(gained if kind == "gained" else lost)
     if old is ABSENT:
         return kind == "shorter"

@@ -13,26 +13,33 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.policies.changes.keys import ABSENT, Change, pairs_of
-from sluicegate.policies.changes.wording import DECISION_WORDS, canonical, from_to, list_change, quoted, ruled
+from sluicegate.policies.changes.keys import ABSENT, Change, pair_entries
+from sluicegate.policies.changes.wording import (
+    DECISION_PHRASES,
+    canonicalize,
+    describe_list_change,
+    describe_rule,
+    describe_value_change,
+    quote_value,
+)
 from sluicegate.policies.documents.models import REQUEST_KEYS
 from sluicegate.policies.parsing.fields import DECISIONS
-from sluicegate.policies.rules.constraints import Constraints, ConstraintType, is_tighter_or_equal
+from sluicegate.policies.rules.constraints import Constraints, ConstraintType, find_loosened_constraints
 from sluicegate.policies.rules.evaluate import RANKS
 from sluicegate.policies.rules.facts import MATCH_FIELDS
-from sluicegate.policies.rules.shadow import shadows
+from sluicegate.policies.rules.shadow import find_shadowed_rules
 
 MOVES_SHOWN_MAX: Final = 20
 """How many moved rules of one list get their own line."""
-STRENGTHS_MAX: Final = 200
-"""With how many different rules one is compared; above this limit a change counts as wider."""
+COMPARISONS_MAX: Final = 200
+"""How many distinct strictness values a rule is compared with. Above this limit a change counts as wider."""
 
 Rule = Mapping[str, Any]
 _ALLOW, _CONSTRAIN, _APPROVE, _DENY = range(4)
 _TIERS: Final = ("low", "medium", "high")
 
 
-class Terms(msgspec.Struct, frozen=True):
+class RuleDefaults(msgspec.Struct, frozen=True):
     """The parts of a bundle that matter for its rules: the default, and how constraints compare."""
 
     default: str
@@ -40,106 +47,113 @@ class Terms(msgspec.Struct, frozen=True):
     types: Mapping[str, ConstraintType]
 
 
-class Rules(msgspec.Struct, frozen=True):
+class RuleList(msgspec.Struct, frozen=True):
     """A list of rules, and the name for rules without an id."""
 
     layer: str
     rules: Sequence[Rule]
-    terms: Terms
+    terms: RuleDefaults
 
-    def label(self, index: int) -> str:
-        """The id of the rule, else its layer and index as in decisions, in backticks."""
-        return quoted(self.rules[index].get("id") or f"{self.layer}/{index}")
+    def format_label(self, index: int) -> str:
+        """Return the id of the rule, else its layer and index as in decisions, in backticks."""
+        return quote_value(self.rules[index].get("id") or f"{self.layer}/{index}")
 
 
-class _Strength(msgspec.Struct, frozen=True):
+class _Strictness(msgspec.Struct, frozen=True):
     """How strict a rule is where it applies."""
 
     rank: int
     constraints: Constraints
     request: Mapping[str, Any]
 
-    def holds(self, other: _Strength, types: Mapping[str, ConstraintType]) -> bool:
-        """Whether this rule allows nothing that ``other`` does not."""
+    def is_as_strict_as(self, other: _Strictness, types: Mapping[str, ConstraintType]) -> bool:
+        """Return whether this rule allows nothing that ``other`` does not."""
         if self.rank != other.rank or self.rank in (_ALLOW, _DENY):
             return self.rank >= other.rank
-        ours, theirs = self.request, other.request
-        for key in {*ours, *theirs}:
-            if ours.get(key) == theirs.get(key) or (key == "route" and key not in theirs):
+        request, other_request = self.request, other.request
+        for key in {*request, *other_request}:
+            if request.get(key) == other_request.get(key) or (key == "route" and key not in other_request):
                 continue  # without a queue anybody could decide
-            if _request_widens(key, theirs.get(key, ABSENT), ours.get(key, ABSENT)):
+            if _is_request_widening(key, other_request.get(key, ABSENT), request.get(key, ABSENT)):
                 return False
         return _is_tighter(self.constraints, other.constraints, types)
 
 
-def _is_tighter(some: Constraints, than: Constraints, types: Mapping[str, ConstraintType]) -> bool:
-    return set(than) <= set(some) and not is_tighter_or_equal({name: some[name] for name in than}, than, types)
+def _is_tighter(candidate: Constraints, baseline: Constraints, types: Mapping[str, ConstraintType]) -> bool:
+    return set(baseline) <= set(candidate) and not find_loosened_constraints(
+        {name: candidate[name] for name in baseline}, baseline, types
+    )
 
 
-def _strength(rule: Rule, terms: Terms) -> _Strength:
+def _compute_strictness(rule: Rule, terms: RuleDefaults) -> _Strictness:
     rank = RANKS[DECISIONS[rule["decision"]]]
     constraints = rule.get("constraints") or (terms.default_constraints if rank == _CONSTRAIN else {})
     request = {key: rule[key] for key in REQUEST_KEYS if key in rule and rank == _APPROVE}
-    return _Strength(rank, constraints, request)
+    return _Strictness(rank, constraints, request)
 
 
-class _Judge:
+class _WideningCheck:
     """Decides whether a rule in its list may allow more if it matches more or less."""
 
-    def __init__(self, rules: Rules) -> None:
+    def __init__(self, rules: RuleList) -> None:
         self.terms = rules.terms
-        self.strengths = [_strength(rule, rules.terms) for rule in rules.rules]
-        self._label = rules.label
+        self.strengths = [_compute_strictness(rule, rules.terms) for rule in rules.rules]
+        self._label = rules.format_label
         keys = [msgspec.json.encode(strength) for strength in self.strengths]
         self._last = {key: index for index, key in enumerate(keys)}
-        self._default = _strength({"decision": rules.terms.default}, rules.terms)
+        self._default = _compute_strictness({"decision": rules.terms.default}, rules.terms)
 
-    def more(self, index: int) -> bool:
-        """Whether the list may allow more if the rule matches more."""
-        return self.taken(index) is not None
+    def can_widen_if_broadened(self, index: int) -> bool:
+        """Return whether the list may allow more if the rule matches more."""
+        return self.find_displaced(index) is not None
 
-    def taken(self, index: int) -> str | None:
-        """A stricter or different decision that the rule may replace if it matches more; None when there is none."""
-        own = self.strengths[index]
-        if own.rank == _DENY:
+    def find_displaced(self, index: int) -> str | None:
+        """Name a stricter or different decision that the rule may displace if it matches more, or return None."""
+        strictness = self.strengths[index]
+        if strictness.rank == _DENY:
             return None
-        if len(self._last) > STRENGTHS_MAX:
+        if len(self._last) > COMPARISONS_MAX:
             return "the rules after it"
         for last in sorted(self._last.values()):
-            if last > index and not own.holds(self.strengths[last], self.terms.types):
+            if last > index and not strictness.is_as_strict_as(self.strengths[last], self.terms.types):
                 return f"{self._label(last)}, which has other settings"
-        return None if own.holds(self._default, self.terms.types) else "the default"
+        return None if strictness.is_as_strict_as(self._default, self.terms.types) else "the default"
 
-    def less(self, index: int) -> bool:
-        """Whether the list may allow more if the rule matches less. This is not so for rules that allow everything."""
+    def can_widen_if_narrowed(self, index: int) -> bool:
+        """Return whether the list may allow more if the rule matches less. True unless it is a plain `allow`."""
         return self.strengths[index].rank != _ALLOW
 
 
-def rule_changes(place: str, section: int, old: Rules, new: Rules, *, acts: bool = True) -> Iterator[Change]:
-    """The changes of one list; ``acts`` is False when both lists are only observed."""
-    before, after = _Judge(old), _Judge(new)
-    pairs = pairs_of(old.rules, new.rules, (_by_id, _by_content, _by_match, _by_place))
-    kept_old, kept_new = {pair[0] for pair in pairs}, {pair[1] for pair in pairs}
+def diff_rules(label: str, section: int, old: RuleList, new: RuleList, *, is_enforced: bool = True) -> Iterator[Change]:
+    """Yield the changes of one list; ``is_enforced`` is False when both lists are only observed."""
+    before, after = _WideningCheck(old), _WideningCheck(new)
+    pairs = pair_entries(old.rules, new.rules, (_by_id, _by_content, _by_match, _by_position))
+    paired_old, paired_new = {pair[0] for pair in pairs}, {pair[1] for pair in pairs}
     for index, rule in enumerate(new.rules):
-        if index not in kept_new:
-            text = f"{place}: new rule {new.label(index)}: {ruled(rule)}"
-            yield Change(section, text, acts and after.more(index))
+        if index not in paired_new:
+            text = f"{label}: new rule {new.format_label(index)}: {describe_rule(rule)}"
+            yield Change(section, text, is_enforced and after.can_widen_if_broadened(index))
     for index, rule in enumerate(old.rules):
-        if index not in kept_old:
-            text = f"{place}: rule {old.label(index)} was removed: {ruled(rule)}"
-            yield Change(section, text, acts and before.less(index))
-    for at_old, at_new in pairs:
-        if canonical(old.rules[at_old]) != canonical(new.rules[at_new]):
-            for words, wider in _field_changes((old, at_old, before), (new, at_new, after)):
-                yield Change(section, f"{place}: rule {new.label(at_new)}: {words}", acts and wider)
-    for text, wider in _moves(new, pairs, after):
-        yield Change(section, f"{place}: {text}", acts and wider)
+        if index not in paired_old:
+            text = f"{label}: rule {old.format_label(index)} was removed: {describe_rule(rule)}"
+            yield Change(section, text, is_enforced and before.can_widen_if_narrowed(index))
+    for old_index, new_index in pairs:
+        if canonicalize(old.rules[old_index]) != canonicalize(new.rules[new_index]):
+            for description, wider in _diff_fields((old, old_index, before), (new, new_index, after)):
+                yield Change(
+                    section, f"{label}: rule {new.format_label(new_index)}: {description}", is_enforced and wider
+                )
+    for text, wider in _describe_moves(new, pairs, after):
+        yield Change(section, f"{label}: {text}", is_enforced and wider)
 
 
-def whole_widens(rules: Rules, *, comes: bool) -> bool:
-    """Whether the change may allow more if a whole list is added or removed."""
-    judge = _Judge(rules)
-    return any(judge.more(index) if comes else judge.less(index) for index in range(len(rules.rules)))
+def can_list_widen(rules: RuleList, *, is_added: bool) -> bool:
+    """Return whether the change may allow more if a whole list is added or removed."""
+    check = _WideningCheck(rules)
+    return any(
+        check.can_widen_if_broadened(index) if is_added else check.can_widen_if_narrowed(index)
+        for index in range(len(rules.rules))
+    )
 
 
 def _by_id(_: int, rule: Rule) -> Any:
@@ -147,181 +161,202 @@ def _by_id(_: int, rule: Rule) -> Any:
 
 
 def _by_content(_: int, rule: Rule) -> Any:
-    return canonical({key: value for key, value in rule.items() if key != "id"})
+    return canonicalize({key: value for key, value in rule.items() if key != "id"})
 
 
 def _by_match(_: int, rule: Rule) -> Any:
-    return canonical(rule["match"])
+    return canonicalize(rule["match"])
 
 
-def _by_place(index: int, rule: Rule) -> Any:
+def _by_position(index: int, rule: Rule) -> Any:
     return index if rule.get("id") is None else None
 
 
-def _moves(new: Rules, pairs: Sequence[tuple[int, int]], judge: _Judge) -> Iterator[tuple[str, bool]]:
-    """The rules that have changed their order. The longest sequence in the same order did not move."""
-    moved = _out_of_order([pair[0] for pair in pairs])
+def _describe_moves(
+    new: RuleList, pairs: Sequence[tuple[int, int]], check: _WideningCheck
+) -> Iterator[tuple[str, bool]]:
+    """Yield the rules that have changed their order. The longest sequence in the same order did not move."""
+    moved = _find_out_of_order([pair[0] for pair in pairs])
     if len(moved) > MOVES_SHOWN_MAX:
         yield f"{len(moved)} rules are in a different order", True
         return
-    for at in moved:
-        at_old, at_new = pairs[at]
-        own, types = judge.strengths[at_new], judge.terms.types
+    for position in moved:
+        old_index, new_index = pairs[position]
+        moved_rule, types = check.strengths[new_index], check.terms.types
         wider, passed = False, 0
         for other_old, other_new in pairs:
-            other = judge.strengths[other_new]
-            if other_old < at_old and other_new > at_new:
+            other = check.strengths[other_new]
+            if other_old < old_index and other_new > new_index:
                 passed += 1
-                wider = wider or not own.holds(other, types)
-            elif other_old > at_old and other_new < at_new:
+                wider = wider or not moved_rule.is_as_strict_as(other, types)
+            elif other_old > old_index and other_new < new_index:
                 passed += 1
-                wider = wider or not other.holds(own, types)
-        way = "up" if sum(pair[0] < at_old for pair in pairs) > at else "down"
-        yield f"rule {new.label(at_new)} moved {way}, past {passed} other{'s' * (passed != 1)}", wider
+                wider = wider or not other.is_as_strict_as(moved_rule, types)
+        direction = "up" if sum(pair[0] < old_index for pair in pairs) > position else "down"
+        yield f"rule {new.format_label(new_index)} moved {direction}, past {passed} other{'s' * (passed != 1)}", wider
 
 
-def _out_of_order(order: Sequence[int]) -> list[int]:
-    """The indexes outside a longest increasing sequence (patience sorting)."""
-    ends: list[int] = []
-    at_end: list[int] = []
+def _find_out_of_order(order: Sequence[int]) -> list[int]:
+    """Return the indexes outside a longest increasing sequence (patience sorting)."""
+    pile_tops: list[int] = []
+    top_indexes: list[int] = []
     previous: list[int] = []
-    for place, value in enumerate(order):
-        pile = bisect_left(ends, value)
-        previous.append(at_end[pile - 1] if pile else -1)
-        ends[pile : pile + 1] = [value]
-        at_end[pile : pile + 1] = [place]
-    kept: set[int] = set()
-    place = at_end[-1] if at_end else -1
-    while place >= 0:
-        kept.add(place)
-        place = previous[place]
-    return [place for place in range(len(order)) if place not in kept]
+    for index, value in enumerate(order):
+        pile = bisect_left(pile_tops, value)
+        previous.append(top_indexes[pile - 1] if pile else -1)
+        pile_tops[pile : pile + 1] = [value]
+        top_indexes[pile : pile + 1] = [index]
+    in_order: set[int] = set()
+    index = top_indexes[-1] if top_indexes else -1
+    while index >= 0:
+        in_order.add(index)
+        index = previous[index]
+    return [index for index in range(len(order)) if index not in in_order]
 
 
-_Side = tuple[Rules, int, _Judge]
+_Side = tuple[RuleList, int, _WideningCheck]
 
 
-def _field_changes(before: _Side, after: _Side) -> Iterator[tuple[str, bool]]:
-    (old_rules, at_old, _), (new_rules, at_new, _) = before, after
-    old, new = old_rules.rules[at_old], new_rules.rules[at_new]
+def _diff_fields(before: _Side, after: _Side) -> Iterator[tuple[str, bool]]:
+    (old_rules, old_index, _), (new_rules, new_index, _) = before, after
+    old, new = old_rules.rules[old_index], new_rules.rules[new_index]
     if old["decision"] != new["decision"]:
-        words = " to ".join(f"`{DECISION_WORDS[rule['decision']]}`" for rule in (old, new))
+        description = " to ".join(f"`{DECISION_PHRASES[rule['decision']]}`" for rule in (old, new))
         ranks = [RANKS[DECISIONS[rule["decision"]]] for rule in (old, new)]
         # If a fact is missing, an approval rule counts and weaker rules do not. This replaces a default to deny.
-        speaks = ranks[0] < _APPROVE == ranks[1] and new_rules.terms.default == "deny"
-        yield f"the decision from {words}", ranks[1] < ranks[0] or speaks
+        overrides_default_deny = ranks[0] < _APPROVE == ranks[1] and new_rules.terms.default == "deny"
+        yield f"the decision from {description}", ranks[1] < ranks[0] or overrides_default_deny
     for name in sorted({*old["match"], *new["match"]}):
-        yield from _match_change(name, before, after)
-    yield from _own_constraint_changes(old, new, old_rules.terms, new_rules.terms)
+        yield from _diff_match_key(name, before, after)
+    yield from _diff_rule_constraints(old, new, old_rules.terms, new_rules.terms)
     for key in sorted({*old, *new} - {"decision", "match", "constraints"}):
-        was, becomes = old.get(key, ABSENT), new.get(key, ABSENT)
-        if was is ABSENT:
-            yield f"{quoted(key)} is new: {quoted(becomes)}", _request_widens(key, was, becomes)
-        elif becomes is ABSENT:
-            yield f"{quoted(key)} was removed; it was {quoted(was)}", _request_widens(key, was, becomes)
-        elif canonical(was) != canonical(becomes):
-            words = list_change(was, becomes) if isinstance(was, list) else from_to(was, becomes)
-            yield f"{quoted(key)} {words}", _request_widens(key, was, becomes) or (key == "timeout_sec" and _late(new))
+        old_value, new_value = old.get(key, ABSENT), new.get(key, ABSENT)
+        if old_value is ABSENT:
+            yield (
+                f"{quote_value(key)} is new: {quote_value(new_value)}",
+                _is_request_widening(key, old_value, new_value),
+            )
+        elif new_value is ABSENT:
+            yield (
+                f"{quote_value(key)} was removed; it was {quote_value(old_value)}",
+                _is_request_widening(key, old_value, new_value),
+            )
+        elif canonicalize(old_value) != canonicalize(new_value):
+            description = (
+                describe_list_change(old_value, new_value)
+                if isinstance(old_value, list)
+                else describe_value_change(old_value, new_value)
+            )
+            yield (
+                f"{quote_value(key)} {description}",
+                _is_request_widening(key, old_value, new_value)
+                or (key == "timeout_sec" and _is_deadline_relevant(new)),
+            )
 
 
-def _late(rule: Rule) -> bool:
-    """Whether the deadline matters. Without `on_timeout`, the action decides what happens after it."""
-    said = rule.get("on_timeout")
-    return rule.get("tier", "low") == "low" if said is None else bool(said != "deny")
+def _is_deadline_relevant(rule: Rule) -> bool:
+    """Return whether the deadline matters. Without `on_timeout`, the action decides what happens after it."""
+    on_timeout = rule.get("on_timeout")
+    return rule.get("tier", "low") == "low" if on_timeout is None else bool(on_timeout != "deny")
 
 
-def _match_change(name: str, before: _Side, after: _Side) -> Iterator[tuple[str, bool]]:
-    (old_rules, at_old, judge_old), (new_rules, at_new, judge_new) = before, after
-    match = old_rules.rules[at_old]["match"]
-    was, becomes = match.get(name, ABSENT), new_rules.rules[at_new]["match"].get(name, ABSENT)
-    if was is not ABSENT and becomes is not ABSENT and canonical(was) == canonical(becomes):
+def _diff_match_key(name: str, before: _Side, after: _Side) -> Iterator[tuple[str, bool]]:
+    (old_rules, old_index, old_check), (new_rules, new_index, new_check) = before, after
+    match = old_rules.rules[old_index]["match"]
+    old_value, new_value = match.get(name, ABSENT), new_rules.rules[new_index]["match"].get(name, ABSENT)
+    if old_value is not ABSENT and new_value is not ABSENT and canonicalize(old_value) == canonicalize(new_value):
         return
     changed = {key: value for key, value in match.items() if key != name}
-    if becomes is not ABSENT:
-        changed[name] = becomes
+    if new_value is not ABSENT:
+        changed[name] = new_value
     pair = [{"match": match}, {"match": changed or {"topics": ["*"]}}]
-    less, more = not any(shadows(pair[::-1])), not any(shadows(pair))
-    if was is ABSENT:
-        words = f"now also requires {quoted(name)} {quoted(becomes)}"
-    elif becomes is ABSENT:
-        words = f"no longer requires {quoted(name)} {quoted(was)}"
+    matches_less, matches_more = not any(find_shadowed_rules(pair[::-1])), not any(find_shadowed_rules(pair))
+    if old_value is ABSENT:
+        description = f"now also requires {quote_value(name)} {quote_value(new_value)}"
+    elif new_value is ABSENT:
+        description = f"no longer requires {quote_value(name)} {quote_value(old_value)}"
     elif name in MATCH_FIELDS:
-        words = f"{quoted(name)} {list_change(was, becomes)}"
+        description = f"{quote_value(name)} {describe_list_change(old_value, new_value)}"
     else:
-        words = f"{quoted(name)} {from_to(was, becomes)}"
-    fits = {
+        description = f"{quote_value(name)} {describe_value_change(old_value, new_value)}"
+    effects = {
         (True, False): ", so it matches more",
         (False, True): ", so it matches less",
         (True, True): ", so it matches other actions",
     }
-    taken = judge_new.taken(at_new) if more else None
-    why = f", maybe some decided by {taken}" if taken else ""
-    yield words + fits.get((more, less), "") + why, taken is not None or (less and judge_old.less(at_old))
+    displaced = new_check.find_displaced(new_index) if matches_more else None
+    why = f", maybe some decided by {displaced}" if displaced else ""
+    yield (
+        description + effects.get((matches_more, matches_less), "") + why,
+        displaced is not None or (matches_less and old_check.can_widen_if_narrowed(old_index)),
+    )
 
 
-def _own_constraint_changes(old: Rule, new: Rule, before: Terms, after: Terms) -> Iterator[tuple[str, bool]]:
-    was, becomes = old.get("constraints") or {}, new.get("constraints") or {}
-    if canonical(was) == canonical(becomes):
+def _diff_rule_constraints(
+    old: Rule, new: Rule, before: RuleDefaults, after: RuleDefaults
+) -> Iterator[tuple[str, bool]]:
+    old_value, new_value = old.get("constraints") or {}, new.get("constraints") or {}
+    if canonicalize(old_value) == canonicalize(new_value):
         if ("constraints" in old) != ("constraints" in new):
             yield "an empty list of constraints was added or removed", False
         return
     # The constraints of a rule replace the default constraints of the bundle.
-    default = before.default_constraints if old["decision"] == "allow_with_constraints" and not was else {}
-    yield from constraint_changes(
-        was, becomes, after.types, added_widens=not _is_tighter(becomes, default, after.types)
+    default = before.default_constraints if old["decision"] == "allow_with_constraints" and not old_value else {}
+    yield from diff_constraints(
+        old_value, new_value, after.types, added_widens=not _is_tighter(new_value, default, after.types)
     )
 
 
-def constraint_changes(
+def diff_constraints(
     old: Constraints, new: Constraints, types: Mapping[str, ConstraintType], *, added_widens: bool = False
 ) -> Iterator[tuple[str, bool]]:
-    """(words, whether it may allow more) for each added, removed or changed constraint, by name."""
+    """Yield (description, whether it may allow more) for each added, removed or changed constraint, by name."""
     for name in sorted({*old, *new}):
         if name not in old:
-            yield f"the constraint {quoted(name)} is new: {quoted(new[name])}", added_widens
+            yield f"the constraint {quote_value(name)} is new: {quote_value(new[name])}", added_widens
         elif name not in new:
-            yield f"the constraint {quoted(name)} was removed; it was {quoted(old[name])}", True
-        elif canonical(old[name]) != canonical(new[name]):
-            lists = isinstance(old[name], list) and isinstance(new[name], list)
-            words = (list_change if lists else from_to)(old[name], new[name])
-            wider = bool(is_tighter_or_equal({name: new[name]}, {name: old[name]}, types))
-            yield f"the constraint {quoted(name)} {words}", wider
+            yield f"the constraint {quote_value(name)} was removed; it was {quote_value(old[name])}", True
+        elif canonicalize(old[name]) != canonicalize(new[name]):
+            are_lists = isinstance(old[name], list) and isinstance(new[name], list)
+            description = (describe_list_change if are_lists else describe_value_change)(old[name], new[name])
+            wider = bool(find_loosened_constraints({name: new[name]}, {name: old[name]}, types))
+            yield f"the constraint {quote_value(name)} {description}", wider
 
 
-def _request_widens(key: str, was: Any, becomes: Any) -> bool:
-    """Whether one changed key makes the request of a rule easier to approve."""
+def _is_request_widening(key: str, old_value: Any, new_value: Any) -> bool:
+    """Return whether one changed key makes the request of a rule easier to approve."""
     if key in ("id", "reason", "timeout_sec"):
         return False
-    if key in ("approvals", "thresholds") and becomes is ABSENT:
+    if key in ("approvals", "thresholds") and new_value is ABSENT:
         return True  # then a timeout may approve harmless actions
     if key == "approvals":
-        return bool((1 if becomes is ABSENT else becomes) < (1 if was is ABSENT else was))
+        return bool((1 if new_value is ABSENT else new_value) < (1 if old_value is ABSENT else old_value))
     if key == "on_timeout":
-        return bool(becomes != "deny" and was != "approve")
+        return bool(new_value != "deny" and old_value != "approve")
     if key == "tier":
-        order = [_TIERS.index(each) if each in _TIERS else 1 for each in (was, becomes)]
-        return order[1] < order[0] or becomes is ABSENT
+        order = [_TIERS.index(tier) if tier in _TIERS else 1 for tier in (old_value, new_value)]
+        return order[1] < order[0] or new_value is ABSENT
     if key == "editable":
-        return becomes is not ABSENT and (was is ABSENT or bool({*becomes} - {*was}))
+        return new_value is not ABSENT and (old_value is ABSENT or bool({*new_value} - {*old_value}))
     if key == "extend_sec":
-        return becomes is not ABSENT and (was is ABSENT or bool(becomes > was))
+        return new_value is not ABSENT and (old_value is ABSENT or bool(new_value > old_value))
     if key == "thresholds":
-        before, after = (({},) if each is ABSENT else each for each in (was, becomes))
-        return not all(any(_as_hard(way, old) for old in before) for way in after)
+        before, after = (({},) if thresholds is ABSENT else thresholds for thresholds in (old_value, new_value))
+        return not all(any(_is_threshold_as_strict(threshold, old) for old in before) for threshold in after)
     if key == "permit":
-        return becomes is not ABSENT and (was is ABSENT or _permits_more(was, becomes))
+        return new_value is not ABSENT and (old_value is ABSENT or _permits_more(old_value, new_value))
     return True
 
 
-def _as_hard(way: Rule, old: Rule) -> bool:
-    """Whether one threshold needs at least as many people as another, from the same groups or fewer."""
-    groups, before = way.get("from"), old.get("from")
-    narrower = before is None or (groups is not None and {*groups} <= {*before})
-    return narrower and way.get("approve", 1) >= old.get("approve", 1) and way.get("deny", 1) <= old.get("deny", 1)
+def _is_threshold_as_strict(new: Rule, old: Rule) -> bool:
+    """Return whether one threshold needs at least as many people as another, from the same groups or fewer."""
+    groups, old_groups = new.get("from"), old.get("from")
+    narrower = old_groups is None or (groups is not None and {*groups} <= {*old_groups})
+    return narrower and new.get("approve", 1) >= old.get("approve", 1) and new.get("deny", 1) <= old.get("deny", 1)
 
 
-def _permits_more(was: Rule, becomes: Rule) -> bool:
-    """Whether a permit allows more: more uses, a longer time or more money."""
-    budgets = [each.get("budget_usd") for each in (was, becomes)]
-    richer = budgets[0] is not None and (budgets[1] is None or budgets[1] > budgets[0])
-    return richer or any(becomes[name] > was[name] for name in ("uses_max", "lasts_sec"))
+def _permits_more(old_value: Rule, new_value: Rule) -> bool:
+    """Return whether a permit allows more: more uses, a longer time or more money."""
+    budgets = [permit.get("budget_usd") for permit in (old_value, new_value)]
+    has_larger_budget = budgets[0] is not None and (budgets[1] is None or budgets[1] > budgets[0])
+    return has_larger_budget or any(new_value[name] > old_value[name] for name in ("uses_max", "lasts_sec"))

@@ -1,4 +1,4 @@
-"""Words for rules and values: each on one line of limited length, without hidden characters."""
+"""Format rules and values for a policy diff, each on one line of limited length and without hidden characters."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ VALUE_CHARS_MAX: Final = 80
 """How many characters of one value are shown."""
 ITEMS_SHOWN_MAX: Final = 12
 """How many entries of one list are shown."""
-DECISION_WORDS: Final[Mapping[str, str]] = {
+DECISION_PHRASES: Final[Mapping[str, str]] = {
     "allow": "allow",
     "allow_with_constraints": "allow within constraints",
     "require_approval": "ask a person",
@@ -21,110 +21,116 @@ DECISION_WORDS: Final[Mapping[str, str]] = {
 }
 
 
-def canonical(value: Any) -> bytes:
-    """Bytes that are equal exactly if two values are the same in a snapshot; `1` and `true` are not."""
+def canonicalize(value: Any) -> bytes:
+    """Return bytes that are equal exactly if two values are the same in a snapshot; `1` and `true` are not."""
     return rfc8785.dumps(value)
 
 
 def clip(text: str, chars_max: int) -> str:
-    """At most this many characters, with `…` at the end of a shortened text."""
+    """Truncate a text to ``chars_max`` characters, ending with `…` if it was shortened."""
     return text if len(text) <= chars_max else text[: chars_max - 1] + "…"
 
 
-def quoted(value: Any) -> str:
-    """A value in backticks: text as it is, everything else as JSON."""
-    text = value if isinstance(value, str) else canonical(value).decode()
-    return f"`{clip(_printable(text), VALUE_CHARS_MAX)}`"
+def quote_value(value: Any) -> str:
+    """Return a value in backticks: text as it is, everything else as JSON."""
+    text = value if isinstance(value, str) else canonicalize(value).decode()
+    return f"`{clip(_escape_unprintable(text), VALUE_CHARS_MAX)}`"
 
 
-def _printable(text: str) -> str:
-    """The text with line breaks, control characters and characters that change the reading direction spelled out."""
+def _escape_unprintable(text: str) -> str:
+    """Escape line breaks, control characters and characters that change the reading direction."""
     if text.isprintable():
         return text
-    return "".join(sign if sign.isprintable() else sign.encode("unicode_escape").decode() for sign in text)
+    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)
 
 
-def listed(values: Iterable[Any], joint: str = "and") -> str:
-    """Values in a list: `a`, `b` and `c`."""
-    shown = [quoted(value) for value in values]
-    if len(shown) > ITEMS_SHOWN_MAX:
-        shown[ITEMS_SHOWN_MAX:] = [f"{len(shown) - ITEMS_SHOWN_MAX} more"]
-    return f" {joint} ".join(filter(None, (", ".join(shown[:-1]), shown[-1] if shown else "")))
+def format_values(values: Iterable[Any], conjunction: str = "and") -> str:
+    """Format values as a list in prose: `a`, `b` and `c`."""
+    parts = [quote_value(value) for value in values]
+    if len(parts) > ITEMS_SHOWN_MAX:
+        parts[ITEMS_SHOWN_MAX:] = [f"{len(parts) - ITEMS_SHOWN_MAX} more"]
+    return f" {conjunction} ".join(filter(None, (", ".join(parts[:-1]), parts[-1] if parts else "")))
 
 
-def from_to(old: Any, new: Any) -> str:
-    """How a value changed. For texts with the same beginning, from the first difference."""
-    before, after = quoted(old), quoted(new)
+def describe_value_change(old: Any, new: Any) -> str:
+    """Describe how a value changed. Long texts with the same beginning are shown from their first difference."""
+    before, after = quote_value(old), quote_value(new)
     if before != after:
         return f"from {before} to {after}"
-    texts = [value if isinstance(value, str) else canonical(value).decode() for value in (old, new)]
-    alike = next((at for at, (a, b) in enumerate(zip(*texts, strict=False)) if a != b), min(map(len, texts)))
-    start = max(alike - VALUE_CHARS_MAX // 4, 0)
-    return f"after character {alike}, from {quoted(texts[0][start:])} to {quoted(texts[1][start:])}"
+    texts = [value if isinstance(value, str) else canonicalize(value).decode() for value in (old, new)]
+    common_length = next(
+        (index for index, (a, b) in enumerate(zip(*texts, strict=False)) if a != b), min(map(len, texts))
+    )
+    start = max(common_length - VALUE_CHARS_MAX // 4, 0)
+    return f"after character {common_length}, from {quote_value(texts[0][start:])} to {quote_value(texts[1][start:])}"
 
 
-def matched(match: Mapping[str, Any]) -> str:
-    """What a match requires: topics, tags and facts."""
+def describe_match(match: Mapping[str, Any]) -> str:
+    """Describe what a match requires: topics, tags and facts."""
     topics = match.get("topics")
-    words = [listed(topics, "or") if topics else "any topic"]
+    parts = [format_values(topics, "or") if topics else "any topic"]
     tags = {name: match[name] for name in MATCH_FIELDS[1:] if name in match}
     if tags.get("risk_tags"):
-        words.append(f"tagged {listed(tags['risk_tags'], 'or')}")
+        parts.append(f"tagged {format_values(tags['risk_tags'], 'or')}")
     if tags.get("risk_tags_all"):
-        words.append(f"tagged {listed(tags['risk_tags_all'])}")
+        parts.append(f"tagged {format_values(tags['risk_tags_all'])}")
     if "risk_tags_only" in tags:
         only = tags["risk_tags_only"]
-        words.append(f"tagged only with {listed(only)}" if only else "without tags")
-    tests = [_tested(key, match[key]) for key in sorted(match) if key not in MATCH_FIELDS]
+        parts.append(f"tagged only with {format_values(only)}" if only else "without tags")
+    tests = [_describe_fact_test(key, match[key]) for key in sorted(match) if key not in MATCH_FIELDS]
     if tests:
-        words.append(f"when {' and '.join(tests)}")
-    return " ".join(words)
+        parts.append(f"when {' and '.join(tests)}")
+    return " ".join(parts)
 
 
-def _tested(key: str, value: Any) -> str:
+def _describe_fact_test(key: str, value: Any) -> str:
     fact, operator = split_key(key)
-    return f"{quoted(fact)} is {quoted(value)}" if operator == "is" else f"{quoted(fact)} {operator} {quoted(value)}"
+    return (
+        f"{quote_value(fact)} is {quote_value(value)}"
+        if operator == "is"
+        else f"{quote_value(fact)} {operator} {quote_value(value)}"
+    )
 
 
-def ruled(rule: Mapping[str, Any]) -> str:
-    """A rule: its decision, its match and its other settings."""
-    words = f"{DECISION_WORDS[rule['decision']]} on {matched(rule['match'])}"
+def describe_rule(rule: Mapping[str, Any]) -> str:
+    """Describe a rule: its decision, its match and its other settings."""
+    text = f"{DECISION_PHRASES[rule['decision']]} on {describe_match(rule['match'])}"
     constraints = rule.get("constraints")
     if constraints:
-        words += f", within {named(constraints)}"
+        text += f", within {format_mapping(constraints)}"
     rest = {key: value for key, value in rule.items() if key not in ("id", "match", "decision", "constraints")}
-    return f"{words}, {named(rest)}" if rest else words
+    return f"{text}, {format_mapping(rest)}" if rest else text
 
 
-def named(values: Mapping[str, Any]) -> str:
-    """Names with their values: `a` `1` and `b` `2`."""
-    shown = [f"{quoted(name)} {quoted(values[name])}" for name in sorted(values)]
-    if len(shown) > ITEMS_SHOWN_MAX:
-        shown[ITEMS_SHOWN_MAX:] = [f"{len(shown) - ITEMS_SHOWN_MAX} more"]
-    return ", ".join(shown)
+def format_mapping(values: Mapping[str, Any]) -> str:
+    """Format a mapping as names with their values: `a` `1`, `b` `2`."""
+    parts = [f"{quote_value(name)} {quote_value(values[name])}" for name in sorted(values)]
+    if len(parts) > ITEMS_SHOWN_MAX:
+        parts[ITEMS_SHOWN_MAX:] = [f"{len(parts) - ITEMS_SHOWN_MAX} more"]
+    return ", ".join(parts)
 
 
-def gains_and_losses(old: Sequence[Any], new: Sequence[Any]) -> tuple[list[Any], list[Any]]:
-    """(entries only in ``new``, entries only in ``old``), each as often as it was added or removed."""
-    return _beyond(new, old), _beyond(old, new)
+def diff_items(old: Sequence[Any], new: Sequence[Any]) -> tuple[list[Any], list[Any]]:
+    """Return (entries only in ``new``, entries only in ``old``), each as often as it was added or removed."""
+    return _subtract_items(new, old), _subtract_items(old, new)
 
 
-def _beyond(some: Sequence[Any], others: Sequence[Any]) -> list[Any]:
-    left: dict[bytes, int] = {}
-    for each in others:
-        left[canonical(each)] = left.get(canonical(each), 0) + 1
-    beyond = []
-    for each in some:
-        key = canonical(each)
-        left[key] = left.get(key, 0) - 1
-        if left[key] < 0:
-            beyond.append(each)
-    return beyond
+def _subtract_items(items: Sequence[Any], others: Sequence[Any]) -> list[Any]:
+    remaining: dict[bytes, int] = {}
+    for item in others:
+        remaining[canonicalize(item)] = remaining.get(canonicalize(item), 0) + 1
+    surplus = []
+    for item in items:
+        key = canonicalize(item)
+        remaining[key] = remaining.get(key, 0) - 1
+        if remaining[key] < 0:
+            surplus.append(item)
+    return surplus
 
 
-def list_change(old: Sequence[Any], new: Sequence[Any]) -> str:
-    """How a list changed: added and removed entries, else the order."""
-    gained, lost = gains_and_losses(old, new)
-    words = [f"gains {listed(gained)}"] if gained else []
-    words += [f"loses {listed(lost)}"] if lost else []
-    return " and ".join(words) or "is in a different order"
+def describe_list_change(old: Sequence[Any], new: Sequence[Any]) -> str:
+    """Describe how a list changed: its added and removed entries, or else its order."""
+    gained, lost = diff_items(old, new)
+    parts = [f"gains {format_values(gained)}"] if gained else []
+    parts += [f"loses {format_values(lost)}"] if lost else []
+    return " and ".join(parts) or "is in a different order"

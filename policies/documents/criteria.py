@@ -7,10 +7,10 @@ from typing import Annotated, Any, Literal
 from pydantic import Field, model_validator
 
 from sluicegate.policies.parsing.fields import Count, OpenRate, Patterns, Positive, Rate
-from sluicegate.schemas.files.models import Refused, Strict
+from sluicegate.schemas.files.models import InvalidValue, StrictModel
 
 
-class Evidence(Strict):
+class Evidence(StrictModel):
     """What reviewed actions must show before a promotion to one of these levels. This is a sequential test."""
 
     levels: Annotated[list[Positive], Field(min_length=1)]
@@ -19,7 +19,7 @@ class Evidence(Strict):
     confidence: OpenRate
 
 
-class PromotionCriteria(Strict):
+class PromotionCriteria(StrictModel):
     """What an agent must have shown before a promotion."""
 
     min_successful_actions: Positive
@@ -31,7 +31,7 @@ class PromotionCriteria(Strict):
     """The topics of the jobs that count; by default all."""
 
 
-class Drift(Strict):
+class Drift(StrictModel):
     """The usual error rate and the feared one that the test must detect. The threshold is in nats."""
 
     usual_error_rate: OpenRate
@@ -39,7 +39,7 @@ class Drift(Strict):
     threshold: Annotated[float, Field(gt=0, le=100)] = 4.0
 
 
-class Trigger(Strict):
+class Trigger(StrictModel):
     """What lowers a level: an event (to 0, or to ``to_level``), an error rate, or a sequential test for drift.
 
     Error rate and drift lower it by ``levels_down``, by default 1. An event may be written as a single word.
@@ -53,17 +53,17 @@ class Trigger(Strict):
 
     @model_validator(mode="before")
     @classmethod
-    def _of_word(cls, given: Any) -> Any:
-        return {"trigger": given} if isinstance(given, str) else given
+    def _expand_shorthand(cls, value: Any) -> Any:
+        return {"trigger": value} if isinstance(value, str) else value
 
     @model_validator(mode="after")
-    def _check_whole(self) -> Trigger:
-        kinds = [each for each in ("trigger", "error_rate_above", "drift") if getattr(self, each) is not None]
+    def _check_one_condition(self) -> Trigger:
+        kinds = [key for key in ("trigger", "error_rate_above", "drift") if getattr(self, key) is not None]
         if len(kinds) != 1:
-            said = f"a trigger must have exactly one condition, found {len(kinds)}"
-            raise Refused(said, "use one of `trigger`, `error_rate_above` and `drift`")
-        other = "levels_down" if kinds == ["trigger"] else "to_level"
-        if getattr(self, other) is not None:
-            use = "to_level" if other == "levels_down" else "levels_down"
-            raise Refused(f"`{other}` cannot be used with `{kinds[0]}`", f"use `{use}`")
+            message = f"a trigger must have exactly one condition, found {len(kinds)}"
+            raise InvalidValue(message, "use one of `trigger`, `error_rate_above` and `drift`")
+        invalid_key = "levels_down" if kinds == ["trigger"] else "to_level"
+        if getattr(self, invalid_key) is not None:
+            valid_key = "to_level" if invalid_key == "levels_down" else "levels_down"
+            raise InvalidValue(f"`{invalid_key}` cannot be used with `{kinds[0]}`", f"use `{valid_key}`")
         return self

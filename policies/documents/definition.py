@@ -1,4 +1,4 @@
-"""A compiled workflow: each step with the steps before it.
+"""The compiled form of a workflow: its steps and their dependencies.
 
 `workflows.run` and `workflows.steps` run it, `workflows.compile` makes it from a document. A step of a subworkflow has
 the name of the step that contains it before its own: ``fraud.score``.
@@ -14,19 +14,19 @@ import msgspec
 StepType = Literal["action", "condition", "approval", "parallel", "wait", "subworkflow", "compensate"]
 StepTimeout = Literal["fail", "escalate", "deny", "continue"]
 """What happens after the timeout of a step or a run: it fails, people are asked, it is denied, or it continues."""
-RUN: Final = ""
-"""Stands for the whole run where a step is named."""
+WHOLE_RUN: Final = ""
+"""Used in place of a step name to mean the whole run."""
 
 
-class Unclear(Exception):
+class ExpressionError(Exception):
     """An expression has no value here: a field is missing, or has the wrong type."""
 
 
-class Absent(Unclear):
+class ValueAbsentError(ExpressionError):
     """There is no value at all: a step did not succeed, or never started."""
 
 
-class Lost(Unclear):
+class ValueLostError(ExpressionError):
     """There was a value, but it cannot be read any more: a person destroyed it, or its key was erased."""
 
 
@@ -36,7 +36,7 @@ class Expression(Protocol):
     text: str
 
     def value(self, names: Mapping[str, Any]) -> Any:
-        """Its value: text, true or false, None, a Decimal, a list or a mapping. Raises Unclear."""
+        """Its value: text, true or false, None, a Decimal, a list or a mapping. Raises `ExpressionError`."""
 
 
 class Branch(msgspec.Struct, frozen=True):

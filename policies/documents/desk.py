@@ -8,7 +8,7 @@ from typing import Annotated, Final
 
 from pydantic import AfterValidator, Field
 
-from sluicegate.policies.documents.login import NO_ACCOUNT, OidcEntry, PageEntry, Word
+from sluicegate.policies.documents.login import NO_ACCOUNT, OidcEntry, PageEntry, ProviderString
 from sluicegate.policies.parsing.fields import (
     Match,
     Name,
@@ -22,7 +22,7 @@ from sluicegate.policies.parsing.fields import (
     Version,
 )
 from sluicegate.policies.parsing.hours import Hours
-from sluicegate.schemas.files.models import Refused, Strict
+from sluicegate.schemas.files.models import InvalidValue, StrictModel
 
 APPROVALS_MAX: Final = 20
 """How many people one rule may ask for."""
@@ -30,32 +30,34 @@ PERMIT_USES_MAX: Final = 10_000
 ROUTES_MAX: Final = 200
 AWAY_MAX: Final = 20
 """How many absences of a person the document may list; past ones can be removed."""
-_MOMENT: Final = re.compile(r"(\d{4})-(\d{2})-(\d{2})T(\d{2}):(\d{2})Z")
+_UTC_TIME: Final = re.compile(r"(\d{4})-(\d{2})-(\d{2})T(\d{2}):(\d{2})Z")
 SHA256: Final = r"^[0-9a-f]{64}$"
 
 
-def moment_ms(text: str) -> int | None:
-    """Milliseconds since the epoch of a time like `2026-12-24T08:00Z`; None for anything else."""
-    found = _MOMENT.fullmatch(text)
-    if found is None:
+def parse_utc_ms(text: str) -> int | None:
+    """Parse a time like `2026-12-24T08:00Z` to milliseconds since the epoch; return None for anything else."""
+    match = _UTC_TIME.fullmatch(text)
+    if match is None:
         return None
-    year, month, day, hour, minute = map(int, found.groups())
-    real = year >= 1970 and 1 <= month <= 12 and hour < 24 and minute < 60
-    if not real or not 1 <= day <= calendar.monthrange(year, month)[1]:
+    year, month, day, hour, minute = map(int, match.groups())
+    is_in_range = year >= 1970 and 1 <= month <= 12 and hour < 24 and minute < 60
+    if not is_in_range or not 1 <= day <= calendar.monthrange(year, month)[1]:
         return None
     return calendar.timegm((year, month, day, hour, minute, 0)) * 1000
 
 
-def _check_moment(text: str) -> str:
-    if moment_ms(text) is None:
-        raise Refused(f"`{text}` is not a valid time", 'write it in UTC and in quotes, such as "2026-12-24T08:00Z"')
+def _check_utc_time(text: str) -> str:
+    if parse_utc_ms(text) is None:
+        raise InvalidValue(
+            f"`{text}` is not a valid time", 'write it in UTC and in quotes, such as "2026-12-24T08:00Z"'
+        )
     return text
 
 
-Moment = Annotated[str, AfterValidator(_check_moment)]
+UtcTime = Annotated[str, AfterValidator(_check_utc_time)]
 
 
-class ThresholdEntry(Strict):
+class ThresholdEntry(StrictModel):
     """One way to meet a rule: this many different people from these queues or roles."""
 
     approve: Annotated[int, Field(ge=1, le=APPROVALS_MAX)] = 1
@@ -63,7 +65,7 @@ class ThresholdEntry(Strict):
     groups: list[Name] | None = Field(alias="from", default=None, min_length=1)
 
 
-class PermitEntry(Strict):
+class PermitEntry(StrictModel):
     """The most that an approval may permit for later: how many uses, for how long and for how much money."""
 
     uses_max: Annotated[int, Field(ge=1, le=PERMIT_USES_MAX)]
@@ -71,7 +73,7 @@ class PermitEntry(Strict):
     budget_usd: Annotated[float, Field(gt=0)] | None = None
 
 
-class QueuePolicy(Strict):
+class QueuePolicy(StrictModel):
     """Service levels of the approval queue."""
 
     target_median_wait_sec: Seconds | None = None
@@ -80,7 +82,7 @@ class QueuePolicy(Strict):
     escalate_after_sec: Seconds | None = None
 
 
-class FatigueControls(Strict):
+class FatigueControls(StrictModel):
     """Limits against hurried approvals."""
 
     auto_rebalance: bool = False
@@ -89,14 +91,14 @@ class FatigueControls(Strict):
     sampled_second_review_rate: Rate = 0.0
 
 
-class EvidenceContract(Strict):
+class EvidenceContract(StrictModel):
     """What a verdict must contain."""
 
     required_fields: list[Name]
     reject_if_incomplete: bool = True
 
 
-class RouteEntry(Strict):
+class RouteEntry(StrictModel):
     """The queue for requests that match. The first matching route applies, and comes before the category."""
 
     match: Match
@@ -104,7 +106,7 @@ class RouteEntry(Strict):
     queue: Name
 
 
-class ContractDocument(Strict):
+class ContractDocument(StrictModel):
     """The reviewers' operations contract."""
 
     version: Version | None = None
@@ -115,15 +117,15 @@ class ContractDocument(Strict):
     evidence_contract: EvidenceContract | None = None
 
 
-class AwayEntry(Strict):
+class AwayEntry(StrictModel):
     """When a person is away, and who acts for them."""
 
-    begin: Annotated[Moment, Field(alias="from")]
-    end: Annotated[Moment, Field(alias="until")]
+    begin: Annotated[UtcTime, Field(alias="from")]
+    end: Annotated[UtcTime, Field(alias="until")]
     deputy: PersonId | None = None
 
 
-class ReviewerEntry(Strict):
+class ReviewerEntry(StrictModel):
     """One person. Without a public key a person cannot sign, so their verdicts do not count."""
 
     id: PersonId
@@ -134,10 +136,10 @@ class ReviewerEntry(Strict):
     hours: Hours | None = None
     away: Annotated[list[AwayEntry], Field(max_length=AWAY_MAX)] = []
     login_sha256: Annotated[str, Field(pattern=SHA256)] | None = None
-    """SHA-256 in hex of the token with which the person logs in to the reviewers' page."""
+    """SHA-256 in hex of the token with which the person logs in to the web UI."""
     slack_id: Name | None = None
     email: Annotated[str, Field(pattern=r"^[^@\s]{1,64}@[^@\s]{1,255}$")] | None = None
-    subject: Word | None = None
+    subject: ProviderString | None = None
     """Their id at the OIDC provider, or `none`."""
 
     @property
@@ -146,7 +148,7 @@ class ReviewerEntry(Strict):
         return self.subject not in (None, NO_ACCOUNT)
 
 
-class QueueEntry(Strict):
+class QueueEntry(StrictModel):
     """The members of a queue, the skills they need, and the queue to which late requests escalate."""
 
     members: list[PersonId] = []
@@ -154,7 +156,7 @@ class QueueEntry(Strict):
     escalates_to: Name | None = None
 
 
-class ReviewersDocument(Strict):
+class ReviewersDocument(StrictModel):
     """The people, their queues, and how they log in."""
 
     version: Version | None = None

@@ -1,4 +1,4 @@
-"""The parts of `reviewers.yaml` about logging in: the enrolled pages, the OIDC provider, and what its groups give."""
+"""The parts of `reviewers.yaml` about logging in: the enrolled web UIs, the OIDC provider, and what its groups give."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Annotated, Final, Literal
 from pydantic import AfterValidator, Field
 
 from sluicegate.policies.parsing.fields import Name, PersonId
-from sluicegate.schemas.files.models import Refused, Strict
+from sluicegate.schemas.files.models import InvalidValue, StrictModel
 from sluicegate.schemas.urls import mask_url
 
 NO_ACCOUNT: Final = "none"
@@ -20,17 +20,17 @@ EDITABLE_CLAIMS: Final = frozenset(
     "profile picture website gender birthdate zoneinfo locale address".split()
 )
 """Claims that people can change at common providers, or that are given to somebody else later."""
-_PROTECTED: Final = re.compile(r"(https://[^\s/@?#\\]+|http://(127\.0\.0\.1|localhost|\[::1\])(:\d+)?)(/[^\s#]*)?")
+_SECURE_URL: Final = re.compile(r"(https://[^\s/@?#\\]+|http://(127\.0\.0\.1|localhost|\[::1\])(:\d+)?)(/[^\s#]*)?")
 
 
-def is_protected(url: str) -> bool:
-    """Whether nobody on the network can read or change what is sent to a URL: it has TLS, or is on this machine."""
-    return _PROTECTED.fullmatch(url) is not None
+def is_secure_url(url: str) -> bool:
+    """Return whether a URL is safe from network attackers: it uses TLS, or a loopback address."""
+    return _SECURE_URL.fullmatch(url) is not None
 
 
 def _check_issuer(url: str) -> str:
-    if not is_protected(url):
-        raise Refused(
+    if not is_secure_url(url):
+        raise InvalidValue(
             f"`{mask_url(url)}` is not an `https://` address without a login",
             "copy `issuer` from the provider's configuration",
         )
@@ -39,45 +39,45 @@ def _check_issuer(url: str) -> str:
 
 def _check_claim(name: str) -> str:
     if name in EDITABLE_CLAIMS:
-        raise Refused(f"people can change their `{name}`", "name a claim that only the provider sets")
+        raise InvalidValue(f"people can change their `{name}`", "name a claim that only the provider sets")
     return name
 
 
-Word = Annotated[str, Field(min_length=1, max_length=255)]
+ProviderString = Annotated[str, Field(min_length=1, max_length=255)]
 """A name that the provider chooses."""
-Claim = Annotated[Word, AfterValidator(_check_claim)]
+Claim = Annotated[ProviderString, AfterValidator(_check_claim)]
 
 
-class PageEntry(Strict):
-    """What one enrolled page may do."""
+class PageEntry(StrictModel):
+    """What one enrolled web UI may do."""
 
     people: list[PersonId] | Literal["all"] = []
     """Whom it may log in by link or token, and sign for; never somebody with an account at the provider."""
     oidc: bool = False
     """Whether it may report logins at the provider, and sign for those people."""
     may_pause: bool = False
-    """Whether it may pause, resume, stop and revoke jobs; `streams/control/pages.py` reads this."""
+    """Whether it may pause, resume, stop and revoke jobs; `streams/control/web_commands.py` reads this."""
 
 
-class GroupEntry(Strict):
-    """What the members of one of the provider's groups get."""
+class GroupEntry(StrictModel):
+    """The roles, queues and skills granted to the members of an OIDC group."""
 
     roles: list[Name] = []
     queues: list[Name] = []
     skills: list[Name] = []
 
 
-class OidcEntry(Strict):
+class OidcEntry(StrictModel):
     """The OpenID Connect provider."""
 
-    issuer: Annotated[Word, AfterValidator(_check_issuer)]
-    client_id: Word
-    scopes: list[Word] = ["profile", "email"]
-    """What the page asks for besides `openid`."""
+    issuer: Annotated[ProviderString, AfterValidator(_check_issuer)]
+    client_id: ProviderString
+    scopes: list[ProviderString] = ["profile", "email"]
+    """What the web UI asks for besides `openid`."""
     subject_claim: Claim = "sub"
     groups_claim: Claim = "groups"
-    groups: Annotated[dict[Word, GroupEntry], Field(max_length=GROUPS_MAX)] = {}
+    groups: Annotated[dict[ProviderString, GroupEntry], Field(max_length=GROUPS_MAX)] = {}
     recheck_sec: Annotated[int, Field(ge=1, le=3_600)] = 300
-    """How old the provider's last answer may be when the page serves a person."""
+    """How old the provider's last answer may be when the web UI serves a person."""
     valid_sec: Annotated[int, Field(ge=60, le=86_400)] = 28_800
-    """How long the desk believes a login in the log."""
+    """How long the desk accepts a login that is recorded in the log."""

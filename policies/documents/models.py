@@ -1,6 +1,6 @@
 """Strict models of the documents that people write: unknown keys, wrong types and wrong ranges are errors.
 
-The name of a document or its top-level keys decide its kind (``kind_of``). `sluicegate.policies.snapshot.meaning`
+The name of a document or its top-level keys decide its kind (``detect_kind``). `sluicegate.policies.snapshot.semantics`
 checks what involves several fields.
 """
 
@@ -49,7 +49,7 @@ from sluicegate.policies.parsing.fields import (
 )
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.models import Refused, Strict, validated
+from sluicegate.schemas.files.models import InvalidValue, StrictModel, validate_source
 from sluicegate.schemas.files.names import LEVEL
 from sluicegate.schemas.files.source import Source
 from sluicegate.schemas.ids import AGENT_POOL
@@ -73,11 +73,11 @@ REQUEST_KEYS: Final = (
     "editable",
 )
 """The keys of a rule that are about the request it creates."""
-WITHOUT_CONFIDENCE: Final = "workflow"
+WORKFLOW_CLASS: Final = "workflow"
 """The class of agents that never reports a confidence."""
 
 
-class Rule(Strict):
+class Rule(StrictModel):
     """One rule of a rules document or of an autonomy level."""
 
     id: RuleId | None = None
@@ -96,24 +96,24 @@ class Rule(Strict):
     editable: Paths | None = None
 
 
-class RulesDocument(Strict):
+class RulesDocument(StrictModel):
     """A layer. Its first matching rule decides."""
 
     version: Version | None = None
     mode: Mode = "enforce"
     observed_topics: Patterns | None = None
-    """While this layer observes, these topics run as without a gate, unless something else that is enforced applies."""
+    """While this layer is in observe mode, these topics are allowed unless another enforced rule or check applies."""
     rules: Annotated[list[Rule], Field(min_length=1)]
 
 
-class Level(Strict):
+class Level(StrictModel):
     """What an agent may do at one level of trust."""
 
     name: Text
     rules: Annotated[list[Rule], Field(min_length=1)]
 
 
-class AutonomyDocument(Strict):
+class AutonomyDocument(StrictModel):
     """Graduated autonomy: the rules of the agent's level are another layer."""
 
     version: Version | None = None
@@ -125,13 +125,13 @@ class AutonomyDocument(Strict):
     """Topics in which an agent has a separate level. If a topic is in two domains, the first one by name applies."""
 
 
-class Weights(Strict):
+class Weights(StrictModel):
     """How much more often an action with a tag is sampled."""
 
     risk_tags: dict[Tag, Annotated[float, Field(gt=0)]] = {}
 
 
-class Sampling(Strict):
+class Sampling(StrictModel):
     """Which share of finished actions people review."""
 
     rate: Rate
@@ -141,13 +141,13 @@ class Sampling(Strict):
     """Whether all rates are scaled so that `rate` is the overall share for the jobs of the last period."""
 
 
-class Mandatory(Strict):
+class Mandatory(StrictModel):
     """Actions that people always review."""
 
     match: Match
 
 
-class Audit(Strict):
+class Audit(StrictModel):
     """The audit section."""
 
     sampling: Sampling
@@ -159,14 +159,14 @@ class Audit(Strict):
     """That queue; by default the default queue."""
 
 
-class AuditDocument(Strict):
+class AuditDocument(StrictModel):
     """Sampled audit: which finished jobs people review."""
 
     version: Version | None = None
     audit: Audit
 
 
-class Redaction(Strict):
+class Redaction(StrictModel):
     """One part that was removed from an output."""
 
     field: Text
@@ -174,7 +174,7 @@ class Redaction(Strict):
     action: Text
 
 
-class OutputResultDocument(Strict):
+class OutputResultDocument(StrictModel):
     """A recorded result of an output review. It is accepted in a policy folder and has no effect."""
 
     job_id: Name
@@ -184,21 +184,21 @@ class OutputResultDocument(Strict):
     policy_snapshot: Text | None = None
 
 
-class ConstraintTypeEntry(Strict):
+class ConstraintTypeEntry(StrictModel):
     """An additional constraint type."""
 
     type: Literal["number", "integer", "boolean", "list"]
     merge: Literal["min", "max", "or", "and", "intersection", "union"]
 
 
-class SignOff(Strict):
+class SignOff(StrictModel):
     """Who must agree before a bundle becomes active, besides the person who activates it."""
 
     people: Positive = 1
     roles: list[Name] = []
 
 
-class BreakGlass(Strict):
+class BreakGlass(StrictModel):
     """Who may let waiting actions run at once in an emergency, and for how long at most.
 
     People review them afterwards.
@@ -208,14 +208,14 @@ class BreakGlass(Strict):
     max_sec: Annotated[Seconds, Field(le=24 * 3600)]
 
 
-class ClassEntry(Strict):
+class ClassEntry(StrictModel):
     """Settings for a class of agents."""
 
     mode: Mode = "enforce"
     confidence: bool | None = None
 
 
-class BundleDocument(Strict):
+class BundleDocument(StrictModel):
     """Settings for the whole bundle."""
 
     version: Version | None = None
@@ -230,32 +230,32 @@ class BundleDocument(Strict):
     """Facts that are true during these hours."""
 
 
-class FactEntry(Strict):
-    """Where a fact stands in the payload, and which values it may have. A text is a path alone."""
+class FactEntry(StrictModel):
+    """The path of a fact in the payload, and its valid range. A plain string is shorthand for the path."""
 
     path: ManyPath
     of_many: Literal["sum", "max", "min"] | None = None
-    """How one value is made from many, where the path has `[*]`."""
+    """How the values are aggregated if the path has `[*]`."""
     min: float | None = 0
-    """The lowest value that counts, by default 0; null for any. One below it is as good as missing."""
+    """The lowest valid value, by default 0; null for no limit. A lower value is treated as missing."""
     max: float | None = None
     only_if: dict[Path, str | int | bool] = {}
-    """What must stand elsewhere in the payload, such as the currency of an amount."""
+    """Values that other paths of the payload must have, such as the currency of an amount."""
 
     @model_validator(mode="before")
     @classmethod
-    def _of_a_path(cls, value: Any) -> Any:
+    def _expand_shorthand(cls, value: Any) -> Any:
         return value if isinstance(value, dict) else {"path": value}
 
     @model_validator(mode="after")
-    def _is_one_value(self) -> Self:
+    def _check_aggregate(self) -> Self:
         if (EVERY in compile_path(self.path)) != (self.of_many is not None):
-            raise Refused("a path with `[*]` and `of_many` belong together", "write both, or neither")
+            raise InvalidValue("a path with `[*]` and `of_many` belong together", "write both, or neither")
         return self
 
 
-class ActionEntry(Strict):
-    """What the platform team says about a topic. Agents can add to it, but not remove anything."""
+class ActionEntry(StrictModel):
+    """The platform team's settings for some topics. Agents can add to them, but not remove anything."""
 
     topics: Patterns
     risk_tags: list[Tag] = []
@@ -263,7 +263,7 @@ class ActionEntry(Strict):
     """What the action does, for the models that may ask for it."""
     title: TitleText | None = None
     stakes: Stakes | None = None
-    """How people see a job named, and the paths of values that they should see first."""
+    """The template for a job's title, and the paths of the values that reviewers should see first."""
     run_by: Literal["worker", "agent"] | None = None
     pool: PoolName | None = None
     retry: Literal["safe", "ask"] | None = None
@@ -276,59 +276,63 @@ class ActionEntry(Strict):
     phrases: bool | None = None
     payload_schema: dict[str, Any] | None = None
     tool_definition: str | None = None
-    """The MCP tool as it was allowed, as a text of JSON. A call under another definition waits for a person."""
+    """The approved definition of the MCP tool, as a JSON string. A call with another definition needs approval."""
     retry_identity: Paths | None = None
     target: Path | None = None
 
     @model_validator(mode="after")
-    def _has_one_runner(self) -> Self:
+    def _check_runner(self) -> Self:
         if self.pool == AGENT_POOL or (self.pool and self.run_by == "agent"):
-            raise Refused("what an agent runs itself has no pool of workers", "write `run_by: agent` without `pool`")
+            raise InvalidValue(
+                "what an agent runs itself has no pool of workers", "write `run_by: agent` without `pool`"
+            )
         return self
 
     @model_validator(mode="after")
-    def _has_readable_definition(self) -> Self:
+    def _check_tool_definition(self) -> Self:
         try:
             is_readable = self.tool_definition is None or isinstance(json.loads(self.tool_definition), dict)
         except (ValueError, RecursionError):
             is_readable = False
         if not is_readable:
-            raise Refused("`tool_definition` is not a JSON object", "let `sluicegate policy draft` write this entry")
+            raise InvalidValue(
+                "`tool_definition` is not a JSON object", "let `sluicegate policy draft` write this entry"
+            )
         return self
 
     @model_validator(mode="after")
-    def _has_title_for_stakes(self) -> Self:
+    def _check_stakes(self) -> Self:
         if self.stakes and self.title is None:
-            raise Refused("`stakes` are shown with a title, and this entry has none", "add `title`")
+            raise InvalidValue("`stakes` are shown with a title, and this entry has none", "add `title`")
         return self
 
     @property
     def is_only_title(self) -> bool:
-        """Whether the entry only names jobs. Such an entry changes no decision."""
+        """Whether the entry only sets a title and stakes. Such an entry changes no decision."""
         return self.title is not None and self.model_fields_set <= {"topics", "title", "stakes"}
 
     @property
-    def runs_in(self) -> str | None:
+    def effective_pool(self) -> str | None:
         """The pool, if this entry says who runs the job."""
         return self.pool or {"agent": AGENT_POOL, "worker": "default", None: None}[self.run_by]
 
 
-class ActionsDocument(Strict):
+class ActionsDocument(StrictModel):
     """All actions. This is a list because the first match applies, and mappings have no order."""
 
     version: Version | None = None
     actions: list[ActionEntry]
 
 
-class AgentKey(Strict):
+class AgentKey(StrictModel):
     """How an agent signs: with a shared key derived for it, or with its own Ed25519 key."""
 
     kind: Literal["hmac", "ed25519"]
     public_key: PublicKey | None = None
 
 
-class InitialLevel(Strict):
-    """The first level of an agent, in some domains another one, with the reason and who signed for it."""
+class InitialLevel(StrictModel):
+    """An agent's starting level, with overrides per domain, the reason, and who signed for it."""
 
     level: Annotated[int, Field(ge=0, le=99)]
     domains: dict[Name, Annotated[int, Field(ge=0, le=99)]] = {}
@@ -336,7 +340,7 @@ class InitialLevel(Strict):
     signer: PersonId
 
 
-class AgentEntry(Strict):
+class AgentEntry(StrictModel):
     """One agent."""
 
     id: AgentId
@@ -348,21 +352,21 @@ class AgentEntry(Strict):
     pools: list[PoolName] | None = None
 
 
-class AgentsDocument(Strict):
+class AgentsDocument(StrictModel):
     """All agents."""
 
     version: Version | None = None
     agents: list[AgentEntry]
 
 
-class BaselineEntry(Strict):
+class BaselineEntry(StrictModel):
     """A summary of ``n`` events of all agents on one topic."""
 
     n: Count
     sketch: Text
 
 
-class BaselineDocument(Strict):
+class BaselineDocument(StrictModel):
     """The common baseline of the anomaly score. `policy baseline` makes it from the log."""
 
     version: Version | None = None
@@ -388,35 +392,35 @@ KINDS_BY_KEYS: Final[tuple[tuple[tuple[str, ...], type[BaseModel]], ...]] = (
 )
 
 
-def stem_of(file: str) -> str:
-    """The name of a file without folder and last suffix. It is the name of the layer."""
+def get_file_stem(file: str) -> str:
+    """Return the name of a file without folder and last suffix. It is the name of the layer."""
     return PurePosixPath(file).stem
 
 
-def kind_of(file: str, keys: set[str]) -> type[BaseModel] | None:
-    """The model of a document by its name, else by its top-level keys; None when it is unknown."""
-    named = KINDS_BY_NAME.get(stem_of(file))
-    if named is not None:
-        return named
-    return next((model for wanted, model in KINDS_BY_KEYS if keys.issuperset(wanted)), None)
+def detect_kind(file: str, keys: set[str]) -> type[BaseModel] | None:
+    """Return the model of a document by its name, else by its top-level keys; None when it is unknown."""
+    by_name = KINDS_BY_NAME.get(get_file_stem(file))
+    if by_name is not None:
+        return by_name
+    return next((model for required_keys, model in KINDS_BY_KEYS if keys.issuperset(required_keys)), None)
 
 
-def kind_of_source(source: Source) -> type[BaseModel] | None:
-    """The kind of a document, even if it has faults."""
+def detect_source_kind(source: Source) -> type[BaseModel] | None:
+    """Return the kind of a document, even if it has faults."""
     keys = {key.value for key, _ in source.root.value} if source.root is not None else set()
-    return kind_of(source.file, keys)
+    return detect_kind(source.file, keys)
 
 
-def model_of(source: Source) -> BaseModel | None:
-    """The document as its model; None when it has faults, which are recorded in ``source``."""
+def parse_model(source: Source) -> BaseModel | None:
+    """Validate a document against the model of its kind. On faults, record them in ``source`` and return None."""
     if source.root is None:
         return None
     keys = {key.value for key, _ in source.root.value}
-    model = kind_of_source(source)
+    model = detect_source_kind(source)
     if model is None:
-        known = [key for wanted, _ in KINDS_BY_KEYS for key in wanted]
-        first = next(iter(keys - {"version"}), "")
-        fix = suggest(first, known) if first else "begin with `rules:`"
-        source.fault((first,), "the kind of this document is unknown", fix, at_key=True)
+        known_keys = [key for required_keys, _ in KINDS_BY_KEYS for key in required_keys]
+        first_key = next(iter(keys - {"version"}), "")
+        fix = suggest(first_key, known_keys) if first_key else "begin with `rules:`"
+        source.add_fault((first_key,), "the kind of this document is unknown", fix, at_key=True)
         return None
-    return validated(source, model)
+    return validate_source(source, model)

@@ -1,4 +1,4 @@
-"""The model of `output-policy.yaml`: what of an output may be returned, by topic and audience.
+"""The model of `output-policy.yaml`: which parts of an output may be returned, by topic and audience.
 
 `sluicegate.policies.output.faults` has further checks, `sluicegate.policies.output.policy` compiles it.
 """
@@ -11,16 +11,16 @@ from typing import Annotated, Final, Literal, get_args
 from pydantic import Field
 
 from sluicegate.policies.parsing.fields import Name, Patterns, RuleId, Text, Version
-from sluicegate.policies.parsing.places import is_name, place_steps, plain_key
-from sluicegate.schemas.files.models import Strict
+from sluicegate.policies.parsing.json_paths import is_bare_key, normalize_key, parse_json_path
+from sluicegate.schemas.files.models import StrictModel
 from sluicegate.schemas.files.names import CLASS, DETECTOR, FACT, KEYWORD, MEDIA_TYPE
 from sluicegate.schemas.payload import DEPTH_MAX
 
-AudienceWord = Literal["customer", "internal", "agent"]
-ActionWord = Literal["allow", "redact", "remove", "quarantine"]
-TypeWord = Literal["object", "array", "string", "number", "boolean", "null"]
-AUDIENCES: Final[tuple[AudienceWord, ...]] = get_args(AudienceWord)
-STRICTEST: Final[AudienceWord] = "customer"
+AudienceKind = Literal["customer", "internal", "agent"]
+OutputActionKind = Literal["allow", "redact", "remove", "quarantine"]
+JsonTypeName = Literal["object", "array", "string", "number", "boolean", "null"]
+AUDIENCES: Final[tuple[AudienceKind, ...]] = get_args(AudienceKind)
+STRICTEST_AUDIENCE: Final[AudienceKind] = "customer"
 """The audience when none is known."""
 FOREIGN_TENANT: Final = "foreign_tenant"
 DATA_CLASSES: Final = ("credential", "card", "iban", "ssn", "email", "phone", "ip", FOREIGN_TENANT)
@@ -67,26 +67,26 @@ Phrases = Annotated[
 ]
 
 
-class OutputMatch(Strict):
+class OutputMatch(StrictModel):
     """When a rule applies: all given fields must match."""
 
     topics: Patterns | None = None
-    audience: Annotated[list[AudienceWord], Field(min_length=1)] | None = None
+    audience: Annotated[list[AudienceKind], Field(min_length=1)] | None = None
 
 
-class OutputLimits(Strict):
+class OutputLimits(StrictModel):
     """Limits for an output. An output beyond them is quarantined."""
 
     bytes_max: Annotated[int, Field(ge=1, le=BYTES_MAX)] | None = None
     depth_max: Annotated[int, Field(ge=1, le=DEPTH_MAX)] | None = None
-    types: Annotated[list[TypeWord], Field(min_length=1)] | None = None
+    types: Annotated[list[JsonTypeName], Field(min_length=1)] | None = None
 
 
-class OutputBody(Strict):
+class OutputBody(StrictModel):
     """What a rule, or the default, does with an output."""
 
     remove: FieldNames | None = None
-    detect: dict[ClassName, ActionWord] = {}
+    detect: dict[ClassName, OutputActionKind] = {}
     limits: OutputLimits = OutputLimits()
     quarantine: Text | None = None
     quarantine_types: Annotated[list[MediaType], Field(min_length=1, max_length=NAMES_MAX)] | None = None
@@ -99,7 +99,7 @@ class OutputRule(OutputBody):
     match: OutputMatch
 
 
-class Tenants(Strict):
+class Tenants(StrictModel):
     """How to recognise other tenants.
 
     ``keys`` have the name of a tenant as their value. ``patterns`` match the name of a tenant in their group, anywhere
@@ -111,7 +111,7 @@ class Tenants(Strict):
     identifiers: dict[Name, Annotated[list[Text], Field(min_length=1, max_length=NAMES_MAX)]] = {}
 
 
-class DetectorEntry(Strict):
+class DetectorEntry(StrictModel):
     """A detector: its pattern searches an output where one of its keywords occurs."""
 
     id: Annotated[str, Field(pattern=DETECTOR)]
@@ -123,7 +123,7 @@ class DetectorEntry(Strict):
     exclude_group_equal: str | None = None
 
 
-class OutputPolicyDocument(Strict):
+class OutputPolicyDocument(StrictModel):
     """What may be returned, by topic and audience."""
 
     version: Version | None = None
@@ -136,13 +136,13 @@ class OutputPolicyDocument(Strict):
     reasons: dict[FieldName, Text] = {}
 
 
-def removal_steps(text: str) -> tuple[str, ...] | None:
-    """The keys of a path in `remove`, in the form of ``plain_key``; None for a name or an invalid path.
+def parse_removal_path(text: str) -> tuple[str, ...] | None:
+    """Return the keys of a path in `remove`, in the form of ``normalize_key``; None for a name or an invalid path.
 
     A path cannot name a list entry, because removing one entry would move the others.
     """
-    steps = None if is_name(text) else place_steps(text)
+    steps = None if is_bare_key(text) else parse_json_path(text)
     if steps is None:
         return None
-    keys = [plain_key(step) for step in steps if isinstance(step, str)]
+    keys = [normalize_key(step) for step in steps if isinstance(step, str)]
     return tuple(keys) if len(keys) == len(steps) else None

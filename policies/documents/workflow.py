@@ -9,7 +9,7 @@ from pydantic import Field, PlainValidator
 from sluicegate.policies.documents.definition import StepTimeout, StepType
 from sluicegate.policies.documents.desk import APPROVALS_MAX
 from sluicegate.policies.parsing.fields import Name, Patterns, Seconds, Tag, Text, Version
-from sluicegate.schemas.files.models import Refused, Strict
+from sluicegate.schemas.files.models import InvalidValue, StrictModel
 from sluicegate.schemas.files.names import STEP
 
 STEPS_MAX: Final = 200
@@ -25,7 +25,7 @@ ATTEMPTS_MAX: Final = 20
 def _check_wait_for(value: Any) -> Any:
     if value in ("all", "any") or (type(value) is int and value >= 1):
         return value
-    raise Refused(f"`{str(value)[:40]}` is not a number of steps", "write `all`, `any` or a number")
+    raise InvalidValue(f"`{str(value)[:40]}` is not a number of steps", "write `all`, `any` or a number")
 
 
 StepName = Annotated[str, Field(pattern=STEP)]
@@ -33,14 +33,14 @@ Expressions = Annotated[dict[Text, Text], Field(max_length=FIELDS_MAX)]
 """Names with the expressions for their values."""
 
 
-class BranchEntry(Strict):
+class BranchEntry(StrictModel):
     """A branch of a condition. The one without ``when`` is the default."""
 
     when: Text | None = None
     next: StepName
 
 
-class RetryEntry(Strict):
+class RetryEntry(StrictModel):
     """How many attempts an action has, and how long it waits before the second one."""
 
     attempts: Annotated[int, Field(ge=2, le=ATTEMPTS_MAX)]
@@ -48,7 +48,7 @@ class RetryEntry(Strict):
     factor: Annotated[float, Field(ge=1, le=10)] = 2.0
 
 
-class WorkflowStep(Strict):
+class WorkflowStep(StrictModel):
     """One step of a workflow."""
 
     type: StepType
@@ -73,7 +73,7 @@ class WorkflowStep(Strict):
     undoes: StepName | None = None
 
 
-class WorkflowDocument(Strict):
+class WorkflowDocument(StrictModel):
     """A workflow: its trigger, its steps, and how long it may take."""
 
     version: Version | None = None

@@ -1,6 +1,6 @@
-"""Binary parts of a document: strings that are base64 or a data URL. Their content says what they are. Pure.
+"""Detect and summarize binary parts of a document (base64 strings and data URLs) by their content. Pure.
 
-The log has only a summary of such a part, with type, size and hash. What the sender calls it never counts.
+The log has only a summary of such a part, with type, size and hash. A declared media type is ignored.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from typing import Final
 from sluicegate.policies.output.detectors import Detectors
 from sluicegate.policies.output.scan import CREDENTIAL, scan
 
-UNKNOWN: Final = "application/octet-stream"
+UNKNOWN_MEDIA_TYPE: Final = "application/octet-stream"
 UNKNOWN_BYTES_MIN: Final = 16_384
 """Shorter content of no known type may be a key. It stays in the document, where review looks at it."""
-UNKNOWN_LETTERS_MIN: Final = 48
-"""With fewer different letters, a long text such as hex is base64 only by chance."""
+UNKNOWN_DISTINCT_CHARS_MIN: Final = 48
+"""With fewer distinct characters, a long text such as hex is base64 only by chance."""
 SUMMARY: Final = re.compile(r"\[([a-z]+/[\w.+-]+), \d+ bytes, sha256 [0-9a-f]{64}\]")
 _SIGNATURES: Final = {
     "image/png": rb"\x89PNG\r\n\x1a\n",
@@ -44,12 +44,12 @@ _TEXT: Final = re.compile(r"[^\x00-\x08\x0e-\x1f\x7f\ufffd]{12,}")
 
 
 def summarize(content: bytes, media_type: str) -> str:
-    """What the log has instead of some content."""
+    """Return the summary (type, size, hash) that the log stores instead of binary content."""
     return f"[{media_type}, {len(content)} bytes, sha256 {hashlib.sha256(content).hexdigest()}]"
 
 
-def media_type_of(text: str) -> str | None:
-    """The known type of a string that is a summary, or begins as the base64 of a file; else None."""
+def detect_media_type(text: str) -> str | None:
+    """Return the media type of a summary or of a base64-encoded file; None if it is not recognised."""
     if summary := SUMMARY.match(text):
         return summary[1]
     if (start := _START.match(text)) is None or len(start[1]) < 12:
@@ -59,31 +59,35 @@ def media_type_of(text: str) -> str | None:
 
 
 def summarize_binary(text: str, detectors: Detectors) -> str | None:
-    """The summary of a string that is a binary part; None for any other string.
+    """Return the summary of a string that is a binary part; None for any other string.
 
     Text in the part follows the summary, so that it is reviewed: all of it if the part is mostly text or of no known
     type, and otherwise if it has a credential. The headers and tables of real files would only raise false alarms.
     """
     start = _START.match(text)
-    media_type = start and media_type_of(text)
+    media_type = start and detect_media_type(text)
     if start is None or (media_type is None and len(text) < UNKNOWN_BYTES_MIN * 4 // 3):
         return None
-    if media_type is None and start.start(1) == 0 and len(set(text[:4_096])) < UNKNOWN_LETTERS_MIN:
+    if media_type is None and start.start(1) == 0 and len(set(text[:4_096])) < UNKNOWN_DISTINCT_CHARS_MIN:
         return None
     try:
         content = base64.b64decode(text[start.start(1) :], validate=True)
     except ValueError:
         return None
     decoded = content.replace(b"\0", b"").decode(errors="replace")  # without zeros, UTF-16 is readable too
-    inner = "\n".join(_TEXT.findall(decoded))
+    embedded_text = "\n".join(_TEXT.findall(decoded))
     is_pdf = media_type == "application/pdf" and b"%%EOF" in content[-1_024:]
-    is_text = 2 * len(inner) > len(decoded) and not is_pdf
+    is_text = 2 * len(embedded_text) > len(decoded) and not is_pdf
     if is_text and media_type is None:
         return None
-    summary = summarize(content, media_type or UNKNOWN)
-    return f"{summary}\n{inner}" if is_text or media_type is None or _has_credential(inner, detectors) else summary
+    summary = summarize(content, media_type or UNKNOWN_MEDIA_TYPE)
+    return (
+        f"{summary}\n{embedded_text}"
+        if is_text or media_type is None or _has_credential(embedded_text, detectors)
+        else summary
+    )
 
 
 def _has_credential(text: str, detectors: Detectors) -> bool:
-    found = scan(text, detectors)
-    return found.exceeded is not None or any(finding.klass == CREDENTIAL for finding in found.findings)
+    result = scan(text, detectors)
+    return result.exceeded is not None or any(finding.klass == CREDENTIAL for finding in result.findings)

@@ -1,6 +1,6 @@
-r"""Decode a text, and keep the way back to where each part was in the original.
+r"""Decode a text, and map each decoded part back to its position in the original.
 
-A `Layer` is a text as bytes. For each of its stretches it knows the stretch of the layer before it. Decoding gives
+A `Layer` is a text as bytes. Each of its segments maps to a span of the parent layer. Decoding gives
 three kinds of layers:
 
 - *visible*: compatibility forms as in NFKC (full-width digits, ligatures), digits of other scripts as ASCII, all dashes
@@ -33,29 +33,29 @@ from typing import Any, Final
 
 import re2
 
-from sluicegate.policies.output.secrecy import unpadded
+from sluicegate.policies.output.secret_validators import decode_base64
 
-ENTRY: Final = b"\x00"
+ENTRY_SEPARATOR: Final = b"\x00"
 """Separates the entries of a document; the built-in patterns never match across it."""
-AFTER_KEY: Final = b"\x01"
+KEY_SEPARATOR: Final = b"\x01"
 """Separates a key from its value."""
 RUN_CHARS_MIN: Final = 12
-CHARACTERS_KEPT_MAX: Final = 20_000
-STRETCH_CHARS_MIN: Final = 6
-"""Shorter readable stretches inside decoded bytes are treated as chance."""
+MEMO_SIZE_MAX: Final = 20_000
+SEGMENT_CHARS_MIN: Final = 6
+"""Shorter printable segments inside decoded bytes are treated as coincidence."""
 
 LONG_RUN_BYTES: Final = 1024
-LONG_RUN_STRETCH_CHARS_MIN: Final = 11
-"""The same in a long run, where chance makes longer ones."""
+LONG_RUN_SEGMENT_CHARS_MIN: Final = 11
+"""The same minimum for a long run, in which longer segments occur by coincidence."""
 CONTEXT_BYTES: Final = 512
 """How much of the text before and after a change is at least decoded with it."""
 NEAR_BYTES: Final = 128
-"""A value further from every change means what it meant before decoding."""
+"""A match further than this from every change was already scanned in the parent layer."""
 LINE_BYTES_MAX: Final = 4096
 
 
 class Layer:
-    """A decoded text, made of stretches. Each knows where it begins and which span of the parent it came from."""
+    """A decoded text made of segments, each of which maps to the span of the parent layer that it came from."""
 
     __slots__ = ("_exact", "_from", "_pieces", "_starts", "_to", "data", "depth", "kind", "parent", "steps")
 
@@ -65,13 +65,13 @@ class Layer:
         self.kind = kind
         self.steps: int = 0 if parent is None else parent.steps + 1
         self.depth: int = 0 if parent is None else parent.depth + (kind not in ("backslashes", "cells", "visible"))
-        """How many of the steps undid an encoding. Backslashes, as in a Windows path, are none."""
+        """How many of the steps decoded an encoding. Backslashes, as in a Windows path, do not count."""
         self._pieces: list[bytes] = []
         self._starts, self._from, self._to = array("i", [0]), array("i"), array("i")
         self._exact = bytearray()
 
     def add(self, piece: bytes, start: int, end: int, *, exact: bool) -> None:
-        """Append a stretch that came from this span of the parent; ``exact`` if it is a copy."""
+        """Append a segment that came from this span of the parent; ``exact`` if it is an unchanged copy."""
         self._pieces.append(piece)
         self._starts.append(self._starts[-1] + len(piece))
         self._from.append(start)
@@ -93,25 +93,25 @@ class Layer:
         self._from += bounds[:-1]
         self._to += bounds[1:]
         self._exact += b"\1\0" * (len(parts) // 2) + b"\1"
-        self.add(ENTRY, bounds[-1] - 1, bounds[-1], exact=True)
+        self.add(ENTRY_SEPARATOR, bounds[-1] - 1, bounds[-1], exact=True)
 
     def finish(self) -> Iterator[Layer]:
-        """This layer with its text, unless nothing was added."""
+        """Join the segments into ``data`` and yield this layer, unless nothing was added."""
         self.data, self._pieces = b"".join(self._pieces), []
         if self.data:
             yield self
 
-    def origin(self, start: int, end: int) -> tuple[int, int]:
-        """The span of the first layer from which this span was decoded."""
+    def to_original_span(self, start: int, end: int) -> tuple[int, int]:
+        """Map a span of this layer to the span of the original text from which it was decoded."""
         if self.parent is None:
             return start, end
         first, last = bisect_right(self._starts, start) - 1, bisect_right(self._starts, end - 1) - 1
         start = self._from[first] + (start - self._starts[first] if self._exact[first] else 0)
         end = min(self._from[last] + end - self._starts[last], self._to[last]) if self._exact[last] else self._to[last]
-        return self.parent.origin(start, max(end, start + 1))
+        return self.parent.to_original_span(start, max(end, start + 1))
 
-    def unchanged(self, start: int, end: int) -> bool:
-        """Whether the span was the same in the layer before, where it was already scanned."""
+    def is_unchanged(self, start: int, end: int) -> bool:
+        """Check whether the span was the same in the parent layer, where it was already scanned."""
         if self.parent is None:
             return False
         first = bisect_right(self._starts, max(start, 0)) - 1
@@ -119,30 +119,30 @@ class Layer:
 
 
 class _Memo(dict[bytes, bytes]):
-    """The results of a decoding of short texts, each computed when it is first needed."""
+    """A bounded cache of the results of decoding short texts, filled on first use."""
 
     def __init__(self, decode: Callable[[bytes], bytes]) -> None:
         self._decode = decode
 
     def __missing__(self, encoded: bytes) -> bytes:
         decoded = self._decode(encoded)
-        if len(self) < CHARACTERS_KEPT_MAX:
+        if len(self) < MEMO_SIZE_MAX:
             self[encoded] = decoded
         return decoded
 
 
-def _bytewise(pattern: bytes) -> Any:
+def _compile_bytewise(pattern: bytes) -> Any:
     options = re2.Options()
     options.encoding = re2.Options.Encoding.LATIN1
     options.never_capture = True
     return re2.compile(pattern, options)
 
 
-_ODD_CHARACTER: Final = re.compile(
+_LOOKALIKE_CANDIDATE: Final = re.compile(
     rb"([\x02-\x08\x0b\x0c\x0e-\x1f\x7f\xc2-\xcf\xd2-\xe3\xea\xef-\xf4][\x80-\xbf]{0,3})"
 )
 """Characters that may look like others. Cyrillic letters, ideographs and hangul do not."""
-_ESCAPED: Final = _bytewise(rb"%u?[0-9A-Fa-f]{2}|\\[\"\\/uxnrtbf]|&#[0-9xX]|&[A-Za-z]{2,8};")
+_ESCAPED: Final = _compile_bytewise(rb"%u?[0-9A-Fa-f]{2}|\\[\"\\/uxnrtbf]|&#[0-9xX]|&[A-Za-z]{2,8};")
 _ESCAPES: Final = (
     rb"%[0-9A-Fa-f]{2}|%u[0-9A-Fa-f]{4}|\\(?:[\"\\/nrtbf]|u[0-9A-Fa-f]{4}|u\{[0-9A-Fa-f]{1,6}\}|x[0-9A-Fa-f]{2})"
     rb"|&(?:#[0-9]{1,7}|#[xX][0-9A-Fa-f]{1,6}|[A-Za-z]{2,8});"
@@ -151,36 +151,43 @@ _ESCAPE: Final = re.compile(b"(%b)" % _ESCAPES)
 _FORM_ESCAPE: Final = re.compile(rb"(%b|\+(?<=[A-Za-z0-9]\+)(?=[A-Za-z0-9]))" % _ESCAPES)
 """In a form (`application/x-www-form-urlencoded`) a plus is a space."""
 _PERCENT: Final = re.compile(rb"%[0-9A-Fa-f]{2}")
-_LETTERS: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"", b"f": b""}
+_LETTER_ESCAPES: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"", b"f": b""}
 
 
-def _utf8_group() -> bytes:
-    """A pattern for four characters of base64 whose three bytes may follow each other in UTF-8.
+def _build_utf8_group_pattern() -> bytes:
+    """Build a pattern for four base64 characters whose three bytes may follow each other in UTF-8.
 
     The first two bits of a byte tell: 0 and 1 are ASCII, 2 continues a character, 3 starts one.
     """
     digits = [*string.ascii_uppercase, *string.ascii_lowercase, *string.digits, r"+\-", "/_"]
-    plain, going_on, starting = (0, 1), (2,), (3,)
-    impossible = {(plain, going_on), (starting, plain), (starting, starting)}
+    ascii_byte, continuation, leading = (0, 1), (2,), (3,)
+    impossible = {(ascii_byte, continuation), (leading, ascii_byte), (leading, leading)}
 
-    def characters(kind: tuple[int, ...], shift: int) -> str:
+    def build_character_class(kind: tuple[int, ...], shift: int) -> str:
         return f"[{''.join(digit for value, digit in enumerate(digits) if value >> shift & 3 in kind)}]"
 
     triples = [
-        kinds for kinds in product((plain, going_on, starting), repeat=3) if not {kinds[:2], kinds[1:]} & impossible
+        kinds
+        for kinds in product((ascii_byte, continuation, leading), repeat=3)
+        if not {kinds[:2], kinds[1:]} & impossible
     ]
-    return rb"(?:%b)[\w+/-]" % "|".join("".join(map(characters, kinds, (4, 2, 0))) for kinds in triples).encode()
+    return (
+        rb"(?:%b)[\w+/-]"
+        % "|".join("".join(map(build_character_class, kinds, (4, 2, 0))) for kinds in triples).encode()
+    )
 
 
-_RUN: Final = _bytewise(rb"(?:^|[^\w+/-])(?:(?:%b){3}|[/_][/_v][4-9][\w+/-]{9})[\w+/-]{3,}" % _utf8_group())
-"""A run that starts like UTF-8 or with a byte order mark, and the sign before it. Few names and paths do."""
+_RUN: Final = _compile_bytewise(
+    rb"(?:^|[^\w+/-])(?:(?:%b){3}|[/_][/_v][4-9][\w+/-]{9})[\w+/-]{3,}" % _build_utf8_group_pattern()
+)
+"""A run that starts like UTF-8 or with a byte order mark, and the character before it. Few names and paths do."""
 _HASH: Final = re.compile(rb"[0-9A-Fa-f-]{16}")
-_LINES: Final = _bytewise(rb"(?:[A-Za-z0-9+/]{60,80}\r?\n[ \t]*)+[A-Za-z0-9+/]{2,80}={0,2}")
-_ASCII_RUN: Final = _bytewise(
+_MIME_LINES: Final = _compile_bytewise(rb"(?:[A-Za-z0-9+/]{60,80}\r?\n[ \t]*)+[A-Za-z0-9+/]{2,80}={0,2}")
+_ASCII_RUN: Final = _compile_bytewise(
     # Four characters of base64 for three ASCII bytes: the first bit of each byte is 0, and the first byte is printable.
     rb"(?:[C-Za-f][A-HQ-Xg-nw-z0-3][ABEFIJMNQRUVYZcdghklopstwx014589][A-Za-z0-9+/_-]){3,}"
 )
-_TEXT_HEX: Final = _bytewise(
+_TEXT_HEX: Final = _compile_bytewise(
     # Hex of UTF-8: ASCII without control characters, and characters of two and three bytes.
     rb"(?i)(?:[2-7][0-9a-f]|[cd][0-9a-f][89ab][0-9a-f]|e[0-9a-f][89ab][0-9a-f][89ab][0-9a-f]){9,}"
 )
@@ -196,7 +203,7 @@ _DASHES: Final = frozenset("\u02d7\u2043\u207b\u208b\u2212")
 _PROSE_DASHES: Final = "\u2013\u2014"
 """Between spaces, as much prose has them, they are no part of a value and no reason to decode."""
 _DOTS: Final = frozenset("\u00b7\u2027\u22c5")
-_LEFT_OUT: Final = frozenset({"Cf", "Cc", "Mn", "Me"})
+_INVISIBLE_CATEGORIES: Final = frozenset({"Cf", "Cc", "Mn", "Me"})
 _BLOCKS: Final = (
     range(0x7F, 0x3400),
     range(0xA4D0, 0xAC00),
@@ -206,218 +213,226 @@ _BLOCKS: Final = (
     range(0x1BC00, 0x20000),
     range(0xE0000, 0xE1000),
 )
-"""Where characters are that do not look like what they are. The other ranges are ideographs, syllables and symbols."""
+"""The ranges with look-alike or invisible characters. The other ranges are ideographs, syllables and symbols."""
 
 
-def _seen(code: int) -> str:
-    """The character as a reader sees it."""
-    letter = chr(code)
-    kind = unicodedata.category(letter)
-    if (kind in _LEFT_OUT and letter not in "\t\n\r\x00\x01") or letter in _FILLERS:
+def _normalize_character(code: int) -> str:
+    """Return the character as a reader sees it; empty for an invisible one."""
+    char = chr(code)
+    category = unicodedata.category(char)
+    if (category in _INVISIBLE_CATEGORIES and char not in "\t\n\r\x00\x01") or char in _FILLERS:
         return ""
-    if kind == "Nd":
-        return str(unicodedata.digit(letter))
-    if kind == "Pd" or letter in _DASHES:
+    if category == "Nd":
+        return str(unicodedata.digit(char))
+    if category == "Pd" or char in _DASHES:
         return "-"
-    if letter in _DOTS:
+    if char in _DOTS:
         return "."
-    if kind in {"Zs", "Zl", "Zp"}:
+    if category in {"Zs", "Zl", "Zp"}:
         return " "
-    plain = unicodedata.normalize("NFKC", letter)
-    return plain if plain.isascii() else letter
+    normalized = unicodedata.normalize("NFKC", char)
+    return normalized if normalized.isascii() else char
 
 
 def _decode_character(encoded: bytes) -> bytes:
-    letters = encoded.decode("utf-8", "surrogateescape")
-    return "".join(_seen(ord(letter)) for letter in letters).encode("utf-8", "surrogateescape")
+    chars = encoded.decode("utf-8", "surrogateescape")
+    return "".join(_normalize_character(ord(char)) for char in chars).encode("utf-8", "surrogateescape")
 
 
 def _decode_escape(escape: bytes) -> bytes:
-    """The bytes that an escape stands for, without our separators; the escape itself when it is not valid."""
+    """Return the bytes that an escape stands for, without our separators; the escape itself if it is invalid."""
     if escape == b"+":
         return b" "
     if escape[:1] == b"&":
-        meant = html.unescape(escape.decode()).encode("utf-8", "surrogatepass")
+        decoded = html.unescape(escape.decode()).encode("utf-8", "surrogatepass")
     elif len(escape) == 2:
-        meant = _LETTERS.get(escape[1:], escape[1:])
+        decoded = _LETTER_ESCAPES.get(escape[1:], escape[1:])
     elif escape[1:2] == b"u":
         code = int(escape[2:].strip(b"{}"), 16)
-        meant = chr(code).encode("utf-8", "surrogatepass") if code <= 0x10FFFF else escape
+        decoded = chr(code).encode("utf-8", "surrogatepass") if code <= 0x10FFFF else escape
     else:
-        meant = bytes((int(escape[-2:], 16),))
-    return meant.translate(None, ENTRY + AFTER_KEY)
+        decoded = bytes((int(escape[-2:], 16),))
+    return decoded.translate(None, ENTRY_SEPARATOR + KEY_SEPARATOR)
 
 
-_VISIBLE: Final = _Memo(_decode_character)
-_MEANT: Final = _Memo(_decode_escape)
+_DECODED_CHARACTERS: Final = _Memo(_decode_character)
+_DECODED_ESCAPES: Final = _Memo(_decode_escape)
 
 
 @cache
-def odd_characters() -> Any:
-    """A pattern for every character that does not look like what it is.
+def compile_lookalike_pattern() -> Any:
+    """Compile a pattern that matches every look-alike or invisible character.
 
     It takes about 20 ms to build, once per process, so it is built together with the detectors and not during a scan.
     """
     ranges: list[list[int]] = []
     for code in chain.from_iterable(_BLOCKS):
-        if _seen(code) != chr(code) and chr(code) not in _PROSE_DASHES:
+        if _normalize_character(code) != chr(code) and chr(code) not in _PROSE_DASHES:
             if ranges and ranges[-1][1] == code - 1:
                 ranges[-1][1] = code
             else:
                 ranges.append([code, code])
-    odd = "".join(f"\\x{{{first:x}}}-\\x{{{last:x}}}" for first, last in ranges)
+    char_ranges = "".join(f"\\x{{{first:x}}}-\\x{{{last:x}}}" for first, last in ranges)
     return re2.compile(
-        f"[\\x02-\\x08\\x0b\\x0c\\x0e-\\x1f{odd}]|[^ ][{_PROSE_DASHES}]|[{_PROSE_DASHES}](?:[^ \n]| [0-9])".encode()
+        f"[\\x02-\\x08\\x0b\\x0c\\x0e-\\x1f{char_ranges}]|"
+        f"[^ ][{_PROSE_DASHES}]|[{_PROSE_DASHES}](?:[^ \n]| [0-9])".encode()
     )
 
 
-def layers_of(layer: Layer) -> Iterator[Layer]:
-    """All layers that one decoding step gives."""
-    return chain(_visible(layer), _unescaped(layer), _runs(layer))
+def decode_layer(layer: Layer) -> Iterator[Layer]:
+    """Yield all layers that one decoding step produces."""
+    return chain(_decode_visible(layer), _decode_escapes(layer), _decode_runs(layer))
 
 
-def entry_around(data: bytes, at: int) -> tuple[int, int]:
-    """The span of the entry at this position."""
-    end = data.find(ENTRY, at)
-    return data.rfind(ENTRY, 0, at) + 1, len(data) if end < 0 else end
+def find_entry_span(data: bytes, at: int) -> tuple[int, int]:
+    """Return the span of the entry at this position."""
+    end = data.find(ENTRY_SEPARATOR, at)
+    return data.rfind(ENTRY_SEPARATOR, 0, at) + 1, len(data) if end < 0 else end
 
 
-def _windows(data: bytes, gate: Any) -> Iterator[tuple[int, int]]:
-    """The lines around the matches of the gate pattern, each span within one entry."""
+def _find_windows(data: bytes, prefilter: Any) -> Iterator[tuple[int, int]]:
+    """Yield the lines around the matches of the prefilter pattern, each span within one entry."""
     end = 0
-    while (match := gate.search(data, end)) is not None:
-        first, at = max(end, data.rfind(ENTRY, end, match.start()) + 1), match.end()
+    while (match := prefilter.search(data, end)) is not None:
+        first, at = max(end, data.rfind(ENTRY_SEPARATOR, end, match.start()) + 1), match.end()
         start = max(first, match.start() - CONTEXT_BYTES)
         first = max(first, start - LINE_BYTES_MAX)
         start = max(first, data.rfind(b"\n", first, start) + 1)
         while True:
             end = data.find(b"\n", at + 2 * CONTEXT_BYTES, at + LINE_BYTES_MAX)
             end = min(len(data), at + LINE_BYTES_MAX) if end < 0 else end
-            if (entry_end := data.find(ENTRY, at, end + CONTEXT_BYTES)) >= 0:
+            if (entry_end := data.find(ENTRY_SEPARATOR, at, end + CONTEXT_BYTES)) >= 0:
                 end = entry_end
                 break
-            if end == len(data) or (match := gate.search(data, end - CONTEXT_BYTES, end + CONTEXT_BYTES)) is None:
+            if end == len(data) or (match := prefilter.search(data, end - CONTEXT_BYTES, end + CONTEXT_BYTES)) is None:
                 break
             at = match.end()
         yield start, end
 
 
-def _visible(layer: Layer) -> Iterator[Layer]:
-    made = Layer(b"", layer, "visible")
-    # These steps bring out no new character, and the visible form of their parent is decoded in the same way.
-    for start, end in _windows(layer.data, odd_characters()) if layer.kind not in ("backslashes", "visible") else ():
-        made.add_edited(start, _ODD_CHARACTER.split(layer.data[start:end]), _VISIBLE.__getitem__)
-    return made.finish()
+def _decode_visible(layer: Layer) -> Iterator[Layer]:
+    child = Layer(b"", layer, "visible")
+    # These steps produce no new character, and the visible form of their parent is decoded in the same way.
+    for start, end in (
+        _find_windows(layer.data, compile_lookalike_pattern()) if layer.kind not in ("backslashes", "visible") else ()
+    ):
+        child.add_edited(start, _LOOKALIKE_CANDIDATE.split(layer.data[start:end]), _DECODED_CHARACTERS.__getitem__)
+    return child.finish()
 
 
-def _unescaped(layer: Layer) -> Iterator[Layer]:
-    windows = list(_windows(layer.data, _ESCAPED))
+def _decode_escapes(layer: Layer) -> Iterator[Layer]:
+    windows = list(_find_windows(layer.data, _ESCAPED))
     if not windows:
         return
-    made, hides = Layer(b"", layer, "backslashes"), False
+    child, has_encoding = Layer(b"", layer, "backslashes"), False
     for start, end in windows:
         text = layer.data[start:end]
         parts = (_FORM_ESCAPE if b"+" in text and _PERCENT.search(text) else _ESCAPE).split(text)
-        hides = hides or any(len(escape) > 2 and _MEANT[escape] != escape for escape in set(parts[1::2]))
-        made.add_edited(start, parts, _MEANT.__getitem__)
-    if hides:
-        made.kind, made.depth = "escapes", made.depth + 1
-    yield from made.finish()
+        has_encoding = has_encoding or any(
+            len(escape) > 2 and _DECODED_ESCAPES[escape] != escape for escape in set(parts[1::2])
+        )
+        child.add_edited(start, parts, _DECODED_ESCAPES.__getitem__)
+    if has_encoding:
+        child.kind, child.depth = "escapes", child.depth + 1
+    yield from child.finish()
 
 
-def _runs(layer: Layer) -> Iterator[Layer]:
-    data, made = layer.data, Layer(b"", layer, "runs")
-    for start, end, plain in _decoded_runs(layer):
-        if data[start - 1 : start] == AFTER_KEY:
+def _decode_runs(layer: Layer) -> Iterator[Layer]:
+    data, child = layer.data, Layer(b"", layer, "runs")
+    for start, end, decoded in _find_text_runs(layer):
+        if data[start - 1 : start] == KEY_SEPARATOR:
             # A value that is one whole run is read together with its key, as it would be without encoding.
             first = max(0, start - NEAR_BYTES)
-            key_start = max(first, data.rfind(ENTRY, first, start) + 1)
-            made.add(data[key_start:start], key_start, start, exact=True)
-        made.add(plain + ENTRY, start, end, exact=False)
-    return made.finish()
+            key_start = max(first, data.rfind(ENTRY_SEPARATOR, first, start) + 1)
+            child.add(data[key_start:start], key_start, start, exact=True)
+        child.add(decoded + ENTRY_SEPARATOR, start, end, exact=False)
+    return child.finish()
 
 
-def _decoded_runs(layer: Layer) -> Iterator[tuple[int, int, bytes]]:
-    """The span and the text of each run that contains text."""
+def _find_text_runs(layer: Layer) -> Iterator[tuple[int, int, bytes]]:
+    """Yield the span and the decoded text of each encoded run that contains text."""
     data = layer.data
-    readable = _grown(data, _ASCII_RUN, _RUN_BEFORE, _RUN_AT)
-    for found in _RUN.finditer(data):
-        start, end = found.span()
-        start += not _length(_RUN_BEFORE, data[start : start + 1])
-        end += _length(_RUN_AT, data[end : end + 2])
+    ascii_runs = _expand_matches(data, _ASCII_RUN, _RUN_BEFORE, _RUN_AT)
+    for match in _RUN.finditer(data):
+        start, end = match.span()
+        start += not _measure_match(_RUN_BEFORE, data[start : start + 1])
+        end += _measure_match(_RUN_AT, data[end : end + 2])
         if _HASH.match(data, start):
             continue
-        phases = 4 if readable.pop(start, None) is not None else 1
-        if not layer.unchanged(start, end):
-            yield from _text_of_run(start, end, data[start:end], phases)
-    for start, end in readable.items():
-        if end - start >= RUN_CHARS_MIN and not layer.unchanged(start, end):
-            yield from _text_of_run(start, end, data[start:end], 4)
-    for start, end in _grown(data, _TEXT_HEX, _HEX_AT, _HEX_AT).items():
-        if not layer.unchanged(start, end):
+        phases = 4 if ascii_runs.pop(start, None) is not None else 1
+        if not layer.is_unchanged(start, end):
+            yield from _decode_base64_run(start, end, data[start:end], phases)
+    for start, end in ascii_runs.items():
+        if end - start >= RUN_CHARS_MIN and not layer.is_unchanged(start, end):
+            yield from _decode_base64_run(start, end, data[start:end], 4)
+    for start, end in _expand_matches(data, _TEXT_HEX, _HEX_AT, _HEX_AT).items():
+        if not layer.is_unchanged(start, end):
             for phase in (0, 1):
-                plain = bytes.fromhex(data[start + phase : end - (end - start - phase) % 2].decode())
-                text = _as_text(plain)
-                yield from ((start, end, each) for each in ([text] if text is not None else _stretches(plain)))
+                decoded = bytes.fromhex(data[start + phase : end - (end - start - phase) % 2].decode())
+                text = _to_text(decoded)
+                yield from (
+                    (start, end, segment)
+                    for segment in ([text] if text is not None else _find_printable_segments(decoded))
+                )
     if _TAG in data:
-        for found in _TAGS.finditer(data):
+        for match in _TAGS.finditer(data):
             # ASCII in tag characters, which only machines read: above U+E0000.
-            letters = (chr(ord(each) & 0x7F) for each in found[0].decode())
-            yield (*found.span(), "".join(letters).encode())
+            chars = (chr(ord(char) & 0x7F) for char in match[0].decode())
+            yield (*match.span(), "".join(chars).encode())
     if b"\n" in data:
-        for found in _LINES.finditer(data):
-            start, end = found.span()
-            if not layer.unchanged(start, end):
-                yield from _text_of_run(start, end, data[start:end].translate(None, b" \t\r\n"), 1, lines=True)
+        for match in _MIME_LINES.finditer(data):
+            start, end = match.span()
+            if not layer.is_unchanged(start, end):
+                yield from _decode_base64_run(start, end, data[start:end].translate(None, b" \t\r\n"), 1, lines=True)
 
 
-def _grown(data: bytes, gate: Any, before: re.Pattern[bytes], after: re.Pattern[bytes]) -> dict[int, int]:
-    """The whole run around each match of the gate pattern, from start to end."""
-    grown: dict[int, int] = {}
+def _expand_matches(data: bytes, prefilter: Any, before: re.Pattern[bytes], after: re.Pattern[bytes]) -> dict[int, int]:
+    """Expand each match of the prefilter pattern to the whole run around it; return {start: end}."""
+    runs: dict[int, int] = {}
     at = 0
-    while (found := gate.search(data, at)) is not None:
-        start = found.start()
+    while (match := prefilter.search(data, at)) is not None:
+        start = match.start()
         # Look back in steps for the start of the run, so that a long run is not copied for each match.
-        while (length := _length(before, data[max(at, start - 256) : start][::-1])) > 0:
+        while (length := _measure_match(before, data[max(at, start - 256) : start][::-1])) > 0:
             start -= length
-        at = max(found.end(), found.start() + _length(after, data, found.start()))
-        grown[start] = at
-    return grown
+        at = max(match.end(), match.start() + _measure_match(after, data, match.start()))
+        runs[start] = at
+    return runs
 
 
-def _length(pattern: re.Pattern[bytes], data: bytes, at: int = 0) -> int:
-    found = pattern.match(data, at)
-    return found.end() - at if found else 0
+def _measure_match(pattern: re.Pattern[bytes], data: bytes, at: int = 0) -> int:
+    match = pattern.match(data, at)
+    return match.end() - at if match else 0
 
 
-def _text_of_run(
+def _decode_base64_run(
     start: int, end: int, run: bytes, phases: int, lines: bool = False
 ) -> Iterator[tuple[int, int, bytes]]:
     run = run.rstrip(b"=")
     for phase in range(phases):
         part = run[phase:]
-        plain = unpadded(part[: len(part) - 1] if len(part) % 4 == 1 else part)
-        text = _as_text(plain) if phase == 0 else None
+        decoded = decode_base64(part[: len(part) - 1] if len(part) % 4 == 1 else part)
+        text = _to_text(decoded) if phase == 0 else None
         if text is not None:
             yield start, end, text
         elif phases > 1 or lines:
-            yield from ((start, end, stretch) for stretch in _stretches(plain))
+            yield from ((start, end, segment) for segment in _find_printable_segments(decoded))
 
 
-def _as_text(plain: bytes) -> bytes | None:
-    """The text if everything is readable UTF-8, or UTF-16 of Latin letters; else None."""
-    if b"\x00" in plain:
-        plain = plain.replace(b"\x00", b"").removeprefix(b"\xff\xfe").removeprefix(b"\xfe\xff")
+def _to_text(decoded: bytes) -> bytes | None:
+    """Return the text if all of it is readable UTF-8, or UTF-16 of Latin letters; else None."""
+    if b"\x00" in decoded:
+        decoded = decoded.replace(b"\x00", b"").removeprefix(b"\xff\xfe").removeprefix(b"\xfe\xff")
     try:
-        text = plain.decode()
+        text = decoded.decode()
     except UnicodeDecodeError:
         return None
-    return plain.replace(b"\x01", b"\x02") if len(text) >= STRETCH_CHARS_MIN else None
+    return decoded.replace(b"\x01", b"\x02") if len(text) >= SEGMENT_CHARS_MIN else None
 
 
-def _stretches(plain: bytes) -> Iterator[bytes]:
-    readable, end = plain.translate(_READABLE) + b"\0", 0
-    shortest = b"\1" * (STRETCH_CHARS_MIN if len(plain) < LONG_RUN_BYTES else LONG_RUN_STRETCH_CHARS_MIN)
+def _find_printable_segments(decoded: bytes) -> Iterator[bytes]:
+    readable, end = decoded.translate(_READABLE) + b"\0", 0
+    shortest = b"\1" * (SEGMENT_CHARS_MIN if len(decoded) < LONG_RUN_BYTES else LONG_RUN_SEGMENT_CHARS_MIN)
     while (start := readable.find(shortest, end)) >= 0:
         end = readable.find(0, start)
-        yield plain[start:end]
+        yield decoded[start:end]

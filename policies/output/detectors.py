@@ -16,22 +16,27 @@ import ahocorasick_rs
 import msgspec
 import re2
 
-from sluicegate.policies.output.decodings import AFTER_KEY, ENTRY, entry_around, odd_characters
-from sluicegate.policies.output.secrecy import Span
+from sluicegate.policies.output.decodings import (
+    ENTRY_SEPARATOR,
+    KEY_SEPARATOR,
+    compile_lookalike_pattern,
+    find_entry_span,
+)
+from sluicegate.policies.output.secret_validators import Span
 from sluicegate.policies.output.validators import VALIDATORS, Validator
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.files.reading import read_source
 
-STRETCH_BYTES: Final = 512
-"""How many bytes of a document the pattern of an own detector searches at a time."""
-READ_ON_BYTES_MAX: Final = 2048
+CHUNK_BYTES: Final = 512
+"""How many bytes of a document the pattern of a custom detector searches at a time."""
+READ_AHEAD_BYTES_MAX: Final = 2048
 """How many bytes a pattern may read after its finding."""
-TOGETHER_BYTES_MAX: Final = 4096
-"""In longer entries each detector searches alone: RE2 is slow for many patterns in a text that is made to be hard."""
+SET_SEARCH_BYTES_MAX: Final = 4096
+"""In longer entries each detector searches alone: RE2 is slow for many patterns in adversarial text."""
 AROUND_KEYWORD_BYTES: Final = 512
-"""In a long entry, a built-in pattern searches only the lines so near to its keywords."""
-MANY_LINES: Final = frozenset({"private_key"})
-"""The built-in detectors whose values reach further."""
+"""In a long entry, a built-in pattern searches only the lines this close to its keywords."""
+MULTILINE_DETECTORS: Final = frozenset({"private_key"})
+"""The built-in detectors whose values can extend beyond that distance."""
 PATTERN_CHARS_MAX: Final = 1000
 PROGRAM_SIZE_MAX: Final = 5000
 """The largest compiled pattern, in RE2 instructions."""
@@ -59,7 +64,7 @@ class DetectorSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
 
 class Hit(msgspec.Struct, frozen=True):
-    """A detector's match in bytes."""
+    """A detector's match, with byte offsets."""
 
     detector: str
     klass: str
@@ -67,21 +72,21 @@ class Hit(msgspec.Struct, frozen=True):
     end: int
 
 
-class _Compiled:
+class _CompiledDetector:
     __slots__ = ("excluded", "foreign", "group", "id", "klass", "pattern", "source", "validator")
 
     def __init__(self, spec: DetectorSpec, foreign: bool = False) -> None:
         self.id = spec.id
         self.klass = spec.klass
         self.source = spec.pattern
-        self.pattern: Any = _compiled(spec.pattern)
+        self.pattern: Any = _compile_pattern(spec.pattern)
         self.group = 1 if self.pattern.groups else 0
         self.validator: Validator | None = VALIDATORS[spec.validator] if spec.validator else None
-        self.excluded = _folded(spec.exclude_group_equal) if spec.exclude_group_equal is not None else None
+        self.excluded = _to_lower_bytes(spec.exclude_group_equal) if spec.exclude_group_equal is not None else None
         self.foreign = foreign
 
-    def accepted(self, data: bytes, span: Span, tenant: bytes | None) -> Span | None:
-        """The span of the finding; None when the match is not a finding."""
+    def validate(self, data: bytes, span: Span, tenant: bytes | None) -> Span | None:
+        """Return the span of the finding; None when the match is not a finding."""
         text = data[span[0] : span[1]]
         if not text or (self.excluded is not None and text.lower() == self.excluded):
             return None
@@ -95,37 +100,51 @@ class Detectors:
 
     def __init__(self, specs: Sequence[DetectorSpec], foreign: Sequence[str] = ()) -> None:
         self.specs = tuple(specs)
-        odd_characters()  # prepare what a scan needs before the first scan
-        self._all = [_Compiled(spec) for spec in specs]
-        self._all += [
-            _Compiled(DetectorSpec(id=f"foreign_tenant_{place}", klass="foreign_tenant", pattern=pattern), foreign=True)
-            for place, pattern in enumerate(foreign, 1)
+        compile_lookalike_pattern()  # prepare what a scan needs before the first scan
+        self._compiled_detectors = [_CompiledDetector(spec) for spec in specs]
+        self._compiled_detectors += [
+            _CompiledDetector(
+                DetectorSpec(id=f"foreign_tenant_{position}", klass="foreign_tenant", pattern=pattern), foreign=True
+            )
+            for position, pattern in enumerate(foreign, 1)
         ]
-        self.classes = frozenset(each.klass for each in self._all)
-        self.by_name = any(spec.id == "password_by_key" for spec in specs)
-        """Whether secrets are also found by the names around them."""
-        always = [at for at, each in enumerate(self._all) if at >= len(specs) or not specs[at].keywords]
-        ours = frozenset(spec.id for spec in builtin_specs())
-        self._local = frozenset(at for at, spec in enumerate(specs) if spec.id in ours - MANY_LINES and spec.keywords)
-        gated = [at for at in always if self._all[at].id in ours]
-        self._gates = [_Gate({at: self._all[at].source}) for at in always if self._all[at].id not in ours]
-        if gated:
-            self._gates.append(_Gate({at: specs[at].pattern for at in gated}))
+        self.classes = frozenset(detector.klass for detector in self._compiled_detectors)
+        self.detects_by_name = any(spec.id == "password_by_key" for spec in specs)
+        """Whether secrets are also detected by the names of their keys and fields."""
+        without_keywords = [
+            index
+            for index, detector in enumerate(self._compiled_detectors)
+            if index >= len(specs) or not specs[index].keywords
+        ]
+        builtin_ids = frozenset(spec.id for spec in load_builtin_specs())
+        self._near_keyword_only = frozenset(
+            index for index, spec in enumerate(specs) if spec.id in builtin_ids - MULTILINE_DETECTORS and spec.keywords
+        )
+        builtin_without_keywords = [
+            index for index in without_keywords if self._compiled_detectors[index].id in builtin_ids
+        ]
+        self._prefilters = [
+            _Prefilter({index: self._compiled_detectors[index].source})
+            for index in without_keywords
+            if self._compiled_detectors[index].id not in builtin_ids
+        ]
+        if builtin_without_keywords:
+            self._prefilters.append(_Prefilter({index: specs[index].pattern for index in builtin_without_keywords}))
         by_keyword: dict[bytes, list[int]] = {}
-        for place, spec in enumerate(specs):
-            for word in spec.keywords:
-                by_keyword.setdefault(_folded(word), []).append(place)
-        self._asked_by = list(by_keyword.values())
+        for position, spec in enumerate(specs):
+            for keyword in spec.keywords:
+                by_keyword.setdefault(_to_lower_bytes(keyword), []).append(position)
+        self._detectors_by_keyword = list(by_keyword.values())
         self._automaton = ahocorasick_rs.BytesAhoCorasick(list(by_keyword)) if by_keyword else None
 
     @classmethod
     def build(cls, builtin: bool = True, extra: Sequence[DetectorSpec] = (), foreign: Sequence[str] = ()) -> Detectors:
-        """The built-in detectors if wanted, own detectors, and patterns for identifiers of tenants.
+        """Compile the built-in detectors (if ``builtin``), custom detectors, and patterns for tenant identifiers.
 
         The first group of a ``foreign`` pattern is the name of a tenant (`tenant[-_/:]([a-z0-9-]+)`). It is a finding
         when it is not the tenant given to the scan. Raises BadInput.
         """
-        specs = [*(builtin_specs() if builtin else ()), *extra]
+        specs = [*(load_builtin_specs() if builtin else ()), *extra]
         ids: set[str] = set()
         if len(extra) > EXTRA_DETECTORS_MAX:
             raise BadInput(f"more than {EXTRA_DETECTORS_MAX} own detectors; merge some of them")
@@ -135,104 +154,108 @@ class Detectors:
             ids.add(spec.id)
         patterns = [(spec.pattern, int(spec.exclude_group_equal is not None)) for spec in extra]
         for pattern, groups_min in [*patterns, *((pattern, 1) for pattern in foreign)]:
-            if (problem := pattern_problem(pattern, groups_min)) is not None:
+            if (problem := find_pattern_problem(pattern, groups_min)) is not None:
                 raise BadInput(problem)
         return cls(specs, foreign)
 
-    def hits(
+    def find_hits(
         self, data: bytes, tenant: str | None, allowed: frozenset[str] = frozenset(), *, decoded: bool = False
     ) -> Iterator[Hit | int]:
-        """Each match in the data.
+        """Yield each match in the data.
 
-        For a candidate that was rejected, its length in bytes, so that the caller can count it. Of a class in
+        For a rejected candidate, yield its length in bytes, so that the caller can count it. Of a class in
         ``allowed`` one hit in each entry is enough; after the first, only keys are searched, unless the data is
         ``decoded``.
         """
-        folded = _folded(tenant) if tenant is not None else None
-        met: set[str] = set()
+        lower_tenant = _to_lower_bytes(tenant) if tenant is not None else None
+        classes_hit: set[str] = set()
         clean_keys: set[tuple[int, bytes]] = set()
-        for (start, end), places in self._asked(data).items():
+        for (start, end), candidates in self._select_candidates(data).items():
             entry = data[start:end]
-            for place in sorted(places):
-                detector = self._all[place]
-                text = entry[: entry.find(AFTER_KEY) + 1] if detector.klass in met and not decoded else entry
-                if detector.klass in met and not decoded:
-                    if (place, text) in clean_keys:
+            for index in sorted(candidates):
+                detector = self._compiled_detectors[index]
+                text = (
+                    entry[: entry.find(KEY_SEPARATOR) + 1] if detector.klass in classes_hit and not decoded else entry
+                )
+                if detector.klass in classes_hit and not decoded:
+                    if (index, text) in clean_keys:
                         continue
                     if detector.pattern.search(text) is None:
-                        clean_keys.add((place, text))
-                local = place in self._local and len(text) > TOGETHER_BYTES_MAX
-                regions = _regions(text, start, places[place]) if local else [(0, len(text))]
-                for hit in _hits(detector, text, start, folded, regions):
+                        clean_keys.add((index, text))
+                near_keywords = index in self._near_keyword_only and len(text) > SET_SEARCH_BYTES_MAX
+                regions = _find_keyword_regions(text, start, candidates[index]) if near_keywords else [(0, len(text))]
+                for hit in _run_detector(detector, text, start, lower_tenant, regions):
                     yield hit
                     if detector.klass in allowed and isinstance(hit, Hit):
-                        met.add(detector.klass)
+                        classes_hit.add(detector.klass)
                         break
 
-    def _asked(self, data: bytes) -> dict[Span, dict[int, list[int]]]:
-        """For each entry, the detectors that can match in it, with the positions of their keywords."""
-        asked: dict[Span, dict[int, list[int]]] = {}
-        start, end, places = 0, -1, dict[int, list[int]]()
-        found = self._automaton.find_matches_as_indexes(data.lower(), overlapping=True) if self._automaton else ()
-        for word, at, _ in found:
+    def _select_candidates(self, data: bytes) -> dict[Span, dict[int, list[int]]]:
+        """Return, for each entry, the detectors that can match in it, with the positions of their keywords."""
+        by_entry: dict[Span, dict[int, list[int]]] = {}
+        start, end, candidates = 0, -1, dict[int, list[int]]()
+        matches = self._automaton.find_matches_as_indexes(data.lower(), overlapping=True) if self._automaton else ()
+        for keyword_index, at, _ in matches:
             if not start <= at < end:
-                start, end = entry_around(data, at)
-                places = asked.setdefault((start, end), {})
-            for place in self._asked_by[word]:
-                places.setdefault(place, []).append(at)
-        for gate in self._gates:
-            for span in _entries_with(gate.any, data):
-                asked.setdefault(span, {}).update({place: [] for place in gate.places_in(data[span[0] : span[1]])})
-        return asked
+                start, end = find_entry_span(data, at)
+                candidates = by_entry.setdefault((start, end), {})
+            for index in self._detectors_by_keyword[keyword_index]:
+                candidates.setdefault(index, []).append(at)
+        for prefilter in self._prefilters:
+            for span in _find_matching_entries(prefilter.combined, data):
+                by_entry.setdefault(span, {}).update(
+                    {index: [] for index in prefilter.select_detectors(data[span[0] : span[1]])}
+                )
+        return by_entry
 
 
-class _Gate:
+class _Prefilter:
     """Detectors without keywords: one pattern for all of them finds the entries in which any of them matches."""
 
     def __init__(self, sources: Mapping[int, str]) -> None:
-        """``sources`` are the patterns by the place of their detector."""
-        self._places = [*sources]
+        """``sources`` are the patterns by the index of their detector."""
+        self._indices = [*sources]
         options = re2.Options()
         options.never_capture = True
         options.log_errors = False
-        self.any = re2.compile("|".join([f"(?:{pattern})" for pattern in sources.values()]).encode(), options)
-        self._each: Any = re2.Set.SearchSet() if len(sources) > 1 else None
-        if self._each is not None:
+        self.combined = re2.compile("|".join([f"(?:{pattern})" for pattern in sources.values()]).encode(), options)
+        self._pattern_set: Any = re2.Set.SearchSet() if len(sources) > 1 else None
+        if self._pattern_set is not None:
             for pattern in sources.values():
-                self._each.Add(pattern.encode())
-            self._each.Compile()
+                self._pattern_set.Add(pattern.encode())
+            self._pattern_set.Compile()
 
-    def places_in(self, entry: bytes) -> list[int]:
-        """The detectors to run in an entry that has a match."""
-        if self._each is None or len(entry) > TOGETHER_BYTES_MAX:
-            return self._places
-        found = self._each.Match(entry)
-        # Without an answer the match goes on in the next entry, or RE2 has given up: then all of them run.
-        return self._places if found is None else [self._places[at] for at in found]
+    def select_detectors(self, entry: bytes) -> list[int]:
+        """Return the indices of the detectors to run on an entry that has a match."""
+        if self._pattern_set is None or len(entry) > SET_SEARCH_BYTES_MAX:
+            return self._indices
+        matched = self._pattern_set.Match(entry)
+        # No result means that the match continues in the next entry, or RE2 gave up: then all of them run.
+        return self._indices if matched is None else [self._indices[at] for at in matched]
 
 
-def _entries_with(gate: Any, data: bytes) -> Iterator[Span]:
-    """The entries in which a pattern matches.
+def _find_matching_entries(prefilter: Any, data: bytes) -> Iterator[Span]:
+    """Yield the spans of the entries in which a pattern matches.
 
     Searches a few entries at a time. Otherwise a pattern that matches across entries would read the rest of the
     document once for each entry.
     """
     at = 0
     while at < len(data):
-        stop = data.find(ENTRY, at + STRETCH_BYTES)
+        stop = data.find(ENTRY_SEPARATOR, at + CHUNK_BYTES)
         stop = len(data) if stop < 0 else stop
-        met = gate.search(data, at, stop)
-        if met is None:
+        match = prefilter.search(data, at, stop)
+        if match is None:
             at = stop + 1
             continue
         # A match across entries counts for the first one. The next entries are searched after it.
-        span = entry_around(data, met.start())
+        span = find_entry_span(data, match.start())
         yield span
         at = span[1] + 1
 
 
-def _regions(entry: bytes, offset: int, keywords: list[int]) -> list[Span]:
-    """The parts of an entry around keywords, the last one first. ``offset`` is where the entry is in their text."""
+def _find_keyword_regions(entry: bytes, offset: int, keywords: list[int]) -> list[Span]:
+    """Return the parts of an entry around keywords, last first. ``offset`` is the entry's position in the text."""
     regions: list[Span] = []
     end = -1
     for keyword in keywords:
@@ -244,68 +267,72 @@ def _regions(entry: bytes, offset: int, keywords: list[int]) -> list[Span]:
     return regions[::-1]
 
 
-def _hits(one: _Compiled, entry: bytes, offset: int, tenant: bytes | None, regions: list[Span]) -> Iterator[Hit | int]:
+def _run_detector(
+    detector: _CompiledDetector, entry: bytes, offset: int, tenant: bytes | None, regions: list[Span]
+) -> Iterator[Hit | int]:
     at = 0
     while regions:
         first, last = regions[-1]
-        match = one.pattern.search(entry, max(at, first), last)
+        match = detector.pattern.search(entry, max(at, first), last)
         if match is None:
             regions.pop()
             continue
-        whole, span = match.span(), match.span(one.group)
+        whole, span = match.span(), match.span(detector.group)
         if span[0] < 0:
             # The group did not take part in the match, so the whole match counts.
             span = whole
-        accepted = one.accepted(entry, span, tenant)
+        accepted = detector.validate(entry, span, tenant)
         if accepted is None:
             yield whole[1] - whole[0]
-            at = whole[0] + 1 if one.validator is not None else max(whole[1], whole[0] + 1)
-            if one.id == "email":
+            at = whole[0] + 1 if detector.validator is not None else max(whole[1], whole[0] + 1)
+            if detector.id == "email":
                 at = max(at, entry.find(b"@", *whole))  # every later start has the same domain
         else:
-            yield Hit(one.id, one.klass, offset + accepted[0], offset + accepted[1])
+            yield Hit(detector.id, detector.klass, offset + accepted[0], offset + accepted[1])
             at = max(whole[0] + 1, accepted[1])
-            if whole[1] - at > READ_ON_BYTES_MAX:
+            if whole[1] - at > READ_AHEAD_BYTES_MAX:
                 # It read far after its finding, and would do so again. The scan after redaction finds whatever else is
                 # here.
                 yield whole[1] - at
                 at = whole[1]
 
 
-def _folded(text: str) -> bytes:
+def _to_lower_bytes(text: str) -> bytes:
     return text.encode("utf-8", "surrogatepass").lower()
 
 
-def _compiled(pattern: str) -> Any:
-    """The pattern for UTF-8 bytes. Raises re2.error."""
+def _compile_pattern(pattern: str) -> Any:
+    """Compile the pattern for UTF-8 bytes. Raises re2.error."""
     options = re2.Options()
     options.log_errors = False
     return re2.compile(pattern.encode(), options)
 
 
 @cache
-def builtin_specs() -> tuple[DetectorSpec, ...]:
-    """The built-in detectors, read once from the package."""
+def load_builtin_specs() -> tuple[DetectorSpec, ...]:
+    """Return the built-in detectors, read once from the package."""
     folder = resources.files("sluicegate.policies") / "detectors"
-    found: list[DetectorSpec] = []
+    specs: list[DetectorSpec] = []
     for name in FILES:
         root = read_source(name, (folder / name).read_bytes()).root
-        found += msgspec.convert(root.plain() if root is not None else None, dict[str, list[DetectorSpec]])["detectors"]
-    return tuple(found)
+        specs += msgspec.convert(root.to_plain() if root is not None else None, dict[str, list[DetectorSpec]])[
+            "detectors"
+        ]
+    return tuple(specs)
 
 
-def pattern_problem(pattern: str, groups_min: int = 0) -> str | None:
-    """What is wrong with the RE2 pattern of an own detector, as "message; fix"; None when it is valid."""
+def find_pattern_problem(pattern: str, groups_min: int = 0) -> str | None:
+    """Return what is wrong with a custom detector's RE2 pattern, as "message; fix"; None if it is valid."""
     if not 0 < len(pattern) <= PATTERN_CHARS_MAX:
         return f"a pattern has 1 to {PATTERN_CHARS_MAX} characters; this one has {len(pattern)}"
-    if (anchor := _anchor(pattern)) is not None:
+    if (anchor := _find_anchor(pattern)) is not None:
         return f"the pattern `{pattern}` has the anchor `{anchor}`; patterns look anywhere, use `\\b` for a word's end"
     try:
-        compiled = _compiled(pattern)
+        compiled = _compile_pattern(pattern)
     except re2.error as problem:
-        said = problem.args[0] if problem.args else "it cannot be read"
-        said = said.decode("utf-8", "replace") if isinstance(said, bytes) else str(said)
-        return f"the pattern `{pattern}` is not valid RE2: {said}; see https://github.com/google/re2/wiki/Syntax"
+        detail = problem.args[0] if problem.args else "it cannot be read"
+        detail = detail.decode("utf-8", "replace") if isinstance(detail, bytes) else str(detail)
+        return f"the pattern `{pattern}` is not valid RE2: {detail}; see https://github.com/google/re2/wiki/Syntax"
     except UnicodeEncodeError:
         return "the pattern is not valid Unicode; save the file as UTF-8"
     if compiled.search(b"") is not None:
@@ -321,20 +348,20 @@ def pattern_problem(pattern: str, groups_min: int = 0) -> str | None:
     return None
 
 
-def _anchor(pattern: str) -> str | None:
-    """The first anchor for the begin or end of a text, outside character classes."""
+def _find_anchor(pattern: str) -> str | None:
+    """Return the first start-of-text or end-of-text anchor outside character classes, or None."""
     in_class = escaped = False
-    for place, letter in enumerate(pattern):
+    for index, char in enumerate(pattern):
         if escaped:
             escaped = False
-            if letter in "AzZ" and not in_class:
-                return f"\\{letter}"
-        elif letter == "\\":
+            if char in "AzZ" and not in_class:
+                return f"\\{char}"
+        elif char == "\\":
             escaped = True
         elif in_class:
-            in_class = letter != "]" or pattern[place - 1] == "["
-        elif letter == "[":
+            in_class = char != "]" or pattern[index - 1] == "["
+        elif char == "[":
             in_class = True
-        elif letter in "^$":
-            return letter
+        elif char in "^$":
+            return char
     return None

@@ -1,7 +1,7 @@
-"""Tell a redaction mark that review has made from the same letters in somebody's own text. Pure.
+"""Distinguish a redaction mark inserted by review from the same text written by someone else. Pure.
 
 A mark is known by its *contexts*: short hashes of its own line, of the words beside it and of the lines around it. An
-edit changes some of them and leaves others. A mark that an output had by itself gives its line as a negative number.
+edit changes some of them and leaves others. For a mark already in the raw output, its line's hash is stored negated.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from sluicegate.policies.output.naming import NAME_FIELDS, VALUE_FIELDS, mentions_secret
 from sluicegate.policies.output.redaction import REDACTED
-from sluicegate.policies.parsing.places import strings_in
+from sluicegate.policies.parsing.json_paths import iter_strings
 
 CONTEXTS_MAX: Final = 1_024
 HASH_BITS: Final = 24
@@ -49,36 +49,36 @@ class _Mark(NamedTuple):
 
 
 def list_contexts(original: Any, redacted: Any) -> tuple[int, ...]:
-    """What the gate remembers of the marks in a parsed output and its redacted form; at most `CONTEXTS_MAX`."""
-    own = [mark.line for mark in _find_marks(original)]
+    """Return the contexts of the marks in an output and its redacted form, for the gate; at most `CONTEXTS_MAX`."""
+    original_lines = [mark.line for mark in _find_marks(original)]
     added = [] if redacted is original else list(_find_marks(redacted))
-    for line in set(own):  # a line that has the same words as one of ours counts as ours
-        if own.count(line) >= sum(mark.line == line for mark in added):
+    for line in set(original_lines):  # a line with the same words as a redacted line counts as redacted
+        if original_lines.count(line) >= sum(mark.line == line for mark in added):
             added = [mark for mark in added if mark.line != line]
     contexts = [context for mark in added for context in (mark.line, *mark.words, *mark.lines)]
-    return tuple(dict.fromkeys([*contexts, *(-line for line in own)]))[:CONTEXTS_MAX]
+    return tuple(dict.fromkeys([*contexts, *(-line for line in original_lines)]))[:CONTEXTS_MAX]
 
 
 def has_mark(payload: Any, known_contexts: Callable[[], Collection[int]]) -> bool:
-    """Whether a payload has a mark in a known context. They are asked for only if it has any mark."""
+    """Check whether a payload has a mark in a known context. ``known_contexts`` is called only if it has any mark."""
     marks = list(_find_marks(payload))
-    known = set(known_contexts() if marks else ())
+    contexts = set(known_contexts() if marks else ())
 
-    def is_near_ours(mark: _Mark) -> bool:
+    def is_near_redaction(mark: _Mark) -> bool:
         if mentions_secret(mark.assigned_to):
-            return not known.isdisjoint([*mark.words, *mark.lines, _hash(_ALONE)])
+            return not contexts.isdisjoint([*mark.words, *mark.lines, _hash(_ALONE)])
         # Under a harmless name of its own, a common line such as `import os` above it proves nothing.
-        return not known.isdisjoint(mark.words if mark.assigned_to else [*mark.words, *mark.lines])
+        return not contexts.isdisjoint(mark.words if mark.assigned_to else [*mark.words, *mark.lines])
 
-    return any(mark.line in known or (-mark.line not in known and is_near_ours(mark)) for mark in marks)
+    return any(mark.line in contexts or (-mark.line not in contexts and is_near_redaction(mark)) for mark in marks)
 
 
 def _hash(text: str) -> int:
     return zlib.crc32(text.encode()) % 2**HASH_BITS + 1
 
 
-def _words(text: str) -> list[str]:
-    """Without numbers and signs, so that line numbers and quotes make no difference."""
+def _extract_words(text: str) -> list[str]:
+    """Return the distinctive words, without numbers and punctuation, so line numbers and quotes do not matter."""
     return [word for word in map(str.lower, _WORD.findall(text)) if len(word) > 1 and word not in _GENERAL_WORDS]
 
 
@@ -91,25 +91,27 @@ def _decode_marks(text: str) -> str:
 
 
 def _find_marks(document: Any) -> Iterator[_Mark]:
-    """The first `CONTEXTS_MAX` of them."""
-    strings = [(place, _decode_marks(text)) for place, text in strings_in(document)]
+    """Yield the first `CONTEXTS_MAX` redaction marks of a document."""
+    strings = [(place, _decode_marks(text)) for place, text in iter_strings(document)]
     if not any(REDACTED in text for _, text in strings):  # as in nearly every payload that the gate judges
         return
     labels = {tuple(place[:-1]): text for place, text in strings if place and str(place[-1]).lower() in NAME_FIELDS}
-    found = ((place, mark) for place, text in strings for mark in re.finditer(re.escape(REDACTED), text))
-    for _, (place, mark) in zip(range(CONTEXTS_MAX), found, strict=False):
-        *above, before = map(_words, mark.string[max(0, mark.start() - NEAR_CHARS) : mark.start()].split("\n"))
-        after, *below = map(_words, mark.string[mark.end() : mark.end() + NEAR_CHARS].split("\n"))
+    matches = ((place, mark) for place, text in strings for mark in re.finditer(re.escape(REDACTED), text))
+    for _, (place, mark) in zip(range(CONTEXTS_MAX), matches, strict=False):
+        *above, before = map(_extract_words, mark.string[max(0, mark.start() - NEAR_CHARS) : mark.start()].split("\n"))
+        after, *below = map(_extract_words, mark.string[mark.end() : mark.end() + NEAR_CHARS].split("\n"))
         above, below = [line for line in above if line][-NEAR_LINES:], [line for line in below if line][:NEAR_LINES]
         key = next((step for step in reversed(place) if isinstance(step, str)), "")
-        name = before or (above[-1] if above else _words(key))
+        name = before or (above[-1] if above else _extract_words(key))
         lines = ["line " + " ".join(line) for line in (*above, *below)]
         has_label = "value" in key.lower() or key.lower() in VALUE_FIELDS  # as in {"name": "API_TOKEN", "value": …}
-        label = _words(labels.get(tuple(place[:-1]), "")[:NEAR_CHARS]) if has_label else []
+        label = _extract_words(labels.get(tuple(place[:-1]), "")[:NEAR_CHARS]) if has_label else []
         assignment = _ASSIGNMENT.search(mark.string[max(0, mark.start() - NAME_CHARS_MAX) : mark.start()])
-        assigned = _words(assignment[1]) if assignment else _words(key) if mark.string == REDACTED else []
+        assigned = (
+            _extract_words(assignment[1]) if assignment else _extract_words(key) if mark.string == REDACTED else []
+        )
         names = [*(assigned or name)[-NEAR_WORDS:], *label[-NEAR_WORDS:]]
         is_alone = not name or (len(mark.string) < NEAR_CHARS and bool(_BELOW_COMMENTS.fullmatch(mark.string)))
         words = [*names, *[_ALONE] * is_alone, *after[:1]]
-        own_line = " ".join([*name, REDACTED, *after])
-        yield _Mark(_hash(own_line), [*map(_hash, words)], [*map(_hash, lines)], " ".join([*assigned, *label]))
+        mark_line = " ".join([*name, REDACTED, *after])
+        yield _Mark(_hash(mark_line), [*map(_hash, words)], [*map(_hash, lines)], " ".join([*assigned, *label]))

@@ -1,4 +1,4 @@
-"""Validators for telephone numbers: with their country code, as dialled at home, and beside a word that says phone."""
+"""Validators for telephone numbers: international, in national format, and next to a word such as `phone`."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import re
 from itertools import pairwise
 from typing import Final
 
-from sluicegate.policies.output.neighbours import DIGITS, WORD, continues, ends_here
-from sluicegate.policies.output.secrecy import Span
+from sluicegate.policies.output.boundaries import DIGITS, WORD, is_continuation, is_number_end
+from sluicegate.policies.output.secret_validators import Span
 
 KEY_BYTES: Final = 32
 """How many bytes before a number are read for the key that it is the value of."""
@@ -27,59 +27,59 @@ _OTHER_NUMBER: Final = re.compile(
 )
 _GROUP_BEFORE: Final = re.compile(rb"(?:[0-9]|\b[0-9][A-Fa-f]|[A-Z]{2}[0-9]{2}[ +][A-Z]{4})[ +:]\Z|\b[0-9A-Fa-f]{2}:\Z")
 _GROUP_AFTER: Final = re.compile(rb"[ :](?:[0-9]|(?:[A-Fa-f][0-9]|ff|FF)\b)")
-"""Another group: of digits, of a dump of bytes, or the begin of an IBAN."""
+"""Another group: of digits, of a dump of bytes, or the start of an IBAN."""
 BEFORE_BYTES: Final = 12
 
 
 def phone(text: bytes, start: int, end: int) -> Span | None:
-    """A recognisable telephone number: `+` with a calling code of ITU-T E.164, or the groups of North America."""
+    """Accept a recognisable telephone number: `+` with an ITU-T E.164 calling code, or North American grouping."""
     before = text[max(0, start - 2) : start]
-    if before and (before[-1] in WORD or before[-1] in b"-.+" or continues(before)):
+    if before and (before[-1] in WORD or before[-1] in b"-.+" or is_continuation(before)):
         return None
     if text[start] != 0x2B:
-        digits = "".join(map(chr, (each for each in text[start:end] if each in DIGITS)))
+        digits = "".join(map(chr, (byte for byte in text[start:end] if byte in DIGITS)))
         national = digits[1:] if len(digits) == 11 and digits[0] == "1" else digits
-        return (start, end) if _north_american(national) and ends_here(text, end) else None
+        return (start, end) if _is_north_american(national) and is_number_end(text, end) else None
     area = text.find(b"(", start + 6, end)
     for stop in range(end if area < 0 else area, start + 8, -1):
         # Another number may follow after a space, so the longest valid number counts.
-        if text[stop - 1] not in DIGITS or not ends_here(text, stop):
+        if text[stop - 1] not in DIGITS or not is_number_end(text, stop):
             continue
-        digits = "".join(map(chr, (each for each in text[start:stop] if each in DIGITS)))
+        digits = "".join(map(chr, (byte for byte in text[start:stop] if byte in DIGITS)))
         if not _CALLING_CODES.match(digits) or not 9 <= len(digits) <= 15 or len(set(digits)) < 3:
             continue
-        if not digits.startswith("1") or _north_american(digits[1:]):
+        if not digits.startswith("1") or _is_north_american(digits[1:]):
             return start, stop
     return None
 
 
-def _north_american(digits: str) -> bool:
-    """Area and exchange begin with 2 to 9, and the area is not a service code (`x11`)."""
+def _is_north_american(digits: str) -> bool:
+    """Check that area code and exchange begin with 2 to 9, and that the area code is no service code (`x11`)."""
     return len(digits) == 10 and digits[0] > "1" and digits[3] > "1" and digits[1:3] != "11"
 
 
 def phone_by_word(text: bytes, start: int, end: int) -> Span | None:
-    """The number right after a word such as `phone`: 7 to 15 digits, but not a date, time or amount.
+    """Accept the number right after a word such as `phone`: 7 to 15 digits, but not a date, time or amount.
 
     Small countries have numbers of five digits. They count where the number is the whole value of such a key.
     """
-    found = text[start:end]
-    digits = bytes(each for each in found if each in DIGITS)
-    whole = end == len(text) and _KEY_BEFORE.search(text, max(0, start - KEY_BYTES), start) is not None
-    if not (5 if whole else 7) <= len(digits) <= 15 or len(set(digits)) < 3 or _DATE_LIKE.fullmatch(found):
+    number = text[start:end]
+    digits = bytes(byte for byte in number if byte in DIGITS)
+    is_whole_value = end == len(text) and _KEY_BEFORE.search(text, max(0, start - KEY_BYTES), start) is not None
+    if not (5 if is_whole_value else 7) <= len(digits) <= 15 or len(set(digits)) < 3 or _DATE_LIKE.fullmatch(number):
         return None
-    return (start, end) if ends_here(text, end) else None
+    return (start, end) if is_number_end(text, end) else None
 
 
 def phone_at_home(text: bytes, start: int, end: int) -> Span | None:
-    """A number as dialled within its country, with nothing beside it that says so.
+    """Accept a number in national format that has no word such as `phone` next to it.
 
-    Only numbers with the 0 before the area code are told from other numbers, and only in groups: `0664 123456`,
+    Only numbers with the 0 before the area code can be told from other numbers, and only in groups: `0664 123456`,
     `(02) 1234 5678`, `01 23 45 67 89`. With the 0 they have 9 to 11 digits (ITU-T E.123, national notation).
     """
     before = text[max(0, start - BEFORE_BYTES) : start]
     if before and (
-        before[-1] in WORD or before[-1] in b"-.+/#" or continues(before[-2:]) or _GROUP_BEFORE.search(before)
+        before[-1] in WORD or before[-1] in b"-.+/#" or is_continuation(before[-2:]) or _GROUP_BEFORE.search(before)
     ):
         return None
     groups = _GROUP.findall(text, start, end)
@@ -87,10 +87,10 @@ def phone_at_home(text: bytes, start: int, end: int) -> Span | None:
         return None
     if _is_list(groups) or len(set(b"".join(groups))) < 3:
         return None
-    return None if _GROUP_AFTER.match(text, end) or not ends_here(text, end) else (start, end)
+    return None if _GROUP_AFTER.match(text, end) or not is_number_end(text, end) else (start, end)
 
 
 def _is_list(groups: list[bytes]) -> bool:
     """Whether the groups are several numbers: `012 014 017`, or one after another as in `08 09 10 11 12`."""
-    padded = all(each[:1] == b"0" for each in groups) and len(set(map(len, groups))) == 1
-    return padded or all(int(after) - int(each) == 1 for each, after in pairwise(groups))
+    padded = all(group[:1] == b"0" for group in groups) and len(set(map(len, groups))) == 1
+    return padded or all(int(after) - int(group) == 1 for group, after in pairwise(groups))

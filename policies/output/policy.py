@@ -21,23 +21,23 @@ from sluicegate.policies.documents.output import (
     PHRASE_CLASSES,
     PHRASE_PREFIX,
     REASONS,
-    STRICTEST,
+    STRICTEST_AUDIENCE,
     TENANT_PREFIX,
-    ActionWord,
-    AudienceWord,
+    AudienceKind,
+    JsonTypeName,
+    OutputActionKind,
     OutputBody,
     OutputLimits,
     OutputPolicyDocument,
-    TypeWord,
-    removal_steps,
+    parse_removal_path,
 )
-from sluicegate.policies.output.detectors import Detectors, DetectorSpec, builtin_specs
+from sluicegate.policies.output.detectors import Detectors, DetectorSpec, load_builtin_specs
+from sluicegate.policies.parsing.json_paths import normalize_key
 from sluicegate.policies.parsing.patterns import Glob
-from sluicegate.policies.parsing.places import plain_key
 from sluicegate.schemas.payload import DEPTH_MAX
 
 PHRASES_CHARS_MAX: Final = 900
-"""How long the pattern for several phrases may be before another one begins."""
+"""The longest pattern that combines several phrases; further phrases go into a new pattern."""
 
 
 class Limits(msgspec.Struct, frozen=True):
@@ -45,43 +45,43 @@ class Limits(msgspec.Struct, frozen=True):
 
     bytes_max: int = BYTES_MAX
     depth_max: int = DEPTH_MAX
-    types: tuple[str, ...] = get_args(TypeWord)
+    types: tuple[str, ...] = get_args(JsonTypeName)
 
-    def within(self, given: OutputLimits) -> Limits:
-        """These limits, with the values that ``given`` replaces."""
+    def override_with(self, overrides: OutputLimits) -> Limits:
+        """Return these limits with the values that are set in ``overrides`` replaced."""
         return Limits(
-            given.bytes_max or self.bytes_max,
-            given.depth_max or self.depth_max,
-            self.types if given.types is None else tuple(given.types),
+            overrides.bytes_max or self.bytes_max,
+            overrides.depth_max or self.depth_max,
+            self.types if overrides.types is None else tuple(overrides.types),
         )
 
 
 class CompiledRule(msgspec.Struct, frozen=True):
     """A compiled rule.
 
-    ``names`` are removed at any depth, ``paths`` from the root. Keys are in the form of ``plain_key``, each with its
-    reason.
+    ``names`` are removed at any depth, ``paths`` from the root. Keys are in the form of ``normalize_key``, each with
+    its reason.
     """
 
     id: str
     limits: Limits
     names: Mapping[str, str]
     paths: tuple[tuple[tuple[str, ...], str], ...]
-    actions: Mapping[str, ActionWord]
+    actions: Mapping[str, OutputActionKind]
     quarantine: str | None
     quarantine_types: tuple[Glob, ...] = ()
 
-    def action(self, klass: str) -> ActionWord:
-        """What to do with findings of a class. Unknown classes are redacted."""
+    def get_action(self, klass: str) -> OutputActionKind:
+        """Return the action for findings of a class. Unknown classes are redacted."""
         return self.actions.get(klass, "redact")
 
 
 class OutputPolicy:
-    """One compiled document. Caches do not change results."""
+    """A compiled output policy. Its caches do not change results."""
 
     def __init__(self, document: OutputPolicyDocument) -> None:
         """``document`` must have passed `check_output_policy`."""
-        self._base = Limits().within(document.limits)
+        self._base_limits = Limits().override_with(document.limits)
         self._reasons = document.reasons
         self._phrase_classes = frozenset({*PHRASE_CLASSES, *document.phrases})
         self._rules: list[tuple[tuple[Glob, ...], frozenset[str], OutputBody, str]] = [
@@ -95,24 +95,24 @@ class OutputPolicy:
         ]
         self._default = document.default
         self._compiled: dict[tuple[str, str], CompiledRule] = {}
-        self.tenant_keys: frozenset[str] = frozenset(map(plain_key, document.tenants.keys or ()))
-        added = added_detectors(document)
+        self.tenant_keys: frozenset[str] = frozenset(map(normalize_key, document.tenants.keys or ()))
+        custom = collect_custom_detectors(document)
         patterns = document.tenants.patterns
-        self.owners: Mapping[str, str] = added.owners
+        self.owners: Mapping[str, str] = custom.owners
         """Detector id to the tenant whose identifiers it finds."""
-        self.detectors: Detectors = Detectors.build(extra=added.specs, foreign=patterns)
-        tags = [spec for spec in (*builtin_specs(), *added.specs) if spec.klass in self._phrase_classes]
-        self.phrase_detectors: Detectors = Detectors(tags)
+        self.detectors: Detectors = Detectors.build(extra=custom.specs, foreign=patterns)
+        phrase_specs = [spec for spec in (*load_builtin_specs(), *custom.specs) if spec.klass in self._phrase_classes]
+        self.phrase_detectors: Detectors = Detectors(phrase_specs)
 
-    def rule(self, topic: str, audience: AudienceWord) -> CompiledRule:
-        """The rule for an output on ``topic`` for ``audience``."""
+    def find_rule(self, topic: str, audience: AudienceKind) -> CompiledRule:
+        """Return the rule for an output on ``topic`` for ``audience``."""
         for globs, audiences, body, name in self._rules:
             if audience in audiences and any(glob.matches(topic) for glob in globs):
                 return self._compile(name, body, audience)
-        return self._compile("default", _NOBODY_SAYS if self._default is None else self._default, audience)
+        return self._compile("default", _NO_RULE_MATCHES if self._default is None else self._default, audience)
 
-    def reason(self, klass: str) -> str:
-        """Why findings of a class are removed."""
+    def get_reason(self, klass: str) -> str:
+        """Return the reason that is reported when findings of a class are removed."""
         return self._reasons.get(klass) or REASONS.get(klass) or f"`{klass}` detected"
 
     @property
@@ -120,24 +120,24 @@ class OutputPolicy:
         """The phrase classes. They may also be risk tags of an intent."""
         return self._phrase_classes
 
-    def _compile(self, name: str, body: OutputBody, audience: AudienceWord) -> CompiledRule:
-        known = self._compiled.get((name, audience))
-        if known is not None:
-            return known
-        other = NOT_FOR_CUSTOMERS if audience == STRICTEST else NOT_FOR_READER
+    def _compile(self, name: str, body: OutputBody, audience: AudienceKind) -> CompiledRule:
+        cached = self._compiled.get((name, audience))
+        if cached is not None:
+            return cached
+        default_reason = NOT_FOR_CUSTOMERS if audience == STRICTEST_AUDIENCE else NOT_FOR_READER
         names: dict[str, str] = {}
         paths: list[tuple[tuple[str, ...], str]] = []
-        for each in body.remove or ():
-            reason = self._reasons.get(each, other)
-            steps = removal_steps(each)
+        for removal in body.remove or ():
+            reason = self._reasons.get(removal, default_reason)
+            steps = parse_removal_path(removal)
             if steps is None:
-                names.setdefault(plain_key(each), reason)
+                names.setdefault(normalize_key(removal), reason)
             else:
                 paths.append((steps, reason))
-        actions: dict[str, ActionWord] = dict.fromkeys(self._phrase_classes, "allow")
+        actions: dict[str, OutputActionKind] = dict.fromkeys(self._phrase_classes, "allow")
         compiled = CompiledRule(
             id=name,
-            limits=self._base.within(body.limits),
+            limits=self._base_limits.override_with(body.limits),
             names=names,
             paths=tuple(paths),
             actions=actions | body.detect,
@@ -148,15 +148,15 @@ class OutputPolicy:
         return compiled
 
 
-_NOBODY_SAYS: Final = OutputBody(quarantine="No rule allows this output")
+_NO_RULE_MATCHES: Final = OutputBody(quarantine="No rule allows this output")
 
 
-def audience_of(said: str | None) -> AudienceWord:
-    """The audience in `actions.yaml`; the strictest one if it is missing or unknown."""
-    return next((each for each in AUDIENCES if each == said), STRICTEST)
+def parse_audience(name: str | None) -> AudienceKind:
+    """Return the audience named in `actions.yaml`; the strictest one if it is missing or unknown."""
+    return next((audience for audience in AUDIENCES if audience == name), STRICTEST_AUDIENCE)
 
 
-class Added(msgspec.Struct, frozen=True):
+class CustomDetectors(msgspec.Struct, frozen=True):
     """The detectors that a document adds, and the tenants of some of them."""
 
     specs: tuple[DetectorSpec, ...]
@@ -164,23 +164,23 @@ class Added(msgspec.Struct, frozen=True):
     """Detector id to the tenant whose identifiers it finds."""
 
 
-def added_detectors(document: OutputPolicyDocument) -> Added:
-    """The detectors that a document adds: its own, those for phrases, and one for each pattern of an identifier."""
+def collect_custom_detectors(document: OutputPolicyDocument) -> CustomDetectors:
+    """Collect a document's custom detectors, those for its phrases, and one for each tenant identifier pattern."""
     specs = [msgspec.convert(entry.model_dump(by_alias=True), DetectorSpec) for entry in document.detectors]
     for klass, phrases in document.phrases.items():
-        specs += _phrase_detectors(klass, phrases)
+        specs += _build_phrase_detectors(klass, phrases)
     owners: dict[str, str] = {}
     for tenant, patterns in document.tenants.identifiers.items():
         for pattern in patterns:
             name = f"{TENANT_PREFIX}{len(owners)}"
             owners[name] = tenant
             specs.append(DetectorSpec(id=name, klass=FOREIGN_TENANT, pattern=pattern))
-    return Added(tuple(specs), owners)
+    return CustomDetectors(tuple(specs), owners)
 
 
-def _phrase_detectors(klass: str, phrases: Sequence[str]) -> Iterator[DetectorSpec]:
-    """Detectors for phrases: whole words, in any case, with any spaces between them. Phrases share a pattern."""
-    parts = [_words(phrase) for phrase in phrases]
+def _build_phrase_detectors(klass: str, phrases: Sequence[str]) -> Iterator[DetectorSpec]:
+    """Build detectors for phrases: whole words, in any case, with any spacing. Several phrases share a pattern."""
+    parts = [_to_phrase_pattern(phrase) for phrase in phrases]
     start = length = 0
     for index, part in enumerate([*parts, ""]):
         if index == len(parts) or (index > start and length + len(part) + 1 > PHRASES_CHARS_MAX):
@@ -190,8 +190,8 @@ def _phrase_detectors(klass: str, phrases: Sequence[str]) -> Iterator[DetectorSp
         length += len(part) + 1
 
 
-def _words(phrase: str) -> str:
-    """A phrase as a pattern. RE2 knows word boundaries only in ASCII, so they are used only there."""
+def _to_phrase_pattern(phrase: str) -> str:
+    """Convert a phrase to a pattern. RE2 knows word boundaries only in ASCII, so they are used only there."""
     words = phrase.split()
-    first, last = (r"\b" if letter.isascii() and letter.isalnum() else "" for letter in (words[0][0], words[-1][-1]))
+    first, last = (r"\b" if char.isascii() and char.isalnum() else "" for char in (words[0][0], words[-1][-1]))
     return first + r"\s+".join(re2.escape(word) for word in words) + last

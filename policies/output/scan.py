@@ -19,11 +19,11 @@ from typing import Any, Final, TypeGuard
 
 import msgspec
 
-from sluicegate.policies.output.decodings import AFTER_KEY, ENTRY, NEAR_BYTES, Layer, layers_of
+from sluicegate.policies.output.decodings import ENTRY_SEPARATOR, KEY_SEPARATOR, NEAR_BYTES, Layer, decode_layer
 from sluicegate.policies.output.detectors import Detectors, Hit
-from sluicegate.policies.output.lines import find_in_text
-from sluicegate.policies.output.named import named_secrets
-from sluicegate.policies.output.tables import tables_of
+from sluicegate.policies.output.structured_secrets import find_named_secrets
+from sluicegate.policies.output.tables import extract_table_layer
+from sluicegate.policies.output.text_secrets import find_in_text
 from sluicegate.policies.output.wrapped import find_wrapped
 
 Path = tuple[str | int, ...]
@@ -35,7 +35,7 @@ class ScanLimits(msgspec.Struct, frozen=True, kw_only=True):
     ``decoded_times_max`` is a multiple of the document's size, which counts as at least ``decoded_bytes_floor``.
     ``candidate_times_max`` limits in the same way the bytes of all candidates that validators reject. ``decodings_max``
     is how deeply decodings may be nested, ``depth_max`` how deeply the document may be. ``candidates_max`` and
-    ``findings_max`` hold for every `BUDGET_BYTES` of text, so that size alone never stops a scan.
+    ``findings_max`` apply to every `BUDGET_BYTES` of text, so that size alone never stops a scan.
     """
 
     depth_max: int = 64
@@ -53,16 +53,16 @@ SCAN_LIMITS: Final = ScanLimits()
 BUDGET_BYTES: Final = 64 * 1024
 BLOCK_BYTES: Final = 1024
 """Characters are counted once for each block, and not from the start of a text for each finding."""
-NAMED: Final = "named_secret"
-"""The detector of secrets that the structure names; see `named`."""
+NAMED_SECRET: Final = "named_secret"
+"""The detector id for secrets that are found by their key names; see `structured_secrets`."""
 CREDENTIAL: Final = "credential"
 NUMBER_MIN: Final = 1_000_000
 """Numbers closer to zero are too short for any class."""
 NUMBER_BITS_MAX: Final = 4096
 FLOAT_EXACT_MAX: Final = 2.0**63
-_NAMING: Final = ("name", "key", "Name", "Key", "field", "header", "label")
-_SAYING_NOTHING: Final = ("value", "Value", "number", "raw")
-SAID_CHARS_MAX: Final = 100
+_NAME_KEYS: Final = ("name", "key", "Name", "Key", "field", "header", "label")
+_GENERIC_VALUE_KEYS: Final = ("value", "Value", "number", "raw")
+LABEL_CHARS_MAX: Final = 100
 """The longest text that is read as the name of the value beside it."""
 
 
@@ -80,14 +80,14 @@ class Finding(msgspec.Struct, frozen=True, order=True):
     end: int | None
 
 
-class Scan(msgspec.Struct, frozen=True):
+class ScanResult(msgspec.Struct, frozen=True):
     """The findings in document order, and the limit that stopped the scan, or None."""
 
     findings: tuple[Finding, ...]
     exceeded: str | None = None
 
 
-class _Exceeded(Exception):
+class _LimitExceeded(Exception):
     """A limit was reached. The text is the reason."""
 
 
@@ -98,191 +98,211 @@ def scan(
     *,
     tenant: str | None = None,
     allowed: frozenset[str] = frozenset(),
-) -> Scan:
-    """All findings in a document as `json.loads` returns it.
+) -> ScanResult:
+    """Return all findings in a document as `json.loads` returns it.
 
     ``tenant`` is the tenant of the job; its identifiers are not foreign. Of the classes in ``allowed`` the caller
     needs to know only whether they occur and in which keys, so not all their values are reported.
     """
     entries = _Entries(limits)
-    found: dict[Finding, int] = {}
+    findings: dict[Finding, int] = {}
     try:
         entries.read(document)
-        _search(entries, detectors, limits, tenant, allowed, found)
-        if detectors.by_name:
-            _named(document, entries, found)
-    except _Exceeded as reached:
-        return Scan(_in_order(found), str(reached))
-    return Scan(_in_order(found))
+        _search(entries, detectors, limits, tenant, allowed, findings)
+        if detectors.detects_by_name:
+            _add_named_secrets(document, entries, findings)
+    except _LimitExceeded as exceeded:
+        return ScanResult(_sort_findings(findings), str(exceeded))
+    return ScanResult(_sort_findings(findings))
 
 
-def _named(document: Any, entries: _Entries, found: dict[Finding, int]) -> None:
-    """Add the secrets that the structure names. Raises _Exceeded."""
-    places: dict[Path, int] = {}
-    for path, start, end in named_secrets(document):
-        if not places:
-            places = {(*above, step): at for at, (above, step, _, _) in enumerate(entries.owners) if step is not None}
-        found.setdefault(Finding(path, False, NAMED, CREDENTIAL, start, end), places.get(path, 0))
-        entries.check_findings(len(found))
+def _add_named_secrets(document: Any, entries: _Entries, findings: dict[Finding, int]) -> None:
+    """Add the secrets that are found by their key names. Raises `_LimitExceeded`."""
+    entry_indices: dict[Path, int] = {}
+    for path, start, end in find_named_secrets(document):
+        if not entry_indices:
+            entry_indices = {
+                (*above, step): at for at, (above, step, _, _) in enumerate(entries.origins) if step is not None
+            }
+        findings.setdefault(Finding(path, False, NAMED_SECRET, CREDENTIAL, start, end), entry_indices.get(path, 0))
+        entries.check_findings(len(findings))
 
 
-def _in_order(found: dict[Finding, int]) -> tuple[Finding, ...]:
-    """In document order, without findings that another finding of the same class covers."""
-    kept: list[Finding] = []
-    reached: dict[tuple[int, bool, str], float] = {}
-    for each in sorted(found, key=lambda one: (found[one], one.start or 0, -(one.end or math.inf), one.detector)):
-        at, end = (found[each], each.in_key, each.klass), math.inf if each.end is None else each.end
-        if end > reached.get(at, -1):
-            reached[at] = end
-            kept.append(each)
-    return tuple(kept)
+def _sort_findings(findings: dict[Finding, int]) -> tuple[Finding, ...]:
+    """Sort findings in document order, dropping those that another finding of the same class covers."""
+    ordered: list[Finding] = []
+    covered_to: dict[tuple[int, bool, str], float] = {}
+    for finding in sorted(
+        findings,
+        key=lambda candidate: (
+            findings[candidate],
+            candidate.start or 0,
+            -(candidate.end or math.inf),
+            candidate.detector,
+        ),
+    ):
+        group, end = (
+            (findings[finding], finding.in_key, finding.klass),
+            math.inf if finding.end is None else finding.end,
+        )
+        if end > covered_to.get(group, -1):
+            covered_to[group] = end
+            ordered.append(finding)
+    return tuple(ordered)
 
 
 class _Entries:
-    """The keys and values of a document as one text, with the way back to each."""
+    """The keys and values of a document joined into one text, with a mapping from each entry back to its path."""
 
     def __init__(self, limits: ScanLimits) -> None:
         self.limits = limits
         self.texts: list[str] = []
-        self.owners: list[tuple[Path, str | int | None, bool, bool]] = []
-        """For each entry: the path of its container, its last step, whether its key is its own, and whether it is text.
+        self.origins: list[tuple[Path, str | int | None, bool, bool]] = []
+        """For each entry: the path of its container, its last step, whether the key is that step, whether it is text.
         """
-        self.keyed = 0
-        self.clean = False
+        self.keyed_count = 0
+        self.replaces_separators = False
         self.starts: list[int] = []
         self.data = b""
         self._block_characters: list[int] = []
 
     def check_findings(self, count: int) -> None:
-        """Raises _Exceeded if these are too many for a document of this size."""
-        if count > (most := self.limits.findings_max * (1 + len(self.data) // BUDGET_BYTES)):
-            raise _Exceeded(f"more than {most} findings")
+        """Raise `_LimitExceeded` if these are too many findings for a document of this size."""
+        if count > (limit := self.limits.findings_max * (1 + len(self.data) // BUDGET_BYTES)):
+            raise _LimitExceeded(f"more than {limit} findings")
 
-    def _characters_before(self, at: int) -> int:
+    def _count_characters_before(self, at: int) -> int:
         if not self._block_characters:
             blocks = (self.data[start : start + BLOCK_BYTES] for start in range(0, len(self.data), BLOCK_BYTES))
-            self._block_characters = list(accumulate(map(_characters, blocks), initial=0))
-        return self._block_characters[at // BLOCK_BYTES] + _characters(self.data[at - at % BLOCK_BYTES : at])
+            self._block_characters = list(accumulate(map(_count_characters, blocks), initial=0))
+        return self._block_characters[at // BLOCK_BYTES] + _count_characters(self.data[at - at % BLOCK_BYTES : at])
 
     def read(self, document: Any) -> None:
-        """Read the document. Raises _Exceeded."""
-        self._take(document, (), None, None, 0)
+        """Read the document. Raises `_LimitExceeded`."""
+        self._read_value(document, (), None, None, 0)
         if len(self.texts) > self.limits.entries_max:
-            raise _Exceeded(f"more than {self.limits.entries_max} keys and values")
+            raise _LimitExceeded(f"more than {self.limits.entries_max} keys and values")
         joined = "\0".join(self.texts)
-        if joined.count("\0") != len(self.texts) - 1 or joined.count("\1") != self.keyed:
+        if joined.count("\0") != len(self.texts) - 1 or joined.count("\1") != self.keyed_count:
             # The document contains our separators. Read it again with another control character in their place.
-            self.texts, self.owners, self.keyed, self.clean = [], [], 0, True
-            self._take(document, (), None, None, 0)
+            self.texts, self.origins, self.keyed_count, self.replaces_separators = [], [], 0, True
+            self._read_value(document, (), None, None, 0)
             joined = "\0".join(self.texts)
         self.data = joined.encode("utf-8", "surrogatepass")
         if len(self.data) > self.limits.bytes_max:
-            raise _Exceeded(f"more than {self.limits.bytes_max} bytes of text")
+            raise _LimitExceeded(f"more than {self.limits.bytes_max} bytes of text")
 
-    def _take(self, value: Any, path: Path, step: str | int | None, key: str | None, depth: int) -> None:
+    def _read_value(self, value: Any, path: Path, step: str | int | None, key: str | None, depth: int) -> None:
         """Read one value at ``step`` in ``path``; ``key`` is the nearest key above it."""
-        own = step is not None and step is key
+        has_own_key = step is not None and step is key
         if not isinstance(value, dict | list):
             is_text = isinstance(value, str)
-            text = value if is_text else _number(value)
-            if text or own:
-                self._add(text, path, step, key, own, is_text)
+            text = value if is_text else _format_number(value)
+            if text or has_own_key:
+                self._add(text, path, step, key, has_own_key, is_text)
             return
         if depth >= self.limits.depth_max:
-            raise _Exceeded(f"more than {self.limits.depth_max} levels")
+            raise _LimitExceeded(f"more than {self.limits.depth_max} levels")
         if len(self.texts) > self.limits.entries_max:
-            raise _Exceeded(f"more than {self.limits.entries_max} keys and values")
-        if own:
-            self._add("", path, step, key, own, False)
-        inner = path if step is None else (*path, step)
+            raise _LimitExceeded(f"more than {self.limits.entries_max} keys and values")
+        if has_own_key:
+            self._add("", path, step, key, has_own_key, False)
+        value_path = path if step is None else (*path, step)
         if isinstance(value, list):
-            names = _header(value[:1], value)
+            names = _find_header(value[:1], value)
             if names is not None:
-                self._take_rows(value, names, inner, key, depth)
+                self._read_rows(value, names, value_path, key, depth)
                 return
-            for place, each in enumerate(value):
-                self._take(each, inner, place, key, depth + 1)
+            for index, item in enumerate(value):
+                self._read_value(item, value_path, index, key, depth + 1)
         else:
-            pair = _read_with(value, key)
-            for name, each in value.items():
+            pair = _find_value_label(value, key)
+            for name, item in value.items():
                 if pair is not None and name == pair[0]:
-                    self._take(each, inner, name, pair[1], depth + 1)
-                elif isinstance(each, str) and not self.clean:
-                    # Without a call for each text, because most of a document is text.
-                    self.keyed += 1
-                    self.texts.append(f"{name}\1{each}")
-                    self.owners.append((inner, name, True, True))
-                elif isinstance(each, list) and (names := _header(value.values(), each)) is not None:
-                    self._add("", inner, name, name, True, False)
-                    self._take_rows(each, names, (*inner, name), name, depth + 1)
+                    self._read_value(item, value_path, name, pair[1], depth + 1)
+                elif isinstance(item, str) and not self.replaces_separators:
+                    # Inlined for speed, because most of a document is text.
+                    self.keyed_count += 1
+                    self.texts.append(f"{name}\1{item}")
+                    self.origins.append((value_path, name, True, True))
+                elif isinstance(item, list) and (names := _find_header(value.values(), item)) is not None:
+                    self._add("", value_path, name, name, True, False)
+                    self._read_rows(item, names, (*value_path, name), name, depth + 1)
                 else:
-                    self._take(each, inner, name, name, depth + 1)
+                    self._read_value(item, value_path, name, name, depth + 1)
 
-    def _take_rows(self, rows: list[Any], names: list[Any], path: Path, key: str | None, depth: int) -> None:
+    def _read_rows(self, rows: list[Any], names: list[Any], path: Path, key: str | None, depth: int) -> None:
         """Read the cells of a table's rows, each with the name of its column as its key."""
-        for place, row in enumerate(rows):
+        for index, row in enumerate(rows):
             if row is names or not _is_row(row, names) or depth + 1 >= self.limits.depth_max:
-                self._take(row, path, place, key, depth + 1)
+                self._read_value(row, path, index, key, depth + 1)
                 continue
             for column, cell in enumerate(row):
-                self._take(cell, (*path, place), column, names[column], depth + 2)
+                self._read_value(cell, (*path, index), column, names[column], depth + 2)
 
-    def _add(self, text: str, path: Path, step: str | int | None, key: str | None, own: bool, is_text: bool) -> None:
-        if self.clean:
+    def _add(
+        self, text: str, path: Path, step: str | int | None, key: str | None, has_own_key: bool, is_text: bool
+    ) -> None:
+        if self.replaces_separators:
             text = text.replace("\0", "\2").replace("\1", "\2")
             key = key.replace("\0", "\2").replace("\1", "\2") if key is not None else None
         if key is None:
             self.texts.append(text)
         else:
-            self.keyed += 1
-            self.texts.append(f"{key if own else key[-SAID_CHARS_MAX:]}\1{text}")
-        self.owners.append((path, step, own, is_text))
+            self.keyed_count += 1
+            self.texts.append(f"{key if has_own_key else key[-LABEL_CHARS_MAX:]}\1{text}")
+        self.origins.append((path, step, has_own_key, is_text))
 
-    def findings(self, hit: Hit, start: int, end: int) -> Iterator[tuple[int, Finding]]:
-        """The findings for a hit at this span of the document's text."""
+    def locate_hit(self, hit: Hit, start: int, end: int) -> Iterator[tuple[int, Finding]]:
+        """Yield (entry index, finding) for a hit at this span of the document's text."""
         if not self.starts:
-            self.starts = [0, *accumulate(len(entry) + 1 for entry in self.data.split(ENTRY)[:-1])]
+            self.starts = [0, *accumulate(len(entry) + 1 for entry in self.data.split(ENTRY_SEPARATOR)[:-1])]
         last = bisect_right(self.starts, end - 1) - 1
-        for place in range(bisect_right(self.starts, start) - 1, last + 1):
-            begin = self.starts[place]
-            stop = self.starts[place + 1] - 1 if place + 1 < len(self.starts) else len(self.data)
-            path, step, own, is_text = self.owners[place]
-            full = path if step is None else (*path, step)
-            key_end = self.data.find(AFTER_KEY, begin, stop if own else min(stop, begin + 4 * SAID_CHARS_MAX + 1))
-            if own and start < key_end:
-                yield place, Finding(full, True, hit.detector, hit.klass, None, None)
+        for index in range(bisect_right(self.starts, start) - 1, last + 1):
+            begin = self.starts[index]
+            stop = self.starts[index + 1] - 1 if index + 1 < len(self.starts) else len(self.data)
+            path, step, has_own_key, is_text = self.origins[index]
+            full_path = path if step is None else (*path, step)
+            key_end = self.data.find(
+                KEY_SEPARATOR, begin, stop if has_own_key else min(stop, begin + 4 * LABEL_CHARS_MAX + 1)
+            )
+            if has_own_key and start < key_end:
+                yield index, Finding(full_path, True, hit.detector, hit.klass, None, None)
             value_start = key_end + 1 if key_end >= 0 else begin
             first, final = max(start, value_start), min(end, stop)
             if first >= final:
                 continue
             if is_text:
-                begins = self._characters_before(first) - self._characters_before(value_start)
-                ends = self._characters_before(final) - self._characters_before(value_start)
-                yield place, Finding(full, False, hit.detector, hit.klass, begins, max(ends, begins + 1))
+                start_char = self._count_characters_before(first) - self._count_characters_before(value_start)
+                end_char = self._count_characters_before(final) - self._count_characters_before(value_start)
+                yield (
+                    index,
+                    Finding(full_path, False, hit.detector, hit.klass, start_char, max(end_char, start_char + 1)),
+                )
             else:
-                yield place, Finding(full, False, hit.detector, hit.klass, None, None)
+                yield index, Finding(full_path, False, hit.detector, hit.klass, None, None)
 
 
-def _read_with(value: dict[str, Any], key: str | None) -> tuple[str, str] | None:
-    """The key that explains a value when its own key does not: `{"name": "DB_PASSWORD", "value": ...}`.
+def _find_value_label(value: dict[str, Any], key: str | None) -> tuple[str, str] | None:
+    """Return (key, label) for a value whose own key is generic: `{"name": "DB_PASSWORD", "value": ...}`.
 
     `value` is read with the name beside it, `number` and similar keys with the key above.
     """
-    said = key
-    for naming in _NAMING:
-        if naming in value and isinstance(value[naming], str):
-            said = value[naming]
+    label = key
+    for name_key in _NAME_KEYS:
+        if name_key in value and isinstance(value[name_key], str):
+            label = value[name_key]
             break
-    if said is None or not 0 < len(said) <= SAID_CHARS_MAX:
+    if label is None or not 0 < len(label) <= LABEL_CHARS_MAX:
         return None
-    for naming in _SAYING_NOTHING:
-        if naming in value:
-            return naming, said if said is not key else f"{key} {naming}"
+    for value_key in _GENERIC_VALUE_KEYS:
+        if value_key in value:
+            return value_key, label if label is not key else f"{key} {value_key}"
     return None
 
 
-def _header(candidates: Iterable[Any], rows: list[Any]) -> list[Any] | None:
-    """The names of a table's columns among the candidates; None when the list is no table or has no names."""
+def _find_header(candidates: Iterable[Any], rows: list[Any]) -> list[Any] | None:
+    """Return the column names among the candidates; None when the list is not a table or has no header."""
     if not rows or not isinstance(rows[0], list):
         return None
     for names in candidates:
@@ -296,11 +316,11 @@ def _is_row(row: Any, other: list[Any]) -> TypeGuard[list[Any]]:
 
 
 def _is_name(cell: Any) -> bool:
-    return isinstance(cell, str) and 0 < len(cell) <= SAID_CHARS_MAX and not cell[0].isdigit()
+    return isinstance(cell, str) and 0 < len(cell) <= LABEL_CHARS_MAX and not cell[0].isdigit()
 
 
-def _number(value: Any) -> str:
-    """The digits of a number that is long enough for a finding, else nothing. Raises _Exceeded for other types."""
+def _format_number(value: Any) -> str:
+    """Return the digits of a number long enough for a finding, else "". Raises `_LimitExceeded` for other types."""
     if value is None or value is True or value is False:
         return ""
     if isinstance(value, float):
@@ -308,19 +328,19 @@ def _number(value: Any) -> str:
             return ""
         value = int(value)
     if not isinstance(value, int):
-        raise _Exceeded(f"a value of the kind {type(value).__name__}, which JSON does not have")
+        raise _LimitExceeded(f"a value of the kind {type(value).__name__}, which JSON does not have")
     if -NUMBER_MIN < value < NUMBER_MIN:
         return ""
     if value.bit_length() > NUMBER_BITS_MAX:
-        raise _Exceeded(f"a number of more than {NUMBER_BITS_MAX} bits")
+        raise _LimitExceeded(f"a number of more than {NUMBER_BITS_MAX} bits")
     return str(value)
 
 
 _CONTINUATION: Final = bytes(range(0x80, 0xC0))
 
 
-def _characters(data: bytes) -> int:
-    """How many characters start in these UTF-8 bytes."""
+def _count_characters(data: bytes) -> int:
+    """Count the characters that start in these UTF-8 bytes."""
     return len(data.translate(None, _CONTINUATION))
 
 
@@ -330,41 +350,46 @@ def _search(
     limits: ScanLimits,
     tenant: str | None,
     allowed: frozenset[str],
-    found: dict[Finding, int],
+    findings: dict[Finding, int],
 ) -> None:
-    """Scan the document's text and its decodings, breadth first. Raises _Exceeded."""
-    left_bytes = max(limits.decoded_bytes_floor, limits.decoded_times_max * len(entries.data))
-    left_candidates, left_refused = 0, limits.candidate_times_max * (limits.decoded_bytes_floor + 5 * len(entries.data))
+    """Scan the document's text and its decodings, breadth first. Raises `_LimitExceeded`."""
+    bytes_left = max(limits.decoded_bytes_floor, limits.decoded_times_max * len(entries.data))
+    candidates_left, rejected_bytes_left = (
+        0,
+        limits.candidate_times_max * (limits.decoded_bytes_floor + 5 * len(entries.data)),
+    )
     layers, seen = [Layer(entries.data)], {entries.data}
     for layer in layers:
-        left_candidates += limits.candidates_max * (int(layer.parent is None) + len(layer.data) // BUDGET_BYTES)
-        for hit in _hits_in(layer, detectors, tenant, allowed):
-            left_candidates -= 1
+        candidates_left += limits.candidates_max * (int(layer.parent is None) + len(layer.data) // BUDGET_BYTES)
+        for hit in _find_layer_hits(layer, detectors, tenant, allowed):
+            candidates_left -= 1
             if isinstance(hit, int):
-                left_refused -= hit
-            if left_candidates < 0 or left_refused < 0:
-                most = f"{limits.candidates_max} candidates in {BUDGET_BYTES} bytes"
-                raise _Exceeded(f"more than {most}, or candidates that are too long")
-            if isinstance(hit, int) or layer.unchanged(hit.start - NEAR_BYTES, hit.end + NEAR_BYTES):
+                rejected_bytes_left -= hit
+            if candidates_left < 0 or rejected_bytes_left < 0:
+                budget = f"{limits.candidates_max} candidates in {BUDGET_BYTES} bytes"
+                raise _LimitExceeded(f"more than {budget}, or candidates that are too long")
+            if isinstance(hit, int) or layer.is_unchanged(hit.start - NEAR_BYTES, hit.end + NEAR_BYTES):
                 continue
-            for place, finding in entries.findings(hit, *layer.origin(hit.start, hit.end)):
-                found.setdefault(finding, place)
-            entries.check_findings(len(found))
-        for made in chain(layers_of(layer), tables_of(layer)):
-            if made.data in seen or (made.steps > limits.decodings_max and made.kind in ("backslashes", "cells")):
+            for index, finding in entries.locate_hit(hit, *layer.to_original_span(hit.start, hit.end)):
+                findings.setdefault(finding, index)
+            entries.check_findings(len(findings))
+        for child in chain(decode_layer(layer), extract_table_layer(layer)):
+            if child.data in seen or (child.steps > limits.decodings_max and child.kind in ("backslashes", "cells")):
                 continue
-            if made.depth > limits.decodings_max:
-                raise _Exceeded(f"decodings more than {limits.decodings_max} deep")
-            left_bytes -= len(made.data)
-            if left_bytes < 0:
-                raise _Exceeded(f"decodings of more than {limits.decoded_times_max} times the document")
-            seen.add(made.data)
-            layers.append(made)
+            if child.depth > limits.decodings_max:
+                raise _LimitExceeded(f"decodings more than {limits.decodings_max} deep")
+            bytes_left -= len(child.data)
+            if bytes_left < 0:
+                raise _LimitExceeded(f"decodings of more than {limits.decoded_times_max} times the document")
+            seen.add(child.data)
+            layers.append(child)
 
 
-def _hits_in(layer: Layer, detectors: Detectors, tenant: str | None, allowed: frozenset[str]) -> Iterator[Hit | int]:
-    """As `Detectors.hits`, with what lines name and what is wrapped."""
-    yield from detectors.hits(layer.data, tenant, allowed, decoded=layer.parent is not None)
-    if detectors.by_name:
-        yield from (Hit(NAMED, CREDENTIAL, start, end) for start, end in find_in_text(layer.data))
+def _find_layer_hits(
+    layer: Layer, detectors: Detectors, tenant: str | None, allowed: frozenset[str]
+) -> Iterator[Hit | int]:
+    """Yield the hits of the detectors, then secrets found by name in plain text, then line-wrapped values."""
+    yield from detectors.find_hits(layer.data, tenant, allowed, decoded=layer.parent is not None)
+    if detectors.detects_by_name:
+        yield from (Hit(NAMED_SECRET, CREDENTIAL, start, end) for start, end in find_in_text(layer.data))
         yield from find_wrapped(layer.data)

@@ -1,6 +1,6 @@
 """Tables in texts (CSV, tabs, bars): a cell is read with the name of its column, as a value with its key.
 
-So `078051121` below `ssn` is found, in every row. Only columns are read whose names tell something.
+So `078051121` below `ssn` is found, in every row. Only columns whose names suggest sensitive data are read.
 """
 
 from __future__ import annotations
@@ -11,84 +11,94 @@ from typing import Final
 
 import re2
 
-from sluicegate.policies.output.decodings import AFTER_KEY, ENTRY, Layer
-from sluicegate.policies.output.secrecy import Span
+from sluicegate.policies.output.decodings import ENTRY_SEPARATOR, KEY_SEPARATOR, Layer
+from sluicegate.policies.output.secret_validators import Span
 
 HEADER_BYTES_MAX: Final = 2000
-"""A longer line has no names of columns."""
+"""A longer line is not treated as a header."""
 
 NAME_BYTES_MAX: Final = 24
 """Of a longer name only the end is read with each cell, so that the cells stay within the limits of a scan."""
 CELL_BYTES_MIN: Final = 5
 
-_TELLING: Final = (
+_SENSITIVE_SUFFIX: Final = (
     r"(?:ssn|social[ _]?security|tax[ _]?id|phone|mobile?|telefon|tel|fax|passw(?:or)?d|pwd|secret|token|api[ _]?key)"
     r"(?:[ _]?(?:number|no|nr))?"
 )
-"""How a name ends that tells what the cells are. A `token_count` does not."""
-_HEADER: Final = re2.compile(rf"(?i){_TELLING}[\"']?[ ]?[,;\t|\r\n]".encode())
-"""Where a line of names may be. The line itself decides."""
-_TELLS: Final = re.compile(rb"(?:.*[^A-Za-z])?" + _TELLING.encode(), re.IGNORECASE)
+"""The ending of a column name that suggests sensitive cells. `token_count` does not match."""
+_HEADER: Final = re2.compile(rf"(?i){_SENSITIVE_SUFFIX}[\"']?[ ]?[,;\t|\r\n]".encode())
+"""Finds candidates for header lines, which are then checked in full."""
+_SENSITIVE_NAME: Final = re.compile(rb"(?:.*[^A-Za-z])?" + _SENSITIVE_SUFFIX.encode(), re.IGNORECASE)
 _NAME: Final = re.compile(rb"[A-Za-z_\x80-\xff][\w.\x80-\xff-]{0,40}(?: [\w.\x80-\xff-]{1,20}){0,2}")
 """Up to three words."""
-_AROUND: Final = b" \r\"'"
+_PADDING: Final = b" \r\"'"
 _LINE_END: Final = re.compile(rb"[\n\x00\x01]")
 _QUOTED: Final = rb'(?:\A|%s)("(?:[^"]|"")*"|[^%s]*)'
-_CELLS: Final = {each: re.compile(_QUOTED % (re.escape(each), re.escape(each))) for each in (b",", b";", b"\t", b"|")}
-"""The cells of a line by the sign between them."""
+_CELLS: Final = {
+    delimiter: re.compile(_QUOTED % (re.escape(delimiter), re.escape(delimiter)))
+    for delimiter in (b",", b";", b"\t", b"|")
+}
+"""The pattern for the cells of a line, by delimiter."""
 
 
-def tables_of(layer: Layer) -> Iterator[Layer]:
-    """A layer of the cells below telling names, if there are any."""
-    data, made = layer.data, Layer(b"", layer, "cells")
-    for name, cell in _named_cells(data):
+def extract_table_layer(layer: Layer) -> Iterator[Layer]:
+    """Yield a layer of the cells in sensitive columns, if there are any."""
+    data, child = layer.data, Layer(b"", layer, "cells")
+    for name, cell in _find_sensitive_cells(data):
         if cell[1] - cell[0] < CELL_BYTES_MIN:
             continue
-        for (start, end), after in (((max(name[0], name[1] - NAME_BYTES_MAX), name[1]), AFTER_KEY), (cell, ENTRY)):
-            made.add(data[start:end], start, end, exact=True)
-            made.add(after, end - 1, end, exact=False)
-    return made.finish()
+        for (start, end), separator in (
+            ((max(name[0], name[1] - NAME_BYTES_MAX), name[1]), KEY_SEPARATOR),
+            (cell, ENTRY_SEPARATOR),
+        ):
+            child.add(data[start:end], start, end, exact=True)
+            child.add(separator, end - 1, end, exact=False)
+    return child.finish()
 
 
-def _named_cells(data: bytes) -> Iterator[tuple[Span, Span]]:
-    """Each cell below a telling name, and the name."""
+def _find_sensitive_cells(data: bytes) -> Iterator[tuple[Span, Span]]:
+    """Yield the spans (column name, cell) for each cell in a sensitive column."""
     at = 0
-    while (found := _HEADER.search(data, at)) is not None:
-        start, at = _line(data, found.start())
+    while (match := _HEADER.search(data, at)) is not None:
+        start, at = _find_line(data, match.start())
         if at - start > HEADER_BYTES_MAX:
             continue
-        sign = max(_CELLS, key=data[start:at].count)
-        names = _cells(data, start, at, sign)
+        delimiter = max(_CELLS, key=data[start:at].count)
+        names = _split_cells(data, start, at, delimiter)
         if len(names) < 2 or not all(_NAME.fullmatch(data, *name) for name in names):
             continue
-        telling = [column for column, name in enumerate(names) if _TELLS.fullmatch(data, *name)]
+        sensitive_columns = [column for column, name in enumerate(names) if _SENSITIVE_NAME.fullmatch(data, *name)]
         while data[at : at + 1] == b"\n":
-            start, end = at + 1, _line_end(data, at + 1)
-            row = _cells(data, start, end, sign)
+            start, end = at + 1, _find_line_end(data, at + 1)
+            row = _split_cells(data, start, end, delimiter)
             if len(row) == len(names):
-                yield from ((names[column], row[column]) for column in telling)
+                yield from ((names[column], row[column]) for column in sensitive_columns)
             elif data[start:end].strip(b" -+=:|\r"):
-                break  # the table ends; a line below the names has only signs
+                break  # the table ends; a rule under the header has only punctuation
             at = end
 
 
-def _line(data: bytes, at: int) -> Span:
-    """The line at a position, within its entry. Of a long one only a part, which is no line of names."""
+def _find_line(data: bytes, at: int) -> Span:
+    """Return the span of the line at a position, within its entry; of a line too long for a header, only a part."""
     first = max(0, at - HEADER_BYTES_MAX - 1)
-    return max(first, *(data.rfind(each, first, at) + 1 for each in (b"\n", ENTRY, AFTER_KEY))), _line_end(data, at)
+    return max(
+        first, *(data.rfind(separator, first, at) + 1 for separator in (b"\n", ENTRY_SEPARATOR, KEY_SEPARATOR))
+    ), _find_line_end(data, at)
 
 
-def _line_end(data: bytes, at: int) -> int:
+def _find_line_end(data: bytes, at: int) -> int:
     end = _LINE_END.search(data, at)
     return len(data) if end is None else end.start()
 
 
-def _cells(data: bytes, start: int, end: int, sign: bytes) -> list[Span]:
-    """The cells of a line, without the spaces and quotes around them."""
+def _split_cells(data: bytes, start: int, end: int, delimiter: bytes) -> list[Span]:
+    """Return the spans of a line's cells, without the spaces and quotes around them."""
     cells = []
-    for found in _CELLS[sign].finditer(data[start:end]):
-        left = len(found[1]) - len(found[1].lstrip(_AROUND))
-        cells.append((start + found.start(1) + left, start + found.start(1) + max(left, len(found[1].rstrip(_AROUND)))))
-    if sign == b"|" and data[start:end].strip()[:1] == b"|":
+    for match in _CELLS[delimiter].finditer(data[start:end]):
+        left = len(match[1]) - len(match[1].lstrip(_PADDING))
+        cells.append(
+            (start + match.start(1) + left, start + match.start(1) + max(left, len(match[1].rstrip(_PADDING))))
+        )
+    if delimiter == b"|" and data[start:end].strip()[:1] == b"|":
         return cells[1:-1]  # bars also stand before and after the cells
     return cells

@@ -14,11 +14,11 @@ from typing import Final
 
 import re2
 
-from sluicegate.policies.output.assigned import assigned, compared, in_address, in_query
-from sluicegate.policies.output.literals import end_of_parameter, is_literal
-from sluicegate.policies.output.neighbours import DIGITS, WORD, continues
+from sluicegate.policies.output.assignments import assigned, compared, in_address, in_query
+from sluicegate.policies.output.boundaries import DIGITS, WORD, is_continuation
+from sluicegate.policies.output.literals import find_parameter_end, is_literal
 from sluicegate.policies.output.phones import phone, phone_at_home, phone_by_word
-from sluicegate.policies.output.secrecy import (
+from sluicegate.policies.output.secret_validators import (
     Span,
     basic,
     discord,
@@ -60,17 +60,17 @@ _PRODUCT_BEFORE: Final = re2.compile(
     rb"(?i)(?:chrom(?:e|ium)|crios|edga?|edgios|safari|firefox|opera|opr|version|electron|brave|vivaldi|yabrowser|"
     rb"browser|webkit|cef|trident|curl|mobile)/$"
 )
-_NAMED: Final = re.compile(rb"(?:^|[^A-Za-z_:])(?:[A-Za-z_]*[G-Zg-z_][A-Za-z_]*|[A-Za-z_]{5,}):$")
+_LABEL_BEFORE: Final = re.compile(rb"(?:^|[^A-Za-z_:])(?:[A-Za-z_]*[G-Zg-z_][A-Za-z_]*|[A-Za-z_]{5,}):$")
 """A name before an address that cannot be a part of it: `addr:fe80::1`."""
 _UNSPACED: Final = "\u2e80-\ua4cf\uac00-\ud7af\uf900-\ufaff\uff66-\uff9f"
 """Letters of scripts without spaces between words: ideographs, kana, hangul."""
 _UNSPACED_BEFORE: Final = re.compile(rf".*[{_UNSPACED}](?=[!-~][^{_UNSPACED}]*\Z)", re.DOTALL)
 _UNSPACED_AFTER: Final = re.compile(rf"\.[A-Za-z]{{2,24}}(?=[{_UNSPACED}])")
-_FILES: Final = frozenset(
+_FILE_EXTENSIONS: Final = frozenset(
     b"png jpg jpeg gif svg webp ico bmp pdf js mjs ts css scss html md txt json yaml yml xml csv zip gz tar py go rs "
     b"java rb php sh service socket timer target mount conf cfg ini log lock toml sql".split()
 )
-_NOT_PEOPLE: Final = frozenset(b"git hg svn".split())
+_VCS_USERS: Final = frozenset(b"git hg svn".split())
 _IBAN_CHARS: Final = {
     **dict.fromkeys("NO".split(), 15),
     **dict.fromkeys("BE".split(), 16),
@@ -95,19 +95,19 @@ _IBAN_CHARS: Final = {
 
 
 def card(text: bytes, start: int, end: int) -> Span | None:
-    """A payment card: a known range and length, usual groups, a valid check digit, and nothing joined to it.
+    """Accept a payment card: a known range and length, usual groups, a valid check digit, nothing joined to it.
 
     Lengths that are rare for cards and common for other numbers (13 and 19) need a word such as `card` before them.
     """
     before = text[max(0, start - AROUND_BYTES) : start]
-    if start and ((text[start - 1] in WORD and not _CARD_JOINED.search(before)) or continues(before[-2:])):
+    if start and ((text[start - 1] in WORD and not _CARD_JOINED.search(before)) or is_continuation(before[-2:])):
         return None
     for stop in range(min(end, start + 23), start + 12, -1):
         if text[stop - 1] not in DIGITS or (stop < len(text) and text[stop] in _ALPHANUMERIC):
             continue
         groups = re.split(rb"[ .+-]", text[start:stop])
         digits = b"".join(groups)
-        if not _issued(digits.decode()) or not luhn(digits):
+        if not _is_issued(digits.decode()) or not is_luhn_valid(digits):
             continue
         if len(set(text[start:stop]) - DIGITS) > 1 or not (len(groups) == 1 or tuple(map(len, groups)) in _CARD_GROUPS):
             continue
@@ -119,7 +119,7 @@ def card(text: bytes, start: int, end: int) -> Span | None:
     return None
 
 
-def _issued(digits: str) -> bool:
+def _is_issued(digits: str) -> bool:
     """Whether an issuer uses cards with this beginning and length."""
     size, two, four = len(digits), int(digits[:2]), int(digits[:4])
     if digits[0] == "4":
@@ -141,92 +141,92 @@ def _issued(digits: str) -> bool:
     )
 
 
-def luhn(digits: bytes) -> bool:
+def is_luhn_valid(digits: bytes) -> bool:
     """Whether the check digit of ISO/IEC 7812-1 is valid."""
     total = 0
-    for place, digit in enumerate(reversed(digits)):
+    for index, digit in enumerate(reversed(digits)):
         value = digit - 48
-        if place % 2:
+        if index % 2:
             value = value * 2 - 9 if value > 4 else value * 2
         total += value
     return total % 10 == 0
 
 
 def iban(text: bytes, start: int, end: int) -> Span | None:
-    """An account number of ISO 13616: the length for its country and valid check digits (ISO 7064, mod 97-10)."""
-    named = text[max(0, start - 4) : start].lower() == b"iban"
-    if start and not named and (text[start - 1] in _ALPHANUMERIC or text[start - 1] in b"-/+"):
+    """Accept an ISO 13616 account number: the length for its country and valid check digits (ISO 7064, mod 97-10)."""
+    has_label = text[max(0, start - 4) : start].lower() == b"iban"
+    if start and not has_label and (text[start - 1] in _ALPHANUMERIC or text[start - 1] in b"-/+"):
         return None
     length = _IBAN_CHARS.get(text[start : start + 2].decode("ascii", "replace").upper())
     if length is None:
         return None
-    taken, stop = bytearray(), start
-    while stop < len(text) and len(taken) < length:
-        letter = text[stop]
-        if letter in WORD and letter != 0x5F:
-            taken.append(letter)
-        elif letter not in b" +-" or stop + 1 >= len(text) or text[stop + 1] in b" +-":
+    chars, stop = bytearray(), start
+    while stop < len(text) and len(chars) < length:
+        byte = text[stop]
+        if byte in WORD and byte != 0x5F:
+            chars.append(byte)
+        elif byte not in b" +-" or stop + 1 >= len(text) or text[stop + 1] in b" +-":
             break
         stop += 1
-    if len(taken) != length or (stop < len(text) and text[stop] in _ALPHANUMERIC):
+    if len(chars) != length or (stop < len(text) and text[stop] in _ALPHANUMERIC):
         return None
-    if not (named or taken[2:].isdigit() or taken[2:].isupper() or taken[2:].islower()):
+    if not (has_label or chars[2:].isdigit() or chars[2:].isupper() or chars[2:].islower()):
         return None  # base64
     groups = re.split(rb"[ +-]", text[start:stop])
-    if len(groups) > 1 and (any(len(each) != 4 for each in groups[:-1]) or len(groups[-1]) > 4):
+    if len(groups) > 1 and (any(len(group) != 4 for group in groups[:-1]) or len(groups[-1]) > 4):
         return None
-    turned = (taken[4:] + taken[:4]).decode().upper()
-    return (start, stop) if int("".join(str(int(each, 36)) for each in turned)) % 97 == 1 else None
+    rotated = (chars[4:] + chars[:4]).decode().upper()
+    return (start, stop) if int("".join(str(int(char, 36)) for char in rotated)) % 97 == 1 else None
 
 
 def ssn(text: bytes, start: int, end: int) -> Span | None:
-    """A US social security number: areas 000, 666 and 9xx, group 00 and serial 0000 do not exist."""
-    return (start, end) if _given_out(text[start:end]) and _stands_alone(text, start, end) else None
+    """Accept a US social security number. Areas 000, 666 and 9xx, group 00 and serial 0000 do not exist."""
+    return (start, end) if _is_valid_ssn(text[start:end]) and _is_standalone(text, start, end) else None
 
 
 def ssn_by_word(text: bytes, start: int, end: int) -> Span | None:
     """Like `ssn`, right after a word such as `ssn`, which may be joined to it; or a taxpayer's number (ITIN)."""
-    known = _given_out(text[start:end]) or _TAXPAYER.fullmatch(text, start, end)
-    return (start, end) if known and not _goes_on(text, end) else None
+    is_valid = _is_valid_ssn(text[start:end]) or _TAXPAYER.fullmatch(text, start, end)
+    return (start, end) if is_valid and not _is_continued(text, end) else None
 
 
-def _given_out(found: bytes) -> bool:
-    digits = bytes(each for each in found if each in DIGITS)
+def _is_valid_ssn(number: bytes) -> bool:
+    digits = bytes(byte for byte in number if byte in DIGITS)
     if len(digits) != 9 or digits[:3] in {b"000", b"666"} or digits[:1] == b"9":
         return False
     return digits[3:5] != b"00" and digits[5:] != b"0000" and len(set(digits)) > 1
 
 
-def _stands_alone(text: bytes, start: int, end: int) -> bool:
+def _is_standalone(text: bytes, start: int, end: int) -> bool:
     """Whether no number, word or path continues to the left or right of a match."""
     before = text[max(0, start - 2) : start]
-    if before and (before[-1] in _ALPHANUMERIC or before[-1] in b"-+" or continues(before)):
+    if before and (before[-1] in _ALPHANUMERIC or before[-1] in b"-+" or is_continuation(before)):
         return False
-    return not _goes_on(text, end)
+    return not _is_continued(text, end)
 
 
-def _goes_on(text: bytes, end: int) -> bool:
+def _is_continued(text: bytes, end: int) -> bool:
     """Whether a word or another group is joined to the end of a number."""
     after = text[end : end + 2]
     return bool(after) and (after[0] in _ALPHANUMERIC or (after[0] in b"-/." and after[1:].isdigit()))
 
 
 def email(text: bytes, start: int, end: int) -> Span | None:
-    """The e-mail address of a person: not a file (`logo@2x.png`) or a clone address (`git@github.com:owner/name`)."""
-    narrowed = _narrowed(text, start, end)
-    if narrowed is None:
+    """Accept a person's e-mail address: not a file (`logo@2x.png`) or a clone URL (`git@github.com:owner/name`)."""
+    trimmed = _trim_address(text, start, end)
+    if trimmed is None:
         return None
-    start, end = narrowed
+    start, end = trimmed
     local, _, domain = text[start:end].rpartition(b"@")
     if start and (text[start - 1] in WORD or text[start - 1] in b".%+'-"):
         return None
-    if domain.rpartition(b".")[2].lower() in _FILES or b".." in domain or local.lower() in _NOT_PEOPLE:
+    if domain.rpartition(b".")[2].lower() in _FILE_EXTENSIONS or b".." in domain or local.lower() in _VCS_USERS:
         return None
     return start, end
 
 
-def _narrowed(text: bytes, start: int, end: int) -> Span | None:
-    """An address without characters that cannot belong to it: typographic signs, words of a script without spaces.
+def _trim_address(text: bytes, start: int, end: int) -> Span | None:
+    """Trim what cannot belong to an address: typographic punctuation, and words of a script without spaces.
 
     The pattern accepts every non-ASCII character as a letter, because that is fast.
     """
@@ -234,13 +234,13 @@ def _narrowed(text: bytes, start: int, end: int) -> Span | None:
         return start, end
     at = text.rfind(b"@", start, end)
     local = text[max(start, at - ADDRESS_BYTES_MAX) : at].decode("utf-8", "replace")
-    first = max((place + 1 for place, letter in enumerate(local) if not _is_letter(letter)), default=0)
+    first = max((index + 1 for index, char in enumerate(local) if not _is_letter(char)), default=0)
     joined = _UNSPACED_BEFORE.match(local, first)
     first = first if joined is None else joined.end()
     if first:
         start = at - len(local[first:].encode())
     domain = text[at + 1 : min(end, at + ADDRESS_BYTES_MAX)].decode("utf-8", "replace")
-    stop = next((place for place, letter in enumerate(domain) if not _is_letter(letter)), len(domain))
+    stop = next((index for index, char in enumerate(domain) if not _is_letter(char)), len(domain))
     joined = _UNSPACED_AFTER.search(domain, 0, stop)
     domain = domain[: stop if joined is None else joined.end()].rstrip(".-")
     if start >= at or len(domain.rpartition(".")[2]) < 2 or "." not in domain:
@@ -248,14 +248,16 @@ def _narrowed(text: bytes, start: int, end: int) -> Span | None:
     return start, at + 1 + len(domain.encode())
 
 
-def _is_letter(sign: str) -> bool:
+def _is_letter(char: str) -> bool:
     """Whether a non-ASCII character is allowed in an address (RFC 6531). The pattern checks ASCII."""
-    return sign.isascii() or unicodedata.category(sign)[0] in "LMN"
+    return char.isascii() or unicodedata.category(char)[0] in "LMN"
 
 
 def ip4(text: bytes, start: int, end: int) -> Span | None:
-    """An IPv4 address (`ipaddress`), but not a version of four numbers, 0.0.0.0, a loopback address or a mask."""
-    if start and (text[start - 1] in WORD or text[start - 1 : start] == b"." or continues(text[start - 2 : start])):
+    """Accept an IPv4 address, but not a four-part version, 0.0.0.0, a loopback address or a mask."""
+    if start and (
+        text[start - 1] in WORD or text[start - 1 : start] == b"." or is_continuation(text[start - 2 : start])
+    ):
         return None
     if end < len(text) and (text[end] in WORD or (text[end] in b".-" and text[end + 1 : end + 2].isalnum())):
         return None
@@ -272,9 +274,9 @@ def ip4(text: bytes, start: int, end: int) -> Span | None:
 
 
 def ip6(text: bytes, start: int, end: int) -> Span | None:
-    """An IPv6 address (`ipaddress`), but not a name such as `std::dec`, a fingerprint or the loopback address."""
+    """Accept an IPv6 address, but not a name such as `std::dec`, a fingerprint or the loopback address."""
     joined = start > 0 and (text[start - 1] in WORD or text[start - 1] in b":.")
-    if joined and not _NAMED.search(text[max(0, start - AROUND_BYTES) : start]):
+    if joined and not _LABEL_BEFORE.search(text[max(0, start - AROUND_BYTES) : start]):
         return None
     if end < len(text) and (text[end] in WORD or text[end] == 0x3A):
         return None
@@ -284,26 +286,26 @@ def ip6(text: bytes, start: int, end: int) -> Span | None:
         return None
     if address.is_unspecified or address.is_loopback:
         return None
-    groups = [each for each in text[start:end].split(b":") if each]
-    if len(groups) == 8 and all(len(each) == 2 for each in groups):
+    groups = [group for group in text[start:end].split(b":") if group]
+    if len(groups) == 8 and all(len(group) == 2 for group in groups):
         return None  # the octets of an EUI-64, or something written like it
-    named = not any(each in DIGITS for each in text[start:end])
-    return None if len(groups) < 2 or (named and len(groups) < 4) else (start, end)
+    has_no_digits = not any(byte in DIGITS for byte in text[start:end])
+    return None if len(groups) < 2 or (has_no_digits and len(groups) < 4) else (start, end)
 
 
-def _require_literal(test: Validator) -> Validator:
-    """The validator, for values after a name: it accepts no name, type or call of a program."""
+def _require_literal(validator: Validator) -> Validator:
+    """Wrap a validator for values after a name so that it rejects identifiers, types and calls in source code."""
 
     def validate(text: bytes, start: int, end: int) -> Span | None:
-        end = end_of_parameter(text, start, end)
-        return test(text, start, end) if is_literal(text, start, end) else None
+        end = find_parameter_end(text, start, end)
+        return validator(text, start, end) if is_literal(text, start, end) else None
 
     return validate
 
 
 VALIDATORS: Final[dict[str, Validator]] = {
-    each.__name__: each
-    for each in (
+    validator.__name__: validator
+    for validator in (
         card,
         iban,
         ssn,
@@ -333,7 +335,7 @@ VALIDATORS: Final[dict[str, Validator]] = {
         no_identifier,
     )
 } | {
-    f"literal_{test.__name__}": _require_literal(test)
-    for test in (password, password_in_text, secret, secret_by_key, mixed)
+    f"literal_{validator.__name__}": _require_literal(validator)
+    for validator in (password, password_in_text, secret, secret_by_key, mixed)
 }
 """Validators by the names that detectors use."""

@@ -13,12 +13,12 @@ from typing import Any, Final
 
 import re2
 
-from sluicegate.policies.output.detectors import Detectors, Hit, builtin_specs
-from sluicegate.policies.output.secrecy import Span, is_wordy
+from sluicegate.policies.output.detectors import Detectors, Hit, load_builtin_specs
+from sluicegate.policies.output.secret_validators import Span, is_wordy
 
 LINES_MAX: Final = 64
 FIRST_LINES_MAX: Final = 6
-"""So many lines must be enough to recognise a value."""
+"""A value must be recognisable within this many lines."""
 
 _BREAK: Final = rb"(?:[\\=]|[\"'] ?[+\\]?| )?\r?\n(?: *[0-9]+\t)?[ \t>]*(?:\+ ?)?[\"']?"
 _PART: Final = re.compile(rb"[\w.-]+")
@@ -30,26 +30,28 @@ _NUMBER: Final = re2.compile(
 
 
 @cache
-def _compile() -> tuple[Detectors, Any]:
-    """The detectors of values that are known by their form, and a pattern for a key's prefix before a line break."""
-    specs = [spec for spec in builtin_specs() if spec.confidence == "high" and spec.klass == "credential"]
+def _compile_detectors() -> tuple[Detectors, Any]:
+    """Return the detectors for values with a fixed format, and a pattern for a key prefix before a line break."""
+    specs = [spec for spec in load_builtin_specs() if spec.confidence == "high" and spec.klass == "credential"]
     specs = [
         spec for spec in specs if not (spec.validator or "").startswith(("literal", "no_placeholder", "basic", "has_"))
     ]
-    words = sorted({word.encode() for spec in specs for word in spec.keywords if _PART.fullmatch(word.encode())})
-    whole = b"|".join(map(re.escape, words))
-    broken = [re.escape(word[:at]) + rb"\r?\n" + re.escape(word[at:]) for word in words for at in range(1, len(word))]
-    numbers = [spec for spec in builtin_specs() if spec.klass in ("card", "iban")]
+    keywords = sorted({word.encode() for spec in specs for word in spec.keywords if _PART.fullmatch(word.encode())})
+    whole = b"|".join(map(re.escape, keywords))
+    broken = [
+        re.escape(word[:at]) + rb"\r?\n" + re.escape(word[at:]) for word in keywords for at in range(1, len(word))
+    ]
+    numbers = [spec for spec in load_builtin_specs() if spec.klass in ("card", "iban")]
     pattern = rb"(?i)\b(?:(?:%b)[\w.-]*%b[\w.-]|%b)" % (whole, _BREAK, b"|".join(broken))
     return Detectors(specs + numbers), re2.compile(pattern)
 
 
 def find_wrapped(data: bytes) -> Iterator[Hit]:
-    """A hit for each line's part of a wrapped value."""
+    """Yield a hit for each line's part of a wrapped value."""
     if b"\n" not in data:
         return
     at = 0
-    while (match := _compile()[1].search(data, at)) is not None:
+    while (match := _compile_detectors()[1].search(data, at)) is not None:
         parts = [(_PART.match(data, match.start()) or match).span()]
         hits: list[Hit] = []
         complete = bool(_match_joined(data, parts, b""))
@@ -57,10 +59,10 @@ def find_wrapped(data: bytes) -> Iterator[Hit]:
             following = _NEXT_PART.match(data, parts[-1][1])
             if following is None:
                 break
-            # After two full lines of a key, what stands alone in the next is its rest.
+            # After two full lines of a key, a lone token on the next line is the rest of it.
             full = len(parts) > 2 and len({end - start for start, end in parts[-2:]}) == 1
             alone = data[following.end() : following.end() + 1] != b" "
-            if complete and not (full and alone) and not _continues_key(following[1]):
+            if complete and not (full and alone) and not _is_key_continuation(following[1]):
                 break
             parts.append(following.span(1))
             hits = _match_joined(data, parts, b"") or hits
@@ -73,21 +75,21 @@ def find_wrapped(data: bytes) -> Iterator[Hit]:
         yield from _match_joined(data, parts, b" ") or _match_joined(data, parts, b"")
 
 
-def _continues_key(part: bytes) -> bool:
-    """Whether the start of a line is more of a key that could have ended before it: not a word, a date or a mark."""
-    word = part.isalpha() and (part.islower() or part.isupper() or part.istitle())
-    return not (word or is_wordy(part) or not part.strip(b"0123456789.-T"))
+def _is_key_continuation(part: bytes) -> bool:
+    """Check whether a line's start continues a key that could have ended before: not a word, date or separator."""
+    is_word = part.isalpha() and (part.islower() or part.isupper() or part.istitle())
+    return not (is_word or is_wordy(part) or not part.strip(b"0123456789.-T"))
 
 
-def _match_joined(data: bytes, parts: list[Span], glue: bytes) -> list[Hit]:
-    """The parts, as far as they are one value from the start of the first."""
-    joined = glue.join(data[start:end] for start, end in parts)
-    for hit in _compile()[0].hits(joined, None):
+def _match_joined(data: bytes, parts: list[Span], separator: bytes) -> list[Hit]:
+    """Join the parts, and return a hit for each that belongs to a value beginning at the first."""
+    joined = separator.join(data[start:end] for start, end in parts)
+    for hit in _compile_detectors()[0].find_hits(joined, None):
         if isinstance(hit, Hit) and hit.start == 0:
-            hits, left = [], hit.end
+            hits, bytes_left = [], hit.end
             for start, end in parts:
-                if left > 0:
-                    hits.append(Hit(hit.detector, hit.klass, start, min(end, start + left)))
-                left -= end - start + len(glue)
+                if bytes_left > 0:
+                    hits.append(Hit(hit.detector, hit.klass, start, min(end, start + bytes_left)))
+                bytes_left -= end - start + len(separator)
             return hits
     return []

@@ -1,4 +1,4 @@
-"""The errors that refuse policies."""
+"""Exceptions for policies that are invalid or cannot be read."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ FAULTS_SHOWN_MAX = 20
 
 
 class PolicyFaults(SluicegateError):
-    """The documents are refused. ``faults`` has all errors and warnings of all files, in file order."""
+    """The policy documents are invalid. ``faults`` has all errors and warnings of all files, in file order."""
 
     def __init__(self, faults: Iterable[Fault]) -> None:
         self.faults: tuple[Fault, ...] = tuple(sorted(faults))
-        shown = [str(fault) for fault in self.faults[:FAULTS_SHOWN_MAX]]
-        rest = len(self.faults) - len(shown)
-        if rest > 0:
-            shown.append(f"and {rest} more")
-        super().__init__("\n".join(shown))
+        lines = [str(fault) for fault in self.faults[:FAULTS_SHOWN_MAX]]
+        omitted = len(self.faults) - len(lines)
+        if omitted > 0:
+            lines.append(f"and {omitted} more")
+        super().__init__("\n".join(lines))
 
 
 class PolicyUnreadable(SluicegateError):

@@ -9,11 +9,11 @@ from typing import Annotated, Any, Final, Literal
 
 from pydantic import AfterValidator, ConfigDict, Field
 
-from sluicegate.policies.parsing.patterns import pattern_problem
-from sluicegate.policies.parsing.titles import STAKES_MAX, template_problem
-from sluicegate.schemas.files.models import Refused, Strict
+from sluicegate.policies.parsing.patterns import find_pattern_problem
+from sluicegate.policies.parsing.titles import STAKES_MAX, find_template_problem
+from sluicegate.schemas.files.models import InvalidValue, StrictModel
 from sluicegate.schemas.files.names import AGENT, FACT, NAME, PERSON, POOL, RULE_ID, TAG, VERSION
-from sluicegate.schemas.paths import path_problem
+from sluicegate.schemas.paths import check_path
 from sluicegate.schemas.records import DecisionWord
 
 DecisionName = Literal["allow", "allow_with_constraints", "require_approval", "deny"]
@@ -23,29 +23,29 @@ DECISIONS: Final[dict[str, DecisionWord]] = {
     "require_approval": "REQUIRE_APPROVAL",
     "deny": "DENY",
 }
-"""The decisions as documents write them, from least to most strict, with the words that events use."""
+"""The decisions as written in documents, from least to most strict, mapped to their spelling in events."""
 
 PUBLIC_KEY_BYTES: Final = 32
 
 
 def _check_pattern(pattern: str) -> str:
-    problem = pattern_problem(pattern)
+    problem = find_pattern_problem(pattern)
     if problem is not None:
-        raise Refused(*problem)
+        raise InvalidValue(*problem)
     return pattern
 
 
 def _check_path(path: str, *, many: bool = False) -> str:
-    problem = path_problem(path, many=many)
+    problem = check_path(path, many=many)
     if problem is not None:
-        raise Refused(*problem)
+        raise InvalidValue(*problem)
     return path
 
 
 def _check_title(template: str) -> str:
-    problem = template_problem(template)
+    problem = find_template_problem(template)
     if problem is not None:
-        raise Refused(*problem)
+        raise InvalidValue(*problem)
     return template
 
 
@@ -56,7 +56,7 @@ def _check_public_key(text: str) -> str:
         length = -1
     if length != PUBLIC_KEY_BYTES:
         fix = f"write the {PUBLIC_KEY_BYTES}-byte public key in base64"
-        raise Refused("this is not an Ed25519 public key", fix)
+        raise InvalidValue("this is not an Ed25519 public key", fix)
     return text
 
 
@@ -87,7 +87,7 @@ Mode = Literal["enforce", "observe"]
 Confidence = Annotated[float, Field(ge=0, le=1)]
 
 
-class Match(Strict):
+class Match(StrictModel):
     """When a rule applies: all given fields must match. Other keys are facts."""
 
     model_config = ConfigDict(extra="allow", strict=True, frozen=True, protected_namespaces=())
@@ -97,6 +97,6 @@ class Match(Strict):
     risk_tags_all: Tags | None = None
     risk_tags_only: list[Tag] | None = None
 
-    def fact_tests(self) -> dict[str, Any]:
-        """The keys that compare facts: `<fact>_above`, `<fact>_below`, or a fact that is true or false."""
+    def get_fact_tests(self) -> dict[str, Any]:
+        """Return the keys that compare facts: `<fact>_above`, `<fact>_below`, or a fact that is true or false."""
         return dict(self.model_extra or {})

@@ -8,15 +8,15 @@ from typing import Annotated, Final, Literal
 
 from pydantic import Field
 
-from sluicegate.schemas.files.models import Strict
+from sluicegate.schemas.files.models import StrictModel
 
 CLOCK: Final = r"^([01][0-9]|2[0-3]):[0-5][0-9]$"
 ZONE: Final = r"^[A-Za-z][A-Za-z0-9_+-]*(?:/[A-Za-z0-9_+-]+){0,2}$"
 DAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 
 
-class Hours(Strict):
-    """From one time of day until another, on some days. If they end before they begin, they end on the next day."""
+class Hours(StrictModel):
+    """A daily time range on some weekdays. If the end is not after the beginning, the range ends on the next day."""
 
     zone: Annotated[str, Field(pattern=ZONE)] = "UTC"
     days: Annotated[list[Literal["mon", "tue", "wed", "thu", "fri", "sat", "sun"]], Field(min_length=1)] = [
@@ -29,26 +29,26 @@ class Hours(Strict):
     begin: Annotated[str, Field(alias="from", pattern=CLOCK)]
     end: Annotated[str, Field(alias="until", pattern=CLOCK)]
 
-    def hold(self, at_ms: int) -> bool | None:
-        """Whether a time is within these hours; None if nobody knows the time zone."""
-        zone = zone_of(self.zone)
+    def contains(self, at_ms: int) -> bool | None:
+        """Return whether a time is within these hours; None if the time zone is unknown."""
+        zone = find_time_zone(self.zone)
         if zone is None:
             return None
-        there = datetime.datetime.fromtimestamp(at_ms / 1000, zone)
-        clock, today = f"{there:%H:%M}", DAYS[there.weekday()]
+        local_time = datetime.datetime.fromtimestamp(at_ms / 1000, zone)
+        clock, today = f"{local_time:%H:%M}", DAYS[local_time.weekday()]
         if self.begin < self.end:
             return today in self.days and self.begin <= clock < self.end
-        yesterday = DAYS[there.weekday() - 1]
+        yesterday = DAYS[local_time.weekday() - 1]
         return (today in self.days and clock >= self.begin) or (yesterday in self.days and clock < self.end)
 
 
-def written(at_ms: int) -> str:
-    """A time as text, in UTC and to the second."""
+def format_utc_time(at_ms: int) -> str:
+    """Format milliseconds since the epoch as a UTC time, to the second."""
     return f"{datetime.datetime.fromtimestamp(at_ms / 1000, datetime.UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
-def zone_of(name: str) -> datetime.tzinfo | None:
-    """The time zone with this name; None if it is unknown."""
+def find_time_zone(name: str) -> datetime.tzinfo | None:
+    """Return the time zone with this name; None if it is unknown."""
     if name == "UTC":  # works without time zone data
         return datetime.UTC
     try:

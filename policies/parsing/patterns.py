@@ -17,7 +17,7 @@ class Glob:
     __slots__ = ("_first", "_last", "_middle", "_whole", "pattern")
 
     def __init__(self, pattern: str) -> None:
-        """``pattern`` must be valid, see ``pattern_problem``."""
+        """Compile a pattern, which must have passed ``find_pattern_problem``."""
         parts = pattern.split("*")
         self.pattern = pattern
         self._whole = len(parts) == 1
@@ -26,44 +26,44 @@ class Glob:
         self._middle = tuple(part for part in parts[1:-1] if part)
 
     def matches(self, text: str) -> bool:
-        """Whether the pattern matches the whole text."""
+        """Return whether the pattern matches the whole text."""
         if self._whole:
             return text == self.pattern
-        first, last = self._first, self._last
-        if len(text) < len(first) + len(last) or not (text.startswith(first) and text.endswith(last)):
+        prefix, suffix = self._first, self._last
+        if len(text) < len(prefix) + len(suffix) or not (text.startswith(prefix) and text.endswith(suffix)):
             return False
-        at, end = len(first), len(text) - len(last)
+        position, end = len(prefix), len(text) - len(suffix)
         for part in self._middle:
-            found = text.find(part, at, end)
-            if found < 0:
+            index = text.find(part, position, end)
+            if index < 0:
                 return False
-            at = found + len(part)
+            position = index + len(part)
         return True
 
 
-def may_meet(one: str, other: str) -> bool:
-    """Whether some topic may match both patterns.
+def can_overlap(pattern: str, other: str) -> bool:
+    """Return whether some topic may match both patterns.
 
-    Of two patterns with `*` only the beginnings and the ends are compared, so the answer may be yes where it is no.
+    Of two patterns with `*` only the beginnings and the ends are compared, so false positives are possible.
     """
-    if "*" not in one:
-        return Glob(other).matches(one)
+    if "*" not in pattern:
+        return Glob(other).matches(pattern)
     if "*" not in other:
-        return Glob(one).matches(other)
-    begins = sorted([one.partition("*")[0], other.partition("*")[0]], key=len)
-    ends = sorted([one.rpartition("*")[2], other.rpartition("*")[2]], key=len)
-    return begins[1].startswith(begins[0]) and ends[1].endswith(ends[0])
+        return Glob(pattern).matches(other)
+    prefixes = sorted([pattern.partition("*")[0], other.partition("*")[0]], key=len)
+    suffixes = sorted([pattern.rpartition("*")[2], other.rpartition("*")[2]], key=len)
+    return prefixes[1].startswith(prefixes[0]) and suffixes[1].endswith(suffixes[0])
 
 
-def pattern_problem(pattern: str) -> tuple[str, str] | None:
-    """(message, fix) when ``pattern`` is not a valid topic pattern, else None."""
+def find_pattern_problem(pattern: str) -> tuple[str, str] | None:
+    """Return (message, fix) when ``pattern`` is not a valid topic pattern, else None."""
     if not pattern:
         return "an empty pattern matches nothing", 'write a topic, or `"*"` for all'
     if len(pattern) > PATTERN_CHARS_MAX:
         return f"the pattern is longer than {PATTERN_CHARS_MAX} characters", "shorten it"
-    for letter in pattern:
-        if letter in "?[]":
-            return f"`{letter}` is not allowed in a pattern", "`*` is the only wildcard; list several patterns instead"
-        if letter.isspace():
+    for char in pattern:
+        if char in "?[]":
+            return f"`{char}` is not allowed in a pattern", "`*` is the only wildcard; list several patterns instead"
+        if char.isspace():
             return "a topic cannot have spaces", "remove the space"
     return None

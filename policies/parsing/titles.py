@@ -11,15 +11,15 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final
 
-from sluicegate.schemas.paths import EVERY, MISSING, compile_path, path_problem, read_path
-from sluicegate.schemas.titles import Piece, Title
+from sluicegate.schemas.paths import EVERY, MISSING, check_path, compile_path, read_path
+from sluicegate.schemas.titles import Title, TitlePart
 
 TEMPLATE_CHARS_MAX: Final = 200
 VALUES_MAX: Final = 6
 STAKES_MAX: Final = 3
 VALUE_CHARS_MAX: Final = 60
 END_CHARS: Final = 20
-"""A long value keeps so much of its end, which says most about an address or a file."""
+"""How many trailing characters a truncated value keeps: the end says most about an address or a file."""
 
 _FIELD: Final = re.compile(r"\{([^{}]*)\}")
 _SPACES: Final = re.compile("[ \t\r\n\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000]+")
@@ -28,66 +28,66 @@ _HIDDEN: Final = re.compile(
     "\u180b-\u180f\u200b-\u200f\u2028-\u202e\u2060-\u206f\u2800\u3164\ud800-\uf8ff\ufe00-\ufe0f\ufeff\uffa0"
     "\ufff0-\ufffc\ufffe\uffff\U000110bd\U000110cd\U00013430-\U0001343f\U0001bca0-\U0001bca3\U0001d173-\U0001d17a"
     "\U000e0000-\U0010ffff]+"
-    "|[\u0300-\u036f\u0483-\u0489\u1ab0-\u1aff\u1dc0-\u1dff\u20d0-\u20ff\ufe20-\ufe2f]{3,}"  # piles of accents
+    "|[\u0300-\u036f\u0483-\u0489\u1ab0-\u1aff\u1dc0-\u1dff\u20d0-\u20ff\ufe20-\ufe2f]{3,}"  # stacked combining accents
 )
 _QUOTES: Final = re.compile(
     "[\"'`\xab\xb4\xbb\u02b9-\u02bf\u02c8\u02ca\u02cb\u02dd\u02ee\u02f5\u02f6\u030b\u030e\u030f\u0374\u0384\u05f3\u05f4"
     "\u1cd3\u1fbd\u1fbf\u1ffd\u1ffe\u2018-\u201f\u2032-\u2037\u2057\u275b-\u2760\u2e42\u3003\u301d-\u301f\ua78b\ua78c"
     "\uff02\uff07\U0001f676-\U0001f678]+"
 )
-"""What could look like the end of a quotation, alone or doubled."""
+"""Characters that could pass for a closing quotation mark, alone or doubled."""
 
 
-def template_problem(template: str) -> tuple[str, str] | None:
-    """(message, fix) when ``template`` is not a valid title, else None."""
+def find_template_problem(template: str) -> tuple[str, str] | None:
+    """Return (message, fix) when ``template`` is not a valid title, else None."""
     if len(template) > TEMPLATE_CHARS_MAX:
         return f"the title has more than {TEMPLATE_CHARS_MAX} characters", "shorten it"
     if _HIDDEN.search(template):
         return "the title has a line break or an invisible character", "write one line of plain text"
     parts = _FIELD.split(template)
-    words, paths = "".join(parts[::2]), parts[1::2]
-    if "{" in words or "}" in words:
+    literal_text, paths = "".join(parts[::2]), parts[1::2]
+    if "{" in literal_text or "}" in literal_text:
         return "the title has a brace that is not around a path", "write each value like `{order.id}`"
-    if not words.strip():
+    if not literal_text.strip():
         return "the title has no words of its own", "say what the job does, like `Refund order {order.id}`"
     if len(paths) > VALUES_MAX:
         return f"the title has more than {VALUES_MAX} values", "keep those that tell jobs apart"
-    return next(filter(None, map(_field_problem, paths)), None)
+    return next(filter(None, map(_find_field_problem, paths)), None)
 
 
-def _field_problem(path: str) -> tuple[str, str] | None:
+def _find_field_problem(path: str) -> tuple[str, str] | None:
     if ":" in path or "!" in path:
         return f"`{{{path}}}` has a format, and titles have none", "write only the path, like `{order.total}`"
     if EVERY in path:
         return f"`{path}` finds many values", "name one entry, like `{to[0]}`, or count them, like `{to.#}`"
-    return path_problem(path)
+    return check_path(path)
 
 
 class TitleTemplate:
-    """A valid template, and the paths of what is at stake."""
+    """A compiled title template, with the payload paths of the values that reviewers see first (`stakes`)."""
 
     def __init__(self, template: str, stakes: Sequence[str] = ()) -> None:
         parts = enumerate(_FIELD.split(template))
-        self._parts = [compile_path(part) if at % 2 else Piece(part) for at, part in parts if part]
+        self._parts = [compile_path(part) if index % 2 else TitlePart(part) for index, part in parts if part]
         self._has_values = "{" in template
         self._stakes = [compile_path(path) for path in stakes]
 
-    def fill(self, payload: Any) -> Title | None:
-        """The title of a payload; None if it has none of the values, because then the topic says more."""
-        pieces = [part if isinstance(part, Piece) else _piece(read_path(payload, part)) for part in self._parts]
-        stakes = [piece.text for steps in self._stakes if (piece := _piece(read_path(payload, steps))).quoted]
+    def render(self, payload: Any) -> Title | None:
+        """Render the title for a payload; None if it has none of the values, because then the topic says more."""
+        pieces = [part if isinstance(part, TitlePart) else _to_piece(read_path(payload, part)) for part in self._parts]
+        stakes = [piece.text for steps in self._stakes if (piece := _to_piece(read_path(payload, steps))).quoted]
         if self._has_values and not stakes and not any(piece.quoted for piece in pieces):
             return None
         return Title(tuple(pieces), tuple(stakes))
 
 
-def _piece(value: Any) -> Piece:
+def _to_piece(value: Any) -> TitlePart:
     if value is MISSING or value is None:
-        return Piece("?")
+        return TitlePart("?")
     if isinstance(value, list | dict):
-        return Piece("[…]")
+        return TitlePart("[…]")
     text = value if isinstance(value, str) else json.dumps(value)
     if len(text) > VALUE_CHARS_MAX:
         text = f"{text[: VALUE_CHARS_MAX - END_CHARS - 1]}…{text[-END_CHARS:]}"
-    # What is hidden leaves a mark, or another value could read as `staging`.
-    return Piece(_QUOTES.sub("'", _HIDDEN.sub("\ufffd", _SPACES.sub(" ", text))), quoted=True)
+    # Replace invisible characters rather than drop them, or a different value could read as `staging`.
+    return TitlePart(_QUOTES.sub("'", _HIDDEN.sub("\ufffd", _SPACES.sub(" ", text))), quoted=True)

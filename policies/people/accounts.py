@@ -1,4 +1,4 @@
-"""People with an account at the OIDC provider: who they are here, and what their groups give them. Pure."""
+"""Map OIDC accounts to reviewer ids, and their groups to roles, skills and queues. Pure."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from sluicegate.schemas.files.names import PERSON
 
 
 class Account(msgspec.Struct, frozen=True, kw_only=True):
-    """What the provider last said about somebody, at ``at_ms``. ``page_key`` is the public key of who reported it."""
+    """A person's latest OIDC claims, as of ``at_ms``. ``page_key`` is the public key of the reporting web UI."""
 
     subject: str
     groups: Sequence[str]
@@ -23,28 +23,31 @@ class Account(msgspec.Struct, frozen=True, kw_only=True):
     at_ms: int = 0
 
 
-def unlisted_id(subject: str) -> str:
-    """The id of somebody whom `people` does not list: their subject, or its hash if an id cannot be spelled so."""
-    plain = re.fullmatch(PERSON, subject) and not subject.startswith("oidc-")
-    return subject if plain else f"oidc-{hashlib.sha256(subject.encode()).hexdigest()[:32]}"
+def derive_person_id(subject: str) -> str:
+    """Return the id of somebody not listed in `people`: their subject, or its hash if that is not a usable id."""
+    is_usable = re.fullmatch(PERSON, subject) and not subject.startswith("oidc-")
+    return subject if is_usable else f"oidc-{hashlib.sha256(subject.encode()).hexdigest()[:32]}"
 
 
-def by_person(reviewers: ReviewersDocument, accounts: Iterable[Account]) -> dict[str, Account]:
-    """The accounts of those who are listed or in a group that the document maps, by person id."""
-    mapped = {} if reviewers.oidc is None else reviewers.oidc.groups
-    listed = {person.subject: person.id for person in reviewers.people if person.has_account}
-    taken = {person.id for person in reviewers.people}
-    found = {}
+def map_accounts_to_people(reviewers: ReviewersDocument, accounts: Iterable[Account]) -> dict[str, Account]:
+    """Return the accounts of those who are listed or in a group that the document maps, by person id."""
+    mapped_groups = {} if reviewers.oidc is None else reviewers.oidc.groups
+    person_by_subject = {person.subject: person.id for person in reviewers.people if person.has_account}
+    listed_ids = {person.id for person in reviewers.people}
+    account_by_person = {}
     for account in accounts:
-        if account.subject in listed:
-            found[listed[account.subject]] = account
-        elif any(group in mapped for group in account.groups) and unlisted_id(account.subject) not in taken:
-            found[unlisted_id(account.subject)] = account
-    return found
+        if account.subject in person_by_subject:
+            account_by_person[person_by_subject[account.subject]] = account
+        elif (
+            any(group in mapped_groups for group in account.groups)
+            and derive_person_id(account.subject) not in listed_ids
+        ):
+            account_by_person[derive_person_id(account.subject)] = account
+    return account_by_person
 
 
-def with_accounts(reviewers: ReviewersDocument, accounts: Mapping[str, Account]) -> ReviewersDocument:
-    """The document as if it listed these people, with the roles, skills and queues of their groups."""
+def merge_accounts(reviewers: ReviewersDocument, accounts: Mapping[str, Account]) -> ReviewersDocument:
+    """Return a copy of the document that lists these people, with the roles, skills and queues of their groups."""
     if reviewers.oidc is None:
         return reviewers
     people = {person.id: person for person in reviewers.people}
@@ -54,12 +57,12 @@ def with_accounts(reviewers: ReviewersDocument, accounts: Mapping[str, Account])
         # People choose their names, so a name alone must not pass for that of somebody else.
         name = f"{account.name} ({person_id[-6:]})" if account.name else person_id
         person = people.get(person_id) or ReviewerEntry.model_construct(id=person_id, name=name)
-        given = {
+        changes = {
             "public_key": person.public_key or account.page_key,
             "roles": sorted({*person.roles, *(role for group in groups for role in group.roles)}),
             "skills": sorted({*person.skills, *(skill for group in groups for skill in group.skills)}),
         }
-        people[person_id] = person.model_copy(update=given)
+        people[person_id] = person.model_copy(update=changes)
         for queue in members.keys() & {queue for group in groups for queue in group.queues}:
             members[queue].append(person_id)
     queues = {name: queue.model_copy(update={"members": members[name]}) for name, queue in reviewers.queues.items()}

@@ -12,25 +12,25 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from msgspec.structs import astuple
 
-from sluicegate.policies.people.thresholds import Said, Thresholds
+from sluicegate.policies.people.thresholds import CountedVerdict, Thresholds
 from sluicegate.schemas.records import RuleRef, Threshold, TierWord, VerdictWord
 
 if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
 
-WEIGHTS: Final[Mapping[TierWord, int]] = {"high": 4, "medium": 2, "low": 1}
+TIER_WEIGHTS: Final[Mapping[TierWord, int]] = {"high": 4, "medium": 2, "low": 1}
 """The weight of the remaining time by tier: a request of tier high comes first even with four times as much time left.
 """
 
 
-class Held(Protocol):
-    """A person holds a request, or has put it off, until a time."""
+class HoldLike(Protocol):
+    """A person's claim on a request, or their snooze of it."""
 
     @property
     def person(self) -> str: ...
 
 
-class Voted(Protocol):
+class VoteLike(Protocol):
     """A verdict that counted."""
 
     @property
@@ -41,8 +41,8 @@ class Voted(Protocol):
     def verdict(self) -> VerdictWord: ...
 
 
-class Absent(Protocol):
-    """A person for whom another one acts, in some queues or in all."""
+class DelegationLike(Protocol):
+    """A delegation: another person acts for the absent one, in some queues or in all."""
 
     @property
     def absent(self) -> str: ...
@@ -50,8 +50,8 @@ class Absent(Protocol):
     def queues(self) -> Sequence[str]: ...
 
 
-class Concerned(Protocol):
-    """The people who must not decide a request because it is their own."""
+class RequestParties(Protocol):
+    """The people involved in a request, who must therefore not decide it."""
 
     @property
     def agent_owner(self) -> str | None: ...
@@ -63,7 +63,7 @@ class Concerned(Protocol):
     def approved_by(self) -> Sequence[str]: ...
 
 
-class Offer(Concerned, Protocol):
+class Offer(RequestParties, Protocol):
     """An open request, as clients see it."""
 
     @property
@@ -81,95 +81,105 @@ class Offer(Concerned, Protocol):
     @property
     def escalates_at_ms(self) -> int | None: ...
     @property
-    def votes(self) -> Sequence[Voted]: ...
+    def votes(self) -> Sequence[VoteLike]: ...
     @property
-    def claims(self) -> Sequence[Held]: ...
+    def claims(self) -> Sequence[HoldLike]: ...
     @property
-    def snoozed(self) -> Sequence[Held]: ...
+    def snoozed(self) -> Sequence[HoldLike]: ...
 
 
-SomeOffer = TypeVar("SomeOffer", bound=Offer)
+OfferT = TypeVar("OfferT", bound=Offer)
 
 
-def may_decide(terms: DeskTerms, offer: Offer, person: str, acts_for: Iterable[Absent] = (), at_ms: int = 0) -> bool:
-    """Whether a person may decide a request, for themselves or as a deputy."""
-    heard = {name for vote in offer.votes for name in (vote.person, vote.acting_for)}
-    if is_barred(offer, person) or person in heard or terms.only_reads(person):
+def can_decide(
+    terms: DeskTerms, offer: Offer, person: str, acts_for: Iterable[DelegationLike] = (), at_ms: int = 0
+) -> bool:
+    """Return whether a person may decide a request, for themselves or as a deputy."""
+    voters = {name for vote in offer.votes for name in (vote.person, vote.acting_for)}
+    if is_barred(offer, person) or person in voters or terms.is_read_only(person):
         return False
-    asked = _thresholds(terms, offer)
-    home = offer.queues[0]
-    if asked.takes(person, offer.queues, home):
+    thresholds = _build_thresholds(terms, offer)
+    home_queue = offer.queues[0]
+    if thresholds.is_eligible(person, offer.queues, home_queue):
         return True
-    absent = [each.absent for each in acts_for if not each.queues or set(each.queues) & set(offer.queues)]
+    absent = [
+        delegation.absent
+        for delegation in acts_for
+        if not delegation.queues or set(delegation.queues) & set(offer.queues)
+    ]
     return any(
-        not is_barred(offer, each) and each not in heard and asked.takes(each, offer.queues, home)
-        for each in (*absent, *terms.stands_in_for(person, at_ms))
+        not is_barred(offer, principal)
+        and principal not in voters
+        and thresholds.is_eligible(principal, offer.queues, home_queue)
+        for principal in (*absent, *terms.list_represented(person, at_ms))
     )
 
 
-def is_barred(request: Concerned, person: str) -> bool:
-    """Whether a request is a person's own, or about something that they took part in."""
+def is_barred(request: RequestParties, person: str) -> bool:
+    """Return whether a request is a person's own, or about something that they took part in."""
     return person in (request.agent_owner, request.on_behalf_of, *request.excluded, *request.approved_by)
 
 
-def _thresholds(terms: DeskTerms, offer: Offer) -> Thresholds:
-    named = [rule.partition("/") for rule in offer.rules]
-    rules = [RuleRef(layer=layer, id=rule, content_hash="", decision="REQUIRE_APPROVAL") for layer, _, rule in named]
+def _build_thresholds(terms: DeskTerms, offer: Offer) -> Thresholds:
+    rule_parts = [rule.partition("/") for rule in offer.rules]
+    rules = [
+        RuleRef(layer=layer, id=rule, content_hash="", decision="REQUIRE_APPROVAL") for layer, _, rule in rule_parts
+    ]
     return Thresholds(terms, rules, offer.thresholds)
 
 
-def has_room(terms: DeskTerms, offer: Offer) -> bool:
-    """Whether one more person may claim a request."""
+def has_free_claim_slot(terms: DeskTerms, offer: Offer) -> bool:
+    """Return whether one more person may claim a request."""
     if not offer.claims:
         return True
-    said = [Said(vote.acting_for or vote.person, vote.verdict) for vote in offer.votes]
-    return len(offer.claims) < max(1, sum(_thresholds(terms, offer).missing(said).values()))
+    votes = [CountedVerdict(vote.acting_for or vote.person, vote.verdict) for vote in offer.votes]
+    return len(offer.claims) < max(1, sum(_build_thresholds(terms, offer).count_missing(votes).values()))
 
 
-def offered(
+def list_claimable(
     terms: DeskTerms,
-    requests: Iterable[SomeOffer],
+    requests: Iterable[OfferT],
     person: str,
-    acts_for: Iterable[Absent] = (),
+    acts_for: Iterable[DelegationLike] = (),
     at_ms: int = 0,
-) -> list[SomeOffer]:
-    """The requests that a person could claim now, the most urgent first.
+) -> list[OfferT]:
+    """Return the requests that a person could claim now, the most urgent first.
 
-    The most urgent one has the least time until it escalates or expires, weighted by `WEIGHTS`; then the oldest comes
-    first. Requests that the person holds or has put off are left out.
+    The most urgent one has the least time until it escalates or expires, weighted by `TIER_WEIGHTS`; then the oldest
+    comes first. Requests that the person has claimed or snoozed are left out.
     """
-    acting = tuple(acts_for)
-    answers: dict[Hashable, bool] = {}
+    delegations = tuple(acts_for)
+    cache: dict[Hashable, bool] = {}
 
-    def is_free(request: Offer) -> bool:
+    def is_claimable(request: Offer) -> bool:
         if request.claims or request.snoozed or request.votes:
             return (
-                all(each.person != person for each in (*request.claims, *request.snoozed))
-                and may_decide(terms, request, person, acting, at_ms)
-                and has_room(terms, request)
+                all(hold.person != person for hold in (*request.claims, *request.snoozed))
+                and can_decide(terms, request, person, delegations, at_ms)
+                and has_free_claim_slot(terms, request)
             )
-        # A long queue has many requests that nobody has touched, of few kinds.
-        kind = _kind(request)
-        answer = answers.get(kind)
-        if answer is None:
-            answer = answers[kind] = may_decide(terms, request, person, acting, at_ms)
-        return answer
+        # In a long queue most requests are untouched and alike, so the result is cached.
+        cache_key = _make_cache_key(request)
+        is_allowed = cache.get(cache_key)
+        if is_allowed is None:
+            is_allowed = cache[cache_key] = can_decide(terms, request, person, delegations, at_ms)
+        return is_allowed
 
-    def urgency(request: Offer) -> float:
+    def weighted_time_left(request: Offer) -> float:
         due_ms = request.expires_at_ms
         if request.escalates_at_ms and request.escalates_at_ms < due_ms:
             due_ms = request.escalates_at_ms
-        return (due_ms - at_ms) / WEIGHTS[request.tier] if due_ms > at_ms else 0.0
+        return (due_ms - at_ms) / TIER_WEIGHTS[request.tier] if due_ms > at_ms else 0.0
 
-    free = [request for request in requests if is_free(request)]
-    # Two stable sorts: a tuple for each request would start the garbage collector, which then stalls a page.
-    free.sort(key=attrgetter("created_at_ms"))
-    return sorted(free, key=urgency)
+    claimable = [request for request in requests if is_claimable(request)]
+    # Two stable sorts: a tuple for each request would start the garbage collector, which then stalls a web UI.
+    claimable.sort(key=attrgetter("created_at_ms"))
+    return sorted(claimable, key=weighted_time_left)
 
 
-def _kind(offer: Offer) -> Hashable:
-    """All that `may_decide` reads of a request without votes."""
-    usual = offer.agent_owner, offer.on_behalf_of, tuple(offer.queues), tuple(offer.rules)
+def _make_cache_key(offer: Offer) -> Hashable:
+    """Return a cache key of everything that `can_decide` reads from a request without votes."""
+    base_key = offer.agent_owner, offer.on_behalf_of, tuple(offer.queues), tuple(offer.rules)
     if offer.excluded or offer.approved_by or offer.thresholds:
-        return usual, (*offer.excluded, *offer.approved_by), *map(astuple, offer.thresholds)
-    return usual
+        return base_key, (*offer.excluded, *offer.approved_by), *map(astuple, offer.thresholds)
+    return base_key

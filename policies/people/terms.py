@@ -1,6 +1,6 @@
-"""Who may decide what, and within which limits: `reviewers.yaml` and the reviewers' contract compiled. Pure.
+"""The compiled `reviewers.yaml` and reviewers' contract: who may decide what, and within which limits. Pure.
 
-The desk, the page and oversight use the same rules. Working hours do not matter here, because a verdict counts at any
+The desk, the web UI and oversight use the same rules. Working hours do not matter here, because a verdict counts at any
 time (article, "Approve-everything gates", and its reviewer operations contract).
 """
 
@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sluicegate.policies.documents.desk import moment_ms
+from sluicegate.policies.documents.desk import parse_utc_ms
 from sluicegate.policies.documents.login import EVERYBODY, PageEntry
-from sluicegate.policies.people.accounts import Account, by_person, unlisted_id, with_accounts
+from sluicegate.policies.people.accounts import Account, derive_person_id, map_accounts_to_people, merge_accounts
 
 if TYPE_CHECKING:
     from sluicegate.policies.documents.desk import ContractDocument, QueueEntry, ReviewerEntry, ReviewersDocument
@@ -23,10 +23,10 @@ AUDITOR: Final = "auditor"
 """The role of people who check decisions. They may not decide anything themselves."""
 LEAD: Final = "lead"
 """The role of people who may return or reassign requests that others hold, and tell others to rest."""
-LADDER_MAX: Final = 8
+ESCALATION_CHAIN_MAX: Final = 8
 """How many queues a request may pass through, including the first one."""
 REST_GAP_MS: Final = 30 * 60 * 1000
-"""A break of this length between two approvals is long enough."""
+"""A pause of this length between two approvals counts as a break."""
 EVIDENCE_FIELDS: Final = ("policy_snapshot", "job_hash", "approver_id", "decision_ts")
 """What a verdict must contain without a contract."""
 EVIDENCE_NAMES: Final = (*EVIDENCE_FIELDS, "reason", "shown_whole")
@@ -49,18 +49,18 @@ class DeskTerms:
     ) -> None:
         self._documents = contract, reviewers
         self.oidc = reviewers.oidc
-        self.accounts: Mapping[str, Account] = by_person(reviewers, accounts)
+        self.accounts: Mapping[str, Account] = map_accounts_to_people(reviewers, accounts)
         """Those who have logged in at the provider, by person id."""
-        reviewers = with_accounts(reviewers, self.accounts)
+        reviewers = merge_accounts(reviewers, self.accounts)
         policy = None if contract is None else contract.approval_queue_policy
         fatigue = None if contract is None else contract.fatigue_controls
         evidence = None if contract is None else contract.evidence_contract
         self.claims_max = None if policy is None else policy.max_open_requests_per_reviewer
         """How many requests one person may hold at once; None for no limit."""
-        self.escalate_after_ms = _ms(None if policy is None else policy.escalate_after_sec)
+        self.escalate_after_ms = _to_ms(None if policy is None else policy.escalate_after_sec)
         """How long a request stays in a queue before it escalates; None for no limit."""
-        self.target_median_wait_ms = _ms(None if policy is None else policy.target_median_wait_sec)
-        self.target_p95_wait_ms = _ms(None if policy is None else policy.target_p95_wait_sec)
+        self.target_median_wait_ms = _to_ms(None if policy is None else policy.target_median_wait_sec)
+        self.target_p95_wait_ms = _to_ms(None if policy is None else policy.target_p95_wait_sec)
         self.rests_after_approvals = None if fatigue is None else fatigue.cooldown_after_approvals
         """After how many approvals without a break of `REST_GAP_MS` a person must rest; None for no limit."""
         self.rest_ms = 0 if fatigue is None else int(fatigue.cooldown_sec * 1000)
@@ -72,91 +72,94 @@ class DeskTerms:
         self._queues: Mapping[str, QueueEntry] = reviewers.queues
         self._away: Mapping[str, tuple[Absence, ...]] = {
             person.id: tuple(
-                Absence(moment_ms(each.begin) or 0, moment_ms(each.end) or 0, each.deputy) for each in person.away
+                Absence(parse_utc_ms(absence.begin) or 0, parse_utc_ms(absence.end) or 0, absence.deputy)
+                for absence in person.away
             )
             for person in reviewers.people
             if person.away
         }
 
-    def after(self, accounts: Iterable[Account]) -> DeskTerms:
-        """The terms of the same snapshot, after these people have logged in."""
+    def with_logins(self, accounts: Iterable[Account]) -> DeskTerms:
+        """Return the same snapshot's terms with these OIDC logins applied."""
         return DeskTerms(*self._documents, accounts)
 
-    def person(self, person: str) -> ReviewerEntry | None:
-        """Somebody who is listed or has logged in, with what their groups give them."""
+    def get_person(self, person: str) -> ReviewerEntry | None:
+        """Return a listed or logged-in person, with the roles and skills of their groups; None if unknown."""
         return self._people.get(person)
 
-    def with_subject(self, subject: str) -> str | None:
-        """The id of the person who has logged in with this id at the provider."""
+    def find_person_by_subject(self, subject: str) -> str | None:
+        """Return the id of the person who has logged in with this id at the provider."""
         return next((person for person, account in self.accounts.items() if account.subject == subject), None)
 
     def must_log_in(self, person: str, at_ms: int) -> bool:
-        """Whether somebody has an account at the provider, and no login that is valid at this time."""
+        """Return whether somebody has an account at the provider, and no login that is valid at this time."""
         if self.oidc is None:
             return False
         if person in self.accounts:
             return self.accounts[person].at_ms + self.oidc.valid_sec * 1000 <= at_ms
         return person in self._people and self._people[person].has_account
 
-    def names_of(self, person: str) -> tuple[str, ...]:
-        """A person's id and other names. They can change some of these, so use them only to refuse."""
+    def list_aliases(self, person: str) -> tuple[str, ...]:
+        """Return a person's id and aliases. People can change some of these, so use them only to deny access."""
         account = self.accounts.get(person)
-        return (person, account.subject, unlisted_id(account.subject), *account.aliases) if account else (person,)
+        return (person, account.subject, derive_person_id(account.subject), *account.aliases) if account else (person,)
 
-    def takes_links(self, page: PageEntry, person: str) -> bool:
-        """Whether an enrolled page may log somebody in by a link or a token."""
-        local = person in self._people and person not in self.accounts and not self._people[person].has_account
-        return local and (page.people == EVERYBODY or person in page.people)
+    def can_log_in_by_link(self, web_entry: PageEntry, person: str) -> bool:
+        """Return whether an enrolled web UI may log somebody in by a link or a token."""
+        is_local = person in self._people and person not in self.accounts and not self._people[person].has_account
+        return is_local and (web_entry.people == EVERYBODY or person in web_entry.people)
 
-    def page_signs_for(self, page: PageEntry, person: str) -> bool:
-        """Whether the signature of an enrolled page counts as that of a person."""
+    def can_web_sign_for(self, web_entry: PageEntry, person: str) -> bool:
+        """Return whether the signature of an enrolled web UI counts as that of a person."""
         if person in self.accounts:
-            return page.oidc
-        return self.takes_links(page, person) and self._people[person].public_key is not None
+            return web_entry.oidc
+        return self.can_log_in_by_link(web_entry, person) and self._people[person].public_key is not None
 
-    def serves(self, person: str, queue: str, skills_of: str | None = None) -> bool:
-        """Whether a person may decide requests in a queue, not counting deputies.
+    def can_serve(self, person: str, queue: str, skills_of: str | None = None) -> bool:
+        """Return whether a person may decide requests in a queue, not counting deputies.
 
         Everybody may decide in a queue without a description. ``skills_of`` names the queue whose skills are needed
         when the request came from another one.
         """
-        entry, known = self._queues.get(queue), self._people.get(person)
-        if known is None or known.public_key is None:
+        queue_entry, reviewer = self._queues.get(queue), self._people.get(person)
+        if reviewer is None or reviewer.public_key is None:
             return False
-        home = self._queues.get(skills_of or queue)
-        able = home is None or set(home.skills) <= set(known.skills)
-        return able and (entry is None or person in entry.members)
+        home_queue = self._queues.get(skills_of or queue)
+        has_skills = home_queue is None or set(home_queue.skills) <= set(reviewer.skills)
+        return has_skills and (queue_entry is None or person in queue_entry.members)
 
-    def belongs(self, person: str, group: str) -> bool:
-        """Whether a person belongs to a queue or has a role."""
-        known = self._people.get(person)
-        return known is not None and (group in known.roles or (group in self._queues and self.serves(person, group)))
+    def is_in_group(self, person: str, group: str) -> bool:
+        """Return whether a person belongs to a queue or has a role."""
+        reviewer = self._people.get(person)
+        return reviewer is not None and (
+            group in reviewer.roles or (group in self._queues and self.can_serve(person, group))
+        )
 
-    def stands_in_for(self, person: str, at_ms: int) -> list[str]:
-        """The people who are away at a time with this person as their deputy, sorted."""
-        return sorted(absent for absent in self._away if self.deputy_of(absent, at_ms) == person)
+    def list_represented(self, person: str, at_ms: int) -> list[str]:
+        """Return the people who are away at a time with this person as their deputy, sorted."""
+        return sorted(absent for absent in self._away if self.get_deputy(absent, at_ms) == person)
 
-    def deputy_of(self, person: str, at_ms: int) -> str | None:
-        """The deputy of a person at a time, if the person is away."""
-        away = (each for each in self._away.get(person, ()) if each.begin_ms <= at_ms < each.end_ms)
-        return next((each.deputy for each in away if each.deputy is not None), None)
+    def get_deputy(self, person: str, at_ms: int) -> str | None:
+        """Return the deputy of a person at a time, if the person is away."""
+        current = (absence for absence in self._away.get(person, ()) if absence.begin_ms <= at_ms < absence.end_ms)
+        return next((absence.deputy for absence in current if absence.deputy is not None), None)
 
     def is_away(self, person: str, at_ms: int, until_ms: int = 0) -> bool:
-        """Whether a person is away at a time, and from then until ``until_ms``."""
-        return any(each.begin_ms <= at_ms < each.end_ms >= until_ms for each in self._away.get(person, ()))
+        """Return whether a person is away at a time, and from then until ``until_ms``."""
+        return any(absence.begin_ms <= at_ms < absence.end_ms >= until_ms for absence in self._away.get(person, ()))
 
-    def only_reads(self, person: str) -> bool:
-        """Whether a person may only read, because they check decisions."""
-        known = self._people.get(person)
-        return known is not None and AUDITOR in known.roles
+    def is_read_only(self, person: str) -> bool:
+        """Return whether a person is an auditor, who may read but not decide."""
+        reviewer = self._people.get(person)
+        return reviewer is not None and AUDITOR in reviewer.roles
 
     def is_lead(self, person: str) -> bool:
-        """Whether a person is a lead."""
-        known = self._people.get(person)
-        return known is not None and LEAD in known.roles
+        """Return whether a person is a lead."""
+        reviewer = self._people.get(person)
+        return reviewer is not None and LEAD in reviewer.roles
 
-    def above(self, queue: str) -> str | None:
-        """The queue to which this one escalates."""
+    def get_escalation_queue(self, queue: str) -> str | None:
+        """Return the queue to which this one escalates."""
         entry = self._queues.get(queue)
         return None if entry is None else entry.escalates_to
 
@@ -170,10 +173,10 @@ class DeskTerms:
         """The described queues, sorted."""
         return tuple(sorted(self._queues))
 
-    def members(self, queue: str) -> tuple[str, ...]:
-        """The people who may decide in a queue, sorted, without deputies."""
-        return tuple(sorted(person for person in self._people if self.serves(person, queue)))
+    def list_members(self, queue: str) -> tuple[str, ...]:
+        """Return the people who may decide in a queue, sorted, without deputies."""
+        return tuple(sorted(person for person in self._people if self.can_serve(person, queue)))
 
 
-def _ms(seconds: float | None) -> int | None:
+def _to_ms(seconds: float | None) -> int | None:
     return None if seconds is None else int(seconds * 1000)

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
 
 
-class Said(msgspec.Struct, frozen=True):
-    """One verdict that counts. ``member`` is the person whose place it fills."""
+class CountedVerdict(msgspec.Struct, frozen=True):
+    """A verdict that counts. ``member`` is the person it counts for: the voter, or whom a deputy represents."""
 
     member: str
     verdict: VerdictWord
@@ -29,43 +29,51 @@ class Thresholds:
 
     def __init__(self, terms: DeskTerms, rules: Iterable[RuleRef], thresholds: Sequence[Threshold]) -> None:
         self._terms = terms
-        self._ways: dict[str, list[Threshold]] = {}
-        for way in thresholds:
-            self._ways.setdefault(f"{way.layer}/{way.rule}", []).append(way)
-        self._plain = not self._ways or any(f"{rule.layer}/{rule.id}" not in self._ways for rule in rules)
+        self._by_rule: dict[str, list[Threshold]] = {}
+        for threshold in thresholds:
+            self._by_rule.setdefault(f"{threshold.layer}/{threshold.rule}", []).append(threshold)
+        self._needs_any_one = not self._by_rule or any(f"{rule.layer}/{rule.id}" not in self._by_rule for rule in rules)
 
-    def takes(self, person: str, queues: Collection[str], home: str) -> bool:
-        """Whether a person's verdict counts for a request that has been in these queues, in ``home`` first."""
-        ways = [way for each in self._ways.values() for way in each]
-        anybody = self._plain or any(not way.groups for way in ways)
-        if anybody and any(self._terms.serves(person, queue, home) for queue in queues):
+    def is_eligible(self, person: str, queues: Collection[str], home_queue: str) -> bool:
+        """Return whether a person's verdict counts for a request that was in these queues, ``home_queue`` first."""
+        alternatives = [threshold for rule_thresholds in self._by_rule.values() for threshold in rule_thresholds]
+        accepts_any_member = self._needs_any_one or any(not threshold.groups for threshold in alternatives)
+        if accepts_any_member and any(self._terms.can_serve(person, queue, home_queue) for queue in queues):
             return True
-        return any(self._is_of(person, way.groups) for way in ways if way.groups)
+        return any(self._is_in_groups(person, threshold.groups) for threshold in alternatives if threshold.groups)
 
-    def missing(self, said: Collection[Said]) -> Mapping[str, int]:
-        """How many more people each unmet rule needs at most; empty when all rules are met.
+    def count_missing(self, votes: Collection[CountedVerdict]) -> Mapping[str, int]:
+        """Return how many more people each unmet rule needs at most; empty when all rules are met.
 
         Rules without thresholds count together under an empty name.
         """
-        found: dict[str, int] = {}
-        for rule, ways in self._ways.items():
-            more = [way.approve - self._count(way.groups, said, "approve") for way in ways]
-            if min(more) > 0:
-                found[rule] = max(more)
-        if self._plain and not any(each.verdict == "approve" for each in said):
-            found[""] = 1
-        return found
+        missing_by_rule: dict[str, int] = {}
+        for rule, alternatives in self._by_rule.items():
+            shortfalls = [
+                threshold.approve - self._count(threshold.groups, votes, "approve") for threshold in alternatives
+            ]
+            if min(shortfalls) > 0:
+                missing_by_rule[rule] = max(shortfalls)
+        if self._needs_any_one and not any(vote.verdict == "approve" for vote in votes):
+            missing_by_rule[""] = 1
+        return missing_by_rule
 
-    def is_denied(self, said: Collection[Said]) -> bool:
-        """Whether enough people have denied the request for one of its rules."""
-        plainly = self._plain and any(each.verdict == "deny" for each in said)
-        ways = [way for each in self._ways.values() for way in each]
-        return plainly or any(self._count(way.groups, said, "deny") >= way.deny for way in ways)
-
-    def _count(self, groups: str, said: Iterable[Said], word: VerdictWord) -> int:
-        return len(
-            {each.member for each in said if each.verdict == word and (not groups or self._is_of(each.member, groups))}
+    def is_denied(self, votes: Collection[CountedVerdict]) -> bool:
+        """Return whether enough people have denied the request for one of its rules."""
+        has_single_denial = self._needs_any_one and any(vote.verdict == "deny" for vote in votes)
+        alternatives = [threshold for rule_thresholds in self._by_rule.values() for threshold in rule_thresholds]
+        return has_single_denial or any(
+            self._count(threshold.groups, votes, "deny") >= threshold.deny for threshold in alternatives
         )
 
-    def _is_of(self, person: str, groups: str) -> bool:
-        return any(self._terms.belongs(person, group) for group in groups.split(","))
+    def _count(self, groups: str, votes: Iterable[CountedVerdict], verdict: VerdictWord) -> int:
+        return len(
+            {
+                vote.member
+                for vote in votes
+                if vote.verdict == verdict and (not groups or self._is_in_groups(vote.member, groups))
+            }
+        )
+
+    def _is_in_groups(self, person: str, groups: str) -> bool:
+        return any(self._terms.is_in_group(person, group) for group in groups.split(","))

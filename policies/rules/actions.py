@@ -1,4 +1,4 @@
-"""`actions.yaml` compiled: what the platform team says about each topic. Pure."""
+"""The compiled form of `actions.yaml`: tags, facts, pool and other settings for each topic. Pure."""
 
 from __future__ import annotations
 
@@ -13,27 +13,27 @@ import rfc8785
 from sluicegate.policies.documents.models import ActionEntry, ActionsDocument
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.parsing.titles import TitleTemplate
-from sluicegate.policies.rules.declared import Declared, declared
+from sluicegate.policies.rules.declared import DeclaredFact, compile_fact
 from sluicegate.policies.rules.payload_schema import PayloadSchema
 from sluicegate.policies.rules.windows import COUNT
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.paths import MISSING, compile_path, read_path
 
 DEFAULT_POOL: Final = "default"
-ACTIONS_MAX: Final = 4_096
+ACTION_CACHE_SIZE: Final = 4_096
 """How many topics are cached."""
 
-OBSERVABLE: Final = ("payload_schema", "audience", "tool_definition")
+OBSERVABLE_FIELDS: Final = ("payload_schema", "audience", "tool_definition")
 
 _NO_VALUE: Final = "\x00"
 
-Steps = tuple[str | int, ...]
+PathSteps = tuple[str | int, ...]
 K = TypeVar("K")
 T = TypeVar("T")
 
 
 class Action(msgspec.Struct, frozen=True):
-    """One topic: the tags of all matching entries, and each other field from the first entry that gives it.
+    """The settings of one topic: the tags of all matching entries, and other fields from the first that sets them.
 
     ``groups`` maps a fact, and `count`, to the entry whose topics share one window. Topics that match no entry share
     one group.
@@ -43,18 +43,18 @@ class Action(msgspec.Struct, frozen=True):
     pool: str = DEFAULT_POOL
     retry_safe: bool = False
     category: str | None = None
-    facts: Mapping[str, Declared] = {}
+    facts: Mapping[str, DeclaredFact] = {}
     groups: Mapping[str, str] = {}
     reversible: bool | None = None
     audience: str | None = None
-    """Who reads the output. That of a tool which the agent runs itself goes back to its model."""
+    """Who reads the output. For a tool that the agent runs itself, the default is the agent's model."""
     phrases: bool = False
     """Whether phrases found in a payload add risk tags."""
     payload_schema: PayloadSchema | None = None
-    retry_identity: tuple[Steps, ...] = ()
+    retry_identity: tuple[PathSteps, ...] = ()
     retry_group: str = ""
     """The entry that defines when two intents are retries of the same action; empty when there is none."""
-    target: Steps | None = None
+    target: PathSteps | None = None
     title: TitleTemplate | None = None
     failures_count: bool = True
     only_reads: bool = False
@@ -62,101 +62,109 @@ class Action(msgspec.Struct, frozen=True):
     is_observed: bool = False
     """Whether a layer in observe mode lists the topic in `observed_topics`."""
     observed_fields: frozenset[str] = frozenset()
-    """Which of `OBSERVABLE` are only recorded then. What an entry says of other topics too stays enforced."""
+    """The `OBSERVABLE_FIELDS` that are only recorded. A field whose entry also covers unobserved topics is enforced."""
 
-    def fault(self, payload: Any) -> str | None:
-        """Where the payload breaks the topic's schema, or None."""
-        return None if self.payload_schema is None else self.payload_schema.fault(payload)
+    def find_schema_violation(self, payload: Any) -> str | None:
+        """Return where the payload violates the topic's schema, or None."""
+        return None if self.payload_schema is None else self.payload_schema.find_violation(payload)
 
-    def identity(self, topic: str, payload: Any) -> str:
-        """A hash that is equal for tries of the same action: by the topic's paths, or else by the whole payload."""
-        found = [read_path(payload, steps) for steps in self.retry_identity] if self.retry_identity else [payload]
-        values = [_NO_VALUE if value is MISSING else value for value in found]
-        whole = [self.retry_group or topic, values]
+    def hash_retry_identity(self, topic: str, payload: Any) -> str:
+        """Return a hash shared by retries of one action, from the `retry_identity` paths or the whole payload."""
+        raw_values = [read_path(payload, steps) for steps in self.retry_identity] if self.retry_identity else [payload]
+        values = [_NO_VALUE if value is MISSING else value for value in raw_values]
+        hash_input = [self.retry_group or topic, values]
         try:
-            text = rfc8785.dumps(whole)  # 7 and 7.0 are the same number
+            encoded = rfc8785.dumps(hash_input)  # 7 and 7.0 are the same number
         except rfc8785.CanonicalizationError:
-            text = json.dumps(whole, sort_keys=True).encode()
-        return hashlib.sha256(text).hexdigest()[:16]
+            encoded = json.dumps(hash_input, sort_keys=True).encode()
+        return hashlib.sha256(encoded).hexdigest()[:16]
 
 
 class Actions:
     """The actions of one bundle, by topic. ``observed_topics`` are the patterns of all layers in observe mode."""
 
     def __init__(self, document: ActionsDocument, observed_topics: Sequence[str] = ()) -> None:
-        self._observed = tuple(map(Glob, observed_topics))
+        self._observed_globs = tuple(map(Glob, observed_topics))
         self._entries = [(tuple(map(Glob, entry.topics)), entry) for entry in document.actions]
-        self._known: dict[str, Action] = {}
+        self._cache: dict[str, Action] = {}
         self.pools: tuple[str, ...] = tuple(
-            sorted({DEFAULT_POOL, *(entry.runs_in for entry in document.actions if entry.runs_in)})
+            sorted({DEFAULT_POOL, *(entry.effective_pool for entry in document.actions if entry.effective_pool)})
         )
 
-    def of(self, topic: str) -> Action:
-        """The action of a topic, or the defaults when no entry matches."""
-        found = self._known.get(topic)
-        return found if found is not None else remember(self._known, topic, self._find(topic), ACTIONS_MAX)
+    def for_topic(self, topic: str) -> Action:
+        """Return the action of a topic, or the defaults when no entry matches."""
+        cached = self._cache.get(topic)
+        return (
+            cached
+            if cached is not None
+            else put_in_cache(self._cache, topic, self._build_action(topic), ACTION_CACHE_SIZE)
+        )
 
     def _are_observed(self, *topics: str) -> bool:
-        return all(any(glob.matches(topic) for glob in self._observed) for topic in topics)
+        return all(any(glob.matches(topic) for glob in self._observed_globs) for topic in topics)
 
-    def _observed_fields(self, topic: str, entries: Sequence[ActionEntry]) -> frozenset[str]:
-        givers = {name: [entry for entry in entries if getattr(entry, name) is not None] for name in OBSERVABLE}
+    def _find_observed_fields(self, topic: str, entries: Sequence[ActionEntry]) -> frozenset[str]:
+        entries_by_field = {
+            name: [entry for entry in entries if getattr(entry, name) is not None] for name in OBSERVABLE_FIELDS
+        }
         return frozenset(
-            name for name, found in givers.items() if self._are_observed(topic, *(found[0].topics if found else ()))
+            name
+            for name, field_entries in entries_by_field.items()
+            if self._are_observed(topic, *(field_entries[0].topics if field_entries else ()))
         )
 
-    def _find(self, topic: str) -> Action:
-        fitting = [entry for globs, entry in self._entries if any(glob.matches(topic) for glob in globs)]
-        facts: dict[str, Declared] = {}
+    def _build_action(self, topic: str) -> Action:
+        matching = [entry for globs, entry in self._entries if any(glob.matches(topic) for glob in globs)]
+        facts: dict[str, DeclaredFact] = {}
         groups: dict[str, str] = {}
-        for entry in reversed(fitting):
-            if entry.is_only_title:  # it must not take its topics out of a shared count
+        for entry in reversed(matching):
+            if entry.is_only_title:  # a title-only entry must not remove its topics from a shared count
                 continue
-            group = group_of(entry.topics)
-            facts.update({name: declared(fact) for name, fact in entry.facts.items()})
+            group = hash_topic_group(entry.topics)
+            facts.update({name: compile_fact(fact) for name, fact in entry.facts.items()})
             groups.update({COUNT: group, **dict.fromkeys(entry.facts, group)})
-        schema = _first(fitting, "payload_schema")
-        target = _first(fitting, "target")
-        pool = _first(fitting, "runs_in") or DEFAULT_POOL
-        tags = {tag for entry in fitting for tag in entry.risk_tags}
-        failures_count, is_observed = _first(fitting, "failures_count"), self._are_observed(topic)
+        schema = _get_first_value(matching, "payload_schema")
+        target = _get_first_value(matching, "target")
+        pool = _get_first_value(matching, "effective_pool") or DEFAULT_POOL
+        tags = {tag for entry in matching for tag in entry.risk_tags}
+        failures_count, is_observed = _get_first_value(matching, "failures_count"), self._are_observed(topic)
         only_reads = "read" in tags and tags.isdisjoint(("write", "delete", "destructive"))
         return Action(
             risk_tags=tuple(sorted(tags)),
             failures_count=not (only_reads or is_observed) if failures_count is None else failures_count,
             only_reads=only_reads,
-            tool_definition=_first(fitting, "tool_definition"),
+            tool_definition=_get_first_value(matching, "tool_definition"),
             is_observed=is_observed,
-            observed_fields=self._observed_fields(topic, fitting),
+            observed_fields=self._find_observed_fields(topic, matching),
             pool=pool,
-            retry_safe=_first(fitting, "retry") == "safe",
-            category=_first(fitting, "category"),
+            retry_safe=_get_first_value(matching, "retry") == "safe",
+            category=_get_first_value(matching, "category"),
             facts=facts,
             groups=groups,
-            reversible=_first(fitting, "reversible"),
-            audience=_first(fitting, "audience") or ("agent" if pool == AGENT_POOL else None),
-            phrases=any(entry.phrases for entry in fitting),
+            reversible=_get_first_value(matching, "reversible"),
+            audience=_get_first_value(matching, "audience") or ("agent" if pool == AGENT_POOL else None),
+            phrases=any(entry.phrases for entry in matching),
             payload_schema=None if schema is None else PayloadSchema(schema),
-            retry_identity=tuple(map(compile_path, _first(fitting, "retry_identity") or ())),
-            retry_group=next((group_of(entry.topics) for entry in fitting if entry.retry_identity), ""),
+            retry_identity=tuple(map(compile_path, _get_first_value(matching, "retry_identity") or ())),
+            retry_group=next((hash_topic_group(entry.topics) for entry in matching if entry.retry_identity), ""),
             target=None if target is None else compile_path(target),
-            title=next((TitleTemplate(entry.title, entry.stakes or ()) for entry in fitting if entry.title), None),
+            title=next((TitleTemplate(entry.title, entry.stakes or ()) for entry in matching if entry.title), None),
         )
 
 
-def group_of(topics: Sequence[str]) -> str:
-    """The name of the group in which an entry's topics share their windows: 12 hex digits of their SHA-256."""
+def hash_topic_group(topics: Sequence[str]) -> str:
+    """Return the id of the group whose topics share time windows: 12 hex digits of the topics' SHA-256."""
     return hashlib.sha256(rfc8785.dumps(sorted(topics))).hexdigest()[:12]
 
 
-def _first(entries: Sequence[ActionEntry], field: str) -> Any:
-    """The field from the first entry that has it."""
+def _get_first_value(entries: Sequence[ActionEntry], field: str) -> Any:
+    """Return the field from the first entry that has it."""
     return next((value for entry in entries if (value := getattr(entry, field)) is not None), None)
 
 
-def remember(memory: dict[K, T], key: K, value: T, most: int) -> T:
-    """Cache a value, and drop the oldest one when there are more than ``most``."""
-    if len(memory) >= most:
-        del memory[next(iter(memory))]
-    memory[key] = value
+def put_in_cache(cache: dict[K, T], key: K, value: T, max_size: int) -> T:
+    """Cache and return a value, evicting the oldest entry if the cache already has ``max_size`` entries."""
+    if len(cache) >= max_size:
+        del cache[next(iter(cache))]
+    cache[key] = value
     return value

@@ -21,14 +21,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
 from sluicegate.policies.rules.features import (
-    ABSENT,
+    ABSENT_BIN,
+    BIN_COUNTS,
     FEATURES,
-    ODD,
+    INVALID_BIN,
     TARGET_BITS,
-    WIDTHS,
     Bins,
     Observation,
-    bins_by,
+    assign_bins,
 )
 
 BURN_IN_EVENTS: Final = 32
@@ -36,13 +36,13 @@ BURN_IN_EVENTS: Final = 32
 COLD_START_EVENTS: Final = 300
 """How many events a sketch needs before it gives a score: with fewer than 251, no score could be above 0.8."""
 
-Source = Literal["own", "pooled", "cold_start"]
+ScoreSource = Literal["own", "pooled", "cold_start"]
 
 FORMAT_VERSION: Final = 1
 """The version of the bytes and of the bins. Sketches of different versions cannot be mixed."""
 
-_UNIT: Final = 16
-"""What one event adds to a count. It is more than 1, so that halving fades old events slowly."""
+_EVENT_WEIGHT: Final = 16
+"""What one event adds to a count. It is more than 1, so that old events decay gradually when counts are halved."""
 _FEATURE_EVENTS_MAX: Final = 2_000
 """How many events the feature counts hold before they are halved."""
 _SCORE_EVENTS_MAX: Final = 2_000
@@ -55,82 +55,82 @@ events stands out from a rare one.
 _INDEX_BITS: Final = TARGET_BITS // 2
 _BITMAP_BITS: Final = 1 << _INDEX_BITS
 _BITMAP_BYTES: Final = _BITMAP_BITS // 8
-_YOUNG_BITS_MAX: Final = 192
+_CURRENT_BITS_MAX: Final = 192
 """How many bits may be set in the current generation before it becomes the old one. At most about 7 of 100 new targets
 are then taken for known ones.
 """
 
-_STRANGE_FINE: Final = (128, 640)
+_FINE_RANGE: Final = (128, 640)
 """Strangeness between 8 and 40 bits is counted in quarters of a bit, because small p-values are decided there."""
-_STRANGE_STEP: Final = (16, 4, 32)
+_BIN_WIDTHS: Final = (16, 4, 32)
 """Bin widths below, in and above that range, in 1/16 bits."""
-_STRANGE_FROM: Final = (0, _STRANGE_FINE[0] // _STRANGE_STEP[0])
-_STRANGE_ABOVE: Final = _STRANGE_FROM[1] + (_STRANGE_FINE[1] - _STRANGE_FINE[0]) // _STRANGE_STEP[1]
-_STRANGE_BINS: Final = _STRANGE_ABOVE + 20
+_FIRST_BINS: Final = (0, _FINE_RANGE[0] // _BIN_WIDTHS[0])
+_FIRST_HIGH_BIN: Final = _FIRST_BINS[1] + (_FINE_RANGE[1] - _FINE_RANGE[0]) // _BIN_WIDTHS[1]
+_STRANGENESS_BINS: Final = _FIRST_HIGH_BIN + 20
 
 
-class Score(NamedTuple):
+class AnomalyScore(NamedTuple):
     """``value`` is 0 to 1 with 4 decimals. ``source`` names the sketch that was used, and ``p`` is None without one."""
 
     value: float
-    source: Source
+    source: ScoreSource
     p: float | None
 
 
-def _offsets() -> tuple[int, ...]:
-    return tuple(sum(WIDTHS[:feature]) for feature in range(len(WIDTHS)))
+def _compute_offsets() -> tuple[int, ...]:
+    return tuple(sum(BIN_COUNTS[:feature]) for feature in range(len(BIN_COUNTS)))
 
 
-def _neighbours() -> tuple[tuple[tuple[int, int, int], ...], ...]:
-    """For each feature and bin, the positions of its left neighbour, itself and its right neighbour.
+def _compute_neighbours() -> tuple[tuple[tuple[int, int, int], ...], ...]:
+    """Return, for each feature and bin, the indexes of its left neighbour, itself and its right neighbour.
 
     Numbers and hours include their neighbours, so that a slow change does not look new. Bins at an end, absent values,
     shapes and targets have no neighbours.
     """
-    found = []
-    for feature, (offset, width) in enumerate(zip(_offsets(), WIDTHS, strict=True)):
-        places = []
+    by_feature = []
+    for feature, (offset, width) in enumerate(zip(_compute_offsets(), BIN_COUNTS, strict=True)):
+        by_bin = []
         for index in range(width):
             left = right = index
             if FEATURES[feature] == "hour":
                 left, right = (index - 1) % width, (index + 1) % width
-            elif FEATURES[feature] not in {"shape", "new_target"} and index > ODD:
-                left, right = max(index - 1, ODD + 1), min(index + 1, width - 1)
-            places.append((offset + left, offset + index, offset + right))
-        found.append(tuple(places))
-    return tuple(found)
+            elif FEATURES[feature] not in {"shape", "new_target"} and index > INVALID_BIN:
+                left, right = max(index - 1, INVALID_BIN + 1), min(index + 1, width - 1)
+            by_bin.append((offset + left, offset + index, offset + right))
+        by_feature.append(tuple(by_bin))
+    return tuple(by_feature)
 
 
-_NEAR: Final = _neighbours()
-_COUNTS: Final = sum(WIDTHS)
-_PRIOR_OF_ALL: Final = tuple(4 * _PRIOR * width for width in WIDTHS)
+_NEIGHBOURS: Final = _compute_neighbours()
+_FEATURE_BINS: Final = sum(BIN_COUNTS)
+_PRIOR_TOTALS: Final = tuple(4 * _PRIOR * width for width in BIN_COUNTS)
 _LOG_BITS: Final = 11
-_LOG: Final = tuple(
+_LOG_TABLE: Final = tuple(
     (((1 << (_LOG_BITS - 1)) + low) ** 32).bit_length() // 2 - 16 * _LOG_BITS for low in range(1 << (_LOG_BITS - 1))
 )
 """16 * log2 of 11-bit numbers, rounded, minus 16 * 11; computed from the length of their 32nd power, so it is exact."""
 
 
 def _log2(number: int) -> int:
-    """log2 of a positive number in 1/16 bits, from its first 11 bits."""
+    """Return log2 of a positive number in 1/16 bits, computed from its first 11 bits."""
     length = number.bit_length()
     shift = length - _LOG_BITS
     lead = number >> shift if shift >= 0 else number << -shift
-    return _LOG[lead - (1 << (_LOG_BITS - 1))] + 16 * length
+    return _LOG_TABLE[lead - (1 << (_LOG_BITS - 1))] + 16 * length
 
 
-def _strange_bin(strangeness: int) -> int:
-    if strangeness < _STRANGE_FINE[0]:
-        return strangeness // _STRANGE_STEP[0]
-    if strangeness < _STRANGE_FINE[1]:
-        return _STRANGE_FROM[1] + (strangeness - _STRANGE_FINE[0]) // _STRANGE_STEP[1]
-    return min(_STRANGE_ABOVE + (strangeness - _STRANGE_FINE[1]) // _STRANGE_STEP[2], _STRANGE_BINS - 1)
+def _to_strangeness_bin(strangeness: int) -> int:
+    if strangeness < _FINE_RANGE[0]:
+        return strangeness // _BIN_WIDTHS[0]
+    if strangeness < _FINE_RANGE[1]:
+        return _FIRST_BINS[1] + (strangeness - _FINE_RANGE[0]) // _BIN_WIDTHS[1]
+    return min(_FIRST_HIGH_BIN + (strangeness - _FINE_RANGE[1]) // _BIN_WIDTHS[2], _STRANGENESS_BINS - 1)
 
 
 _BIG_ENDIAN: Final = array("H", b"\x01\x00")[0] != 1
 _HEADER: Final = struct.Struct("<HHQLL")
-_BITMAPS_AT: Final = _HEADER.size + 2 * (_COUNTS + _STRANGE_BINS)
-SKETCH_BYTES: Final = _BITMAPS_AT + 2 * _BITMAP_BYTES
+_BITMAPS_OFFSET: Final = _HEADER.size + 2 * (_FEATURE_BINS + _STRANGENESS_BINS)
+SKETCH_BYTES: Final = _BITMAPS_OFFSET + 2 * _BITMAP_BYTES
 """The size of every sketch in bytes."""
 _EMPTY: Final = _HEADER.pack(FORMAT_VERSION, 0, 0, 0, 0) + bytes(SKETCH_BYTES - _HEADER.size)
 
@@ -138,7 +138,7 @@ _EMPTY: Final = _HEADER.pack(FORMAT_VERSION, 0, 0, 0, 0) + bytes(SKETCH_BYTES - 
 class Sketch:
     """A summary of one agent's past events on one topic, in a fixed number of bytes.
 
-    ``n`` is the number of all events; older events fade from the counts. Raises ValueError for content in another
+    ``n`` is the number of all events; older events decay in the counts. Raises ValueError for content in another
     format.
     """
 
@@ -157,142 +157,146 @@ class Sketch:
         if version != FORMAT_VERSION:
             raise ValueError(f"the sketch is of format `{version}`, this version reads {FORMAT_VERSION}")
         counts = array("H")
-        counts.frombytes(content[_HEADER.size : _BITMAPS_AT])
-        counts = _little_endian(counts)
-        self._counts, self._strange = counts[:_COUNTS], counts[_COUNTS:]
-        self._young = bytearray(content[_BITMAPS_AT : _BITMAPS_AT + _BITMAP_BYTES])
-        self._old = bytearray(content[_BITMAPS_AT + _BITMAP_BYTES :])
+        counts.frombytes(content[_HEADER.size : _BITMAPS_OFFSET])
+        counts = _to_little_endian(counts)
+        self._counts, self._strange = counts[:_FEATURE_BINS], counts[_FEATURE_BINS:]
+        self._young = bytearray(content[_BITMAPS_OFFSET : _BITMAPS_OFFSET + _BITMAP_BYTES])
+        self._old = bytearray(content[_BITMAPS_OFFSET + _BITMAP_BYTES :])
 
-    def knows(self, folded: int) -> bool:
-        """Whether the target was seen in this generation of the bitmap or in the one before."""
-        first, second = folded & (_BITMAP_BITS - 1), folded >> _INDEX_BITS & (_BITMAP_BITS - 1)
+    def has_seen_target(self, target_hash: int) -> bool:
+        """Return whether the target was seen in this generation of the bitmap or in the one before."""
+        first, second = target_hash & (_BITMAP_BITS - 1), target_hash >> _INDEX_BITS & (_BITMAP_BITS - 1)
         return any(
             bits[first >> 3] >> (first & 7) & 1 and bits[second >> 3] >> (second & 7) & 1
             for bits in (self._young, self._old)
         )
 
-    def strangeness(self, bins: Sequence[int]) -> int:
-        """The strangeness in 1/16 bits. Raises ValueError for bins in another format."""
+    def compute_strangeness(self, bins: Sequence[int]) -> int:
+        """Return the strangeness in 1/16 bits. Raises ValueError for bins in another format."""
         counts = self._counts
         total = 4 * self._feature_units
-        found = 0
+        strangeness = 0
         try:
-            for near, index, prior in zip(_NEAR, bins[:-1], _PRIOR_OF_ALL, strict=True):
-                left, middle, right = near[index]
-                found += _log2(total + prior) - _log2(counts[left] + 2 * counts[middle] + counts[right] + 4 * _PRIOR)
+            for neighbours, index, prior in zip(_NEIGHBOURS, bins[:-1], _PRIOR_TOTALS, strict=True):
+                left, middle, right = neighbours[index]
+                strangeness += _log2(total + prior) - _log2(
+                    counts[left] + 2 * counts[middle] + counts[right] + 4 * _PRIOR
+                )
         except (IndexError, ValueError):
-            raise _unfit(bins) from None
+            raise _make_bins_error(bins) from None
         if min(bins) < 0:
-            raise _unfit(bins)
-        return max(found, 0)
+            raise _make_bins_error(bins)
+        return max(strangeness, 0)
 
-    def p_value(self, bins: Sequence[int]) -> float:
-        """The share of past events that were at least as strange, including this one: above 0, at most 1."""
-        tail = sum(self._strange[_strange_bin(self.strangeness(bins)) :])
-        return (_UNIT + tail) / (_UNIT + self._strange_units)
+    def compute_p_value(self, bins: Sequence[int]) -> float:
+        """Return the share of past events that were at least as strange, including this one: above 0, at most 1."""
+        tail = sum(self._strange[_to_strangeness_bin(self.compute_strangeness(bins)) :])
+        return (_EVENT_WEIGHT + tail) / (_EVENT_WEIGHT + self._strange_units)
 
-    def learn(self, bins: Sequence[int]) -> None:
-        """Count an event: first its strangeness, then its bins and target. Raises ValueError like ``strangeness``."""
-        strangeness = self.strangeness(bins)
+    def add_event(self, bins: Sequence[int]) -> None:
+        """Count an event: its strangeness first, then its bins and target. Raises ValueError for invalid bins."""
+        strangeness = self.compute_strangeness(bins)
         if self.n >= BURN_IN_EVENTS:
-            self._strange[_strange_bin(strangeness)] += _UNIT
-            self._strange_units += _UNIT
+            self._strange[_to_strangeness_bin(strangeness)] += _EVENT_WEIGHT
+            self._strange_units += _EVENT_WEIGHT
         counts = self._counts
-        for near, index in zip(_NEAR, bins, strict=False):
-            counts[near[index][1]] += _UNIT
-        self._feature_units += _UNIT
+        for neighbours, index in zip(_NEIGHBOURS, bins, strict=False):
+            counts[neighbours[index][1]] += _EVENT_WEIGHT
+        self._feature_units += _EVENT_WEIGHT
         self.n += 1
-        if bins[-2] != ABSENT:
-            self._remember(bins[-1])
-        if self._feature_units >= _FEATURE_EVENTS_MAX * _UNIT:
+        if bins[-2] != ABSENT_BIN:
+            self._add_target(bins[-1])
+        if self._feature_units >= _FEATURE_EVENTS_MAX * _EVENT_WEIGHT:
             self._counts = array("H", [count >> 1 for count in counts])
             self._feature_units >>= 1
-        if self._strange_units >= _SCORE_EVENTS_MAX * _UNIT:
-            # Rounded up, so that fading never makes new events look stranger.
+        if self._strange_units >= _SCORE_EVENTS_MAX * _EVENT_WEIGHT:
+            # Rounded up, so that decay never makes new events look stranger.
             self._strange = array("H", [(count + 1) >> 1 if count > 1 else 0 for count in self._strange])
             self._strange_units = sum(self._strange)
 
-    def _remember(self, folded: int) -> None:
-        for place in (folded & (_BITMAP_BITS - 1), folded >> _INDEX_BITS & (_BITMAP_BITS - 1)):
-            mask = 1 << (place & 7)
-            if not self._young[place >> 3] & mask:
-                self._young[place >> 3] |= mask
+    def _add_target(self, target_hash: int) -> None:
+        for bit in (target_hash & (_BITMAP_BITS - 1), target_hash >> _INDEX_BITS & (_BITMAP_BITS - 1)):
+            mask = 1 << (bit & 7)
+            if not self._young[bit >> 3] & mask:
+                self._young[bit >> 3] |= mask
                 self._young_bits += 1
-        if self._young_bits >= _YOUNG_BITS_MAX:
+        if self._young_bits >= _CURRENT_BITS_MAX:
             self._old, self._young, self._young_bits = self._young, bytearray(_BITMAP_BYTES), 0
 
     def to_bytes(self) -> bytes:
-        """The whole state in SKETCH_BYTES bytes, little-endian."""
+        """Return the whole state in SKETCH_BYTES bytes, little-endian."""
         header = _HEADER.pack(FORMAT_VERSION, self._young_bits, self.n, self._feature_units, self._strange_units)
-        counts = _little_endian(self._counts + self._strange).tobytes()
+        counts = _to_little_endian(self._counts + self._strange).tobytes()
         return b"".join((header, counts, self._young, self._old))
 
     def check(self) -> None:
         """Raise ValueError when the counts are inconsistent. For sketches from files."""
-        if not (0 <= self._strange_units == sum(self._strange) < _SCORE_EVENTS_MAX * _UNIT):
+        if not (0 <= self._strange_units == sum(self._strange) < _SCORE_EVENTS_MAX * _EVENT_WEIGHT):
             raise ValueError("the counts of past strangeness do not add up; compute the sketch again from the log")
-        at = 0
-        for name, width in zip(FEATURES, WIDTHS, strict=True):
+        offset = 0
+        for name, width in zip(FEATURES, BIN_COUNTS, strict=True):
             # Halving rounds each count down, so a sum may be too small by up to two units per bin.
-            lag = self._feature_units - sum(self._counts[at : at + width])
-            if not (0 <= lag <= 2 * width and self._feature_units < _FEATURE_EVENTS_MAX * _UNIT):
+            shortfall = self._feature_units - sum(self._counts[offset : offset + width])
+            if not (0 <= shortfall <= 2 * width and self._feature_units < _FEATURE_EVENTS_MAX * _EVENT_WEIGHT):
                 raise ValueError(f"the counts of `{name}` do not add up; compute the sketch again from the log")
-            at += width
+            offset += width
 
 
-def _little_endian(counts: array[int]) -> array[int]:
+def _to_little_endian(counts: array[int]) -> array[int]:
     if _BIG_ENDIAN:
         counts = counts[:]
         counts.byteswap()
     return counts
 
 
-def _unfit(bins: Sequence[int]) -> ValueError:
-    return ValueError(f"`{list(bins)}` are not valid bins for the {len(FEATURES)} features; take them from `bins_of`")
+def _make_bins_error(bins: Sequence[int]) -> ValueError:
+    return ValueError(
+        f"`{list(bins)}` are not valid bins for the {len(FEATURES)} features; take them from `compute_bins`"
+    )
 
 
-def bins_of(sketch: Sketch | None, observation: Observation) -> Bins:
-    """The bins of an observation. The agent's own ``sketch`` tells whether its target is new."""
-    return bins_by((lambda _: False) if sketch is None else sketch.knows, observation)
+def compute_bins(sketch: Sketch | None, observation: Observation) -> Bins:
+    """Return the bins of an observation. The agent's own ``sketch`` tells whether its target is new."""
+    return assign_bins((lambda _: False) if sketch is None else sketch.has_seen_target, observation)
 
 
-def value_of(p: float) -> float:
-    """min(1, -log10(p) / 3) with 4 decimals, for a p-value above 0: a p-value of 0.1 % or less gives 1."""
+def p_value_to_score(p: float) -> float:
+    """Return min(1, -log10(p) / 3) with 4 decimals, for p above 0. A p-value of 0.1 % or less gives 1."""
     return min(1.0, round(-math.log10(p) / 3, 4) + 0.0)
 
 
-def score(own: Sketch | None, pooled: Sketch | None, bins: Sequence[int]) -> Score:
-    """The score from the agent's own sketch; with fewer than 300 events from the topic's pooled sketch, else 0.
+def compute_anomaly_score(agent_sketch: Sketch | None, pooled: Sketch | None, bins: Sequence[int]) -> AnomalyScore:
+    """Score with the agent's sketch, else the topic's pooled one. Return 0 if neither has 300 events.
 
-    ``bins`` come from ``bins_of(own, ...)``. The pooled sketch ignores the target, because every target is new to a new
-    agent. Raises ValueError for bins in another format.
+    ``bins`` come from `compute_bins` for ``agent_sketch``. The pooled sketch ignores the target, because every target
+    is new to a new agent. Raises ValueError for bins in another format.
     """
-    if own is not None and own.n >= COLD_START_EVENTS:
-        p = own.p_value(bins)
-        return Score(value_of(p), "own", p)
+    if agent_sketch is not None and agent_sketch.n >= COLD_START_EVENTS:
+        p = agent_sketch.compute_p_value(bins)
+        return AnomalyScore(p_value_to_score(p), "own", p)
     if pooled is not None and pooled.n >= COLD_START_EVENTS:
-        p = pooled.p_value(_targetless(bins))
-        return Score(value_of(p), "pooled", p)
-    return Score(0.0, "cold_start", None)
+        p = pooled.compute_p_value(_drop_target(bins))
+        return AnomalyScore(p_value_to_score(p), "pooled", p)
+    return AnomalyScore(0.0, "cold_start", None)
 
 
-def pool(events: Iterable[Sequence[int]]) -> Sketch:
-    """One sketch of the events of many agents on a topic, without their targets. Raises ValueError for invalid bins.
+def build_pooled_sketch(events: Iterable[Sequence[int]]) -> Sketch:
+    """Build one sketch from many agents' events on a topic, ignoring targets. Raises ValueError for invalid bins.
 
-    The events must be in time order, because older events fade.
+    The events must be in time order, because older events decay.
     """
     sketch = Sketch()
     for bins in events:
-        sketch.learn(_targetless(bins))
+        sketch.add_event(_drop_target(bins))
     return sketch
 
 
-def _targetless(bins: Sequence[int]) -> Bins:
-    return (*bins[:-2], ABSENT, 0)
+def _drop_target(bins: Sequence[int]) -> Bins:
+    return (*bins[:-2], ABSENT_BIN, 0)
 
 
-def baseline_document(sketches: Mapping[str, Sketch]) -> dict[str, Any]:
-    """The pooled sketches by topic as JSON, for `read_baseline`."""
+def build_baseline_document(sketches: Mapping[str, Sketch]) -> dict[str, Any]:
+    """Return the pooled sketches by topic as JSON, for `read_baseline`."""
     topics = {
         topic: {"n": sketch.n, "sketch": base64.b64encode(sketch.to_bytes()).decode()}
         for topic, sketch in sorted(sketches.items())
@@ -301,11 +305,12 @@ def baseline_document(sketches: Mapping[str, Sketch]) -> dict[str, Any]:
 
 
 def read_baseline(document: Any) -> dict[str, Sketch]:
-    """The pooled sketches by topic. Raises ValueError, with the topic, for damaged documents."""
+    """Return the pooled sketches by topic. Raises ValueError, with the topic, for damaged documents."""
     if not isinstance(document, Mapping) or document.get("baseline_format") != FORMAT_VERSION:
-        found = document.get("baseline_format") if isinstance(document, Mapping) else document
+        actual_format = document.get("baseline_format") if isinstance(document, Mapping) else document
         raise ValueError(
-            f"`{str(found)[:80]}` is not a baseline of format {FORMAT_VERSION}; compute the baseline again from the log"
+            f"`{str(actual_format)[:80]}` is not a baseline of format {FORMAT_VERSION}; compute the baseline "
+            "again from the log"
         )
     topics = document.get("topics")
     if not isinstance(topics, Mapping) or document.keys() != {"baseline_format", "topics"}:

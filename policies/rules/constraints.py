@@ -11,12 +11,12 @@ import msgspec
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.files.faults import suggest
 
-Kind = Literal["number", "integer", "boolean", "list"]
-Merge = Literal["min", "max", "or", "and", "intersection", "union"]
+ValueKind = Literal["number", "integer", "boolean", "list"]
+MergeStrategy = Literal["min", "max", "or", "and", "intersection", "union"]
 Constraints = dict[str, Any]
 """Constraint name to a number, a boolean or a list of texts."""
 
-MERGES: Final[Mapping[Kind, tuple[Merge, ...]]] = {
+MERGES_BY_KIND: Final[Mapping[ValueKind, tuple[MergeStrategy, ...]]] = {
     "number": ("min", "max"),
     "integer": ("min", "max"),
     "boolean": ("or", "and"),
@@ -28,15 +28,15 @@ MERGES: Final[Mapping[Kind, tuple[Merge, ...]]] = {
 class ConstraintType(msgspec.Struct, frozen=True):
     """The kind of a constraint's values, and how two values merge into the stricter one."""
 
-    kind: Kind
-    merge: Merge
+    kind: ValueKind
+    merge: MergeStrategy
 
 
 class ConstraintError(SluicegateError):
     """A constraint with an unknown type, or a value that does not fit its type."""
 
 
-BUILT_IN: Final[Mapping[str, ConstraintType]] = {
+BUILT_IN_CONSTRAINTS: Final[Mapping[str, ConstraintType]] = {
     "max_runtime_sec": ConstraintType("number", "min"),
     "max_amount_usd": ConstraintType("number", "min"),
     "max_affected_rows": ConstraintType("integer", "min"),
@@ -50,61 +50,65 @@ BUILT_IN: Final[Mapping[str, ConstraintType]] = {
 """The constraints that need no declaration; `constraint_types` in `bundle.yaml` adds more."""
 
 
-def problem_of(name: str, value: Any, types: Mapping[str, ConstraintType] = BUILT_IN) -> tuple[str, str] | None:
-    """(message, fix) when ``name: value`` is not a valid constraint, else None."""
-    declared = types.get(name)
-    if declared is None:
+def find_constraint_problem(
+    name: str, value: Any, types: Mapping[str, ConstraintType] = BUILT_IN_CONSTRAINTS
+) -> tuple[str, str] | None:
+    """Return (message, fix) when ``name: value`` is not a valid constraint, else None."""
+    constraint_type = types.get(name)
+    if constraint_type is None:
         return f"unknown constraint `{name}`", suggest(name, types) + " or declare it under `constraint_types`"
-    wanted = _wanted(declared.kind, value)
-    if wanted is None:
+    expected = _describe_expected_value(constraint_type.kind, value)
+    if expected is None:
         return None
-    return f"`{name}` must be {wanted}", f"write {wanted}"
+    return f"`{name}` must be {expected}", f"write {expected}"
 
 
-def _wanted(kind: Kind, value: Any) -> str | None:
-    """What the value must be, or None when it is valid."""
+def _describe_expected_value(kind: ValueKind, value: Any) -> str | None:
+    """Describe what an invalid value should be; return None if the value is valid."""
     if kind == "boolean":
         return None if isinstance(value, bool) else "`true` or `false`"
     if kind == "list":
-        texts = isinstance(value, list) and all(isinstance(item, str) and item for item in value)
-        return None if texts and len(set(value)) == len(value) else "a list of texts without duplicates"
-    whole = isinstance(value, int) and not isinstance(value, bool)
+        is_string_list = isinstance(value, list) and all(isinstance(item, str) and item for item in value)
+        return None if is_string_list and len(set(value)) == len(value) else "a list of texts without duplicates"
+    is_integer = isinstance(value, int) and not isinstance(value, bool)
     if kind == "integer":
-        return None if whole and value >= 0 else "a whole number, 0 or more"
-    finite = isinstance(value, float) and math.isfinite(value)
-    return None if (whole or finite) and value >= 0 else "a number, 0 or more"
+        return None if is_integer and value >= 0 else "a whole number, 0 or more"
+    is_finite_float = isinstance(value, float) and math.isfinite(value)
+    return None if (is_integer or is_finite_float) and value >= 0 else "a number, 0 or more"
 
 
 def merge_constraints(
-    a: Mapping[str, Any], b: Mapping[str, Any], types: Mapping[str, ConstraintType] = BUILT_IN
+    a: Mapping[str, Any], b: Mapping[str, Any], types: Mapping[str, ConstraintType] = BUILT_IN_CONSTRAINTS
 ) -> Constraints:
-    """The strictest of both: all names, and the stricter value where both have one.
+    """Merge two sets of constraints, keeping all names and the stricter value where both have one.
 
     The order of the arguments does not matter. Two different allowlists give their common entries, sorted. Raises
     ConstraintError for a name without a declared type.
     """
     merged = dict(a)
     for name, value in b.items():
-        merged[name] = _tighter(name, merged[name], value, types) if name in merged else value
+        merged[name] = _merge_values(name, merged[name], value, types) if name in merged else value
     return merged
 
 
-def merge_all(each: Iterable[Mapping[str, Any]], types: Mapping[str, ConstraintType] = BUILT_IN) -> Constraints:
-    """The strictest combination of any number of constraint sets."""
+def merge_all(
+    constraint_sets: Iterable[Mapping[str, Any]], types: Mapping[str, ConstraintType] = BUILT_IN_CONSTRAINTS
+) -> Constraints:
+    """Return the strictest combination of any number of constraint sets."""
     merged: Constraints = {}
-    for one in each:
-        if one:
-            merged = merge_constraints(merged, one, types) if merged else dict(one)
+    for constraints in constraint_sets:
+        if constraints:
+            merged = merge_constraints(merged, constraints, types) if merged else dict(constraints)
     return merged
 
 
-def _tighter(name: str, a: Any, b: Any, types: Mapping[str, ConstraintType]) -> Any:
-    declared = types.get(name)
-    if declared is None:
+def _merge_values(name: str, a: Any, b: Any, types: Mapping[str, ConstraintType]) -> Any:
+    constraint_type = types.get(name)
+    if constraint_type is None:
         raise ConstraintError(f"unknown constraint `{name}`; {suggest(name, types)}")
     if a == b:
         return a
-    match declared.merge:
+    match constraint_type.merge:
         case "min":
             return min(a, b)
         case "max":
@@ -119,24 +123,26 @@ def _tighter(name: str, a: Any, b: Any, types: Mapping[str, ConstraintType]) -> 
             return sorted(set(a) | set(b))
 
 
-def is_tighter_or_equal(
-    candidate: Mapping[str, Any], ceiling: Mapping[str, Any], types: Mapping[str, ConstraintType] = BUILT_IN
+def find_loosened_constraints(
+    candidate: Mapping[str, Any], ceiling: Mapping[str, Any], types: Mapping[str, ConstraintType] = BUILT_IN_CONSTRAINTS
 ) -> list[str]:
-    """The names in ``candidate`` that would loosen ``ceiling`` or are not valid, sorted; empty when there are none.
+    """Return the sorted names in ``candidate`` that are invalid or would loosen ``ceiling``; empty if none.
 
     ``candidate`` may add constraints. Constraints that it leaves out stay as in ``ceiling``: merge both to get the
     result.
     """
-    return sorted(name for name, value in candidate.items() if not _tightens(name, value, ceiling, types))
+    return sorted(name for name, value in candidate.items() if not _is_at_least_as_strict(name, value, ceiling, types))
 
 
-def _tightens(name: str, value: Any, ceiling: Mapping[str, Any], types: Mapping[str, ConstraintType]) -> bool:
-    if problem_of(name, value, types) is not None:
+def _is_at_least_as_strict(
+    name: str, value: Any, ceiling: Mapping[str, Any], types: Mapping[str, ConstraintType]
+) -> bool:
+    if find_constraint_problem(name, value, types) is not None:
         return False
     if name not in ceiling:
         return True
-    held = ceiling[name]
-    if problem_of(name, held, types) is not None:
+    ceiling_value = ceiling[name]
+    if find_constraint_problem(name, ceiling_value, types) is not None:
         return False
-    merged = _tighter(name, value, held, types)
+    merged = _merge_values(name, value, ceiling_value, types)
     return set(merged) == set(value) if isinstance(value, list) else bool(merged == value)

@@ -1,7 +1,7 @@
-"""The facts that actions declare: where each stands in a payload, and which of its values count. Pure.
+"""Read the facts that actions declare from a payload, and validate their values. Pure.
 
-A value that does not count is as good as missing, so the rules for missing facts hold (article, "Missing information"):
-a refund of minus 5 million is not a small one.
+An invalid value is treated as missing, so the rules for missing facts apply (article, "Missing information"):
+otherwise a refund of minus 5 million would pass as a small one.
 """
 
 from __future__ import annotations
@@ -21,50 +21,50 @@ if TYPE_CHECKING:
 
     from sluicegate.policies.documents.models import FactEntry
 
-Steps = tuple[str | int, ...]
-_OF_MANY: Final[Mapping[str, Callable[[list[Any]], Any]]] = {"sum": sum, "max": max, "min": min}
-_MOST: Final = float(SUM_MAX)
+PathSteps = tuple[str | int, ...]
+_AGGREGATES: Final[Mapping[str, Callable[[list[Any]], Any]]] = {"sum": sum, "max": max, "min": min}
+_VALUE_MAX: Final = float(SUM_MAX)
 
 
-class Declared(msgspec.Struct, frozen=True):
-    """One declared fact. ``of_many`` makes one value from all that the path finds; ``only_if`` are paths and values."""
+class DeclaredFact(msgspec.Struct, frozen=True):
+    """A compiled fact. ``of_many`` aggregates all values at the path; ``only_if`` lists required paths and values."""
 
-    steps: Steps
+    steps: PathSteps
     of_many: str | None = None
     low: float | None = 0
     high: float | None = None
-    only_if: tuple[tuple[Steps, Any], ...] = ()
+    only_if: tuple[tuple[PathSteps, Any], ...] = ()
 
-    def value(self, payload: Any) -> FactValue:
-        """A number, true or false; None if it is missing, of another type, or out of range.
+    def extract(self, payload: Any) -> FactValue:
+        """Return the fact's number or boolean; None if it is missing, of another type, or out of range.
 
-        If one of many values does not count, the whole does not: nobody can hide an amount behind a negative one.
+        One invalid value makes the whole aggregate invalid, so a negative amount cannot offset a large one.
         """
-        for steps, wanted in self.only_if:
-            found = read_path(payload, steps)
-            if found.__class__ is not wanted.__class__ or found != wanted:
+        for steps, expected in self.only_if:
+            actual = read_path(payload, steps)
+            if actual.__class__ is not expected.__class__ or actual != expected:
                 return None
         if self.of_many is None:
-            return self._counting(read_path(payload, self.steps))
-        found = [self._counting(value) for value in read_all(payload, self.steps)]
-        if any(value is None or value.__class__ is bool for value in found):
+            return self._validate(read_path(payload, self.steps))
+        actual = [self._validate(value) for value in read_all(payload, self.steps)]
+        if any(value is None or value.__class__ is bool for value in actual):
             return None
-        if not found:
+        if not actual:
             return 0 if self.of_many == "sum" else None
-        return self._counting(_OF_MANY[self.of_many](found))
+        return self._validate(_AGGREGATES[self.of_many](actual))
 
-    def _counting(self, value: Any) -> FactValue:
-        """The value, within the range of time windows, or None."""
+    def _validate(self, value: Any) -> FactValue:
+        """Return the value, clamped to the range that time windows support, or None if it is invalid."""
         if value.__class__ is bool:
             return value
         if value.__class__ not in (int, float) or (value.__class__ is float and not math.isfinite(value)):
             return None
         if (self.low is not None and value < self.low) or (self.high is not None and value > self.high):
             return None
-        return max(-_MOST, min(value, _MOST))
+        return max(-_VALUE_MAX, min(value, _VALUE_MAX))
 
 
-def declared(entry: FactEntry) -> Declared:
-    """An entry of `facts` in `actions.yaml`, compiled."""
-    conditions = tuple((compile_path(path), wanted) for path, wanted in sorted(entry.only_if.items()))
-    return Declared(compile_path(entry.path), entry.of_many, entry.min, entry.max, conditions)
+def compile_fact(entry: FactEntry) -> DeclaredFact:
+    """Compile an entry of `facts` in `actions.yaml`."""
+    conditions = tuple((compile_path(path), expected) for path, expected in sorted(entry.only_if.items()))
+    return DeclaredFact(compile_path(entry.path), entry.of_many, entry.min, entry.max, conditions)

@@ -1,6 +1,6 @@
 """Evaluate rules against facts and return a judgement. Pure, and never raises because of a rule or a fact.
 
-Topic and tags decide most of a bundle in advance. What remains of a layer, its residue, are the rules that match topic
+Rules are filtered by topic and tags in advance (partial evaluation). A layer's residue is the rules that match topic
 and tags, in order, up to the first rule that compares no facts. They are evaluated like this:
 
 1. The first rule whose facts are all known and match is the layer's match. The layer stops there.
@@ -44,10 +44,10 @@ ERROR_CHARS_MAX: Final = 200
 
 
 class Subject(msgspec.Struct, frozen=True):
-    """What is judged. A fact with the value None is declared but missing; a fact that is not listed is not declared.
+    """The input of policy evaluation. A fact set to None is declared but missing; an unlisted one is undeclared.
 
     ``fault`` says how the payload breaks the schema of its action. Such a payload is always denied, and so is one
-    that ``writes_mark`` back which review has made. ``changed_tool`` is the hash of the tool's definition if that is
+    with a redaction mark (``writes_mark``). ``changed_tool`` is the hash of the tool's definition if that is
     not the recorded one.
     """
 
@@ -89,7 +89,7 @@ class ResidualRule(msgspec.Struct, frozen=True):
 
 
 class Residue(msgspec.Struct, frozen=True):
-    """What remains of a bundle for one topic and one set of tags."""
+    """The rules of a bundle that remain after filtering by one topic and one set of tags."""
 
     layers: tuple[tuple[ResidualRule, ...], ...]
     default: ResidualRule
@@ -99,7 +99,7 @@ class Residue(msgspec.Struct, frozen=True):
 
 
 class _Tally:
-    """What counts so far, in all layers."""
+    """Accumulates the strictest rank, the deciding rules, constraints, missing facts and errors over all layers."""
 
     __slots__ = ("added", "constraints", "counted", "errors", "missing", "rank")
 
@@ -121,7 +121,7 @@ class _Tally:
 
 
 def evaluate(residue: Residue, facts: Mapping[str, FactValue]) -> Judgement:
-    """The judgement for these facts. Never raises because of a fact or a rule."""
+    """Return the judgement for these facts. Never raises because of a fact or a rule."""
     tally = _Tally()
     for layer in residue.layers:
         _evaluate_layer(layer, facts, tally)
@@ -135,43 +135,43 @@ def evaluate(residue: Residue, facts: Mapping[str, FactValue]) -> Judgement:
             tally.rank, rules = _CONSTRAIN, []
         if tally.rank == _CONSTRAIN:
             rules = sorted(tally.added + rules, key=lambda ref: ref.layer)
-    constrained = tally.rank in (_CONSTRAIN, _APPROVE)
+    has_constraints = tally.rank in (_CONSTRAIN, _APPROVE)
     return Judgement(
         decision=_WORDS[tally.rank],
         rules=tuple(rules),
-        constraints=merge_all(tally.constraints, residue.types) if constrained else {},
+        constraints=merge_all(tally.constraints, residue.types) if has_constraints else {},
         missing=tuple(sorted(tally.missing)) if tally.missing else (),
         errors=(*residue.errors, *tally.errors) if residue.errors else tuple(tally.errors),
-        reason=_reason(rules),
+        reason=_join_reasons(rules),
     )
 
 
-def _reason(rules: Sequence[RuleRef]) -> str:
+def _join_reasons(rules: Sequence[RuleRef]) -> str:
     if len(rules) == 1:
         return rules[0].reason or f"rule {rules[0].id}"
     return "; ".join(dict.fromkeys(ref.reason or f"rule {ref.id}" for ref in rules))
 
 
 def _evaluate_layer(layer: Sequence[ResidualRule], facts: Mapping[str, FactValue], tally: _Tally) -> None:
-    opened: list[ResidualRule] | None = None
-    sure: ResidualRule | None = None
+    open_rules: list[ResidualRule] | None = None
+    matched_rule: ResidualRule | None = None
     for rule in layer:
         if rule.tests:
             try:
-                absent = absent_facts(rule.tests, facts)
-            except Exception as problem:  # noqa: BLE001 (whatever a rule does, a judgement must come out)
-                _count_error(rule, problem, tally)
+                missing = find_missing_facts(rule.tests, facts)
+            except Exception as error:  # noqa: BLE001 (whatever a rule does, a judgement must come out)
+                _count_error(rule, error, tally)
                 continue
-            if absent is None:
+            if missing is None:
                 continue
-            if absent:
-                tally.missing.update(absent)
-                opened = [*opened, rule] if opened else [rule]
+            if missing:
+                tally.missing.update(missing)
+                open_rules = [*open_rules, rule] if open_rules else [rule]
                 continue
-        sure = rule
+        matched_rule = rule
         break
-    floor = _ABSTAINS if sure is None else sure.rank
-    for rule in opened or ():
+    floor = _ABSTAINS if matched_rule is None else matched_rule.rank
+    for rule in open_rules or ():
         if rule.rank >= _APPROVE and rule.rank > floor:
             tally.count(rule.ref, rule.rank, rule.constraints)
         elif rule.rank == _CONSTRAIN:
@@ -179,13 +179,13 @@ def _evaluate_layer(layer: Sequence[ResidualRule], facts: Mapping[str, FactValue
             tally.constraints.append(rule.constraints)
         elif rule.rank >= _APPROVE and rule.rank == floor:
             tally.constraints.append(rule.constraints)
-    if sure is not None:
-        tally.count(sure.ref, sure.rank, sure.constraints)
+    if matched_rule is not None:
+        tally.count(matched_rule.ref, matched_rule.rank, matched_rule.constraints)
 
 
-def absent_facts(tests: Sequence[FactTest], facts: Mapping[str, Any]) -> list[str] | tuple[()] | None:
-    """The missing facts that decide whether the rule matches; None when it cannot match."""
-    absent: list[str] | tuple[()] = ()
+def find_missing_facts(tests: Sequence[FactTest], facts: Mapping[str, Any]) -> list[str] | tuple[()] | None:
+    """Return the missing facts that leave a rule open: () if it matches, None if it cannot match."""
+    missing: list[str] | tuple[()] = ()
     for test in tests:
         if test.fact not in facts:
             return None
@@ -200,19 +200,19 @@ def absent_facts(tests: Sequence[FactTest], facts: Mapping[str, Any]) -> list[st
             if not (value > test.threshold if operator == "above" else value < test.threshold):
                 return None
             continue
-        absent = [*absent, test.fact]
-    return absent
+        missing = [*missing, test.fact]
+    return missing
 
 
-def _count_error(rule: ResidualRule, problem: Exception, tally: _Tally) -> None:
-    said = f"{type(problem).__name__}: {problem}"[:ERROR_CHARS_MAX]
+def _count_error(rule: ResidualRule, error: Exception, tally: _Tally) -> None:
+    message = f"{type(error).__name__}: {error}"[:ERROR_CHARS_MAX]
     ref = rule.ref
-    tally.errors.append(RuleError(layer=ref.layer, id=ref.id, error=said))
-    held = RuleRef(
+    tally.errors.append(RuleError(layer=ref.layer, id=ref.id, error=message))
+    approval_ref = RuleRef(
         layer=ref.layer,
         id=ref.id,
         content_hash=ref.content_hash,
         decision="REQUIRE_APPROVAL",
-        reason=f"the rule could not be evaluated: {said}",
+        reason=f"the rule could not be evaluated: {message}",
     )
-    tally.count(held, _APPROVE, rule.constraints)
+    tally.count(approval_ref, _APPROVE, rule.constraints)

@@ -8,8 +8,8 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from sluicegate.policies.rules.windows import COUNT, window_of, window_problem
-from sluicegate.schemas.files.faults import nearest, suggest
+from sluicegate.policies.rules.windows import COUNT, parse_window, suggest_window_fix
+from sluicegate.schemas.files.faults import find_nearest, suggest
 
 Operator = Literal["above", "below", "is"]
 MATCH_FIELDS: Final = ("topics", "risk_tags", "risk_tags_all", "risk_tags_only")
@@ -26,7 +26,7 @@ BUILT_IN_FACTS: Final[Mapping[str, tuple[float, float] | None]] = {
 """Facts with a fixed meaning, and the range of their values; None for facts that are true or false."""
 
 CONFIDENCE: Final = "confidence"
-SUMMED: Final = ("amount_usd", "affected_users")
+SUMMABLE_FACTS: Final = ("amount_usd", "affected_users")
 """Built-in facts that an action declares and that can be summed over a time window."""
 COMPUTED_FACTS: Final[Mapping[str, float | bool]] = {
     "first_time_action": True,
@@ -50,7 +50,7 @@ class FactTest(msgspec.Struct, frozen=True):
 
 
 def split_key(key: str) -> tuple[str, Operator]:
-    """The fact and the operator in a match key: `amount_usd_above` is (`amount_usd`, `above`)."""
+    """Return the fact and the operator in a match key: `amount_usd_above` is (`amount_usd`, `above`)."""
     if key.endswith("_above"):
         return key[:-6], "above"
     if key.endswith("_below"):
@@ -58,83 +58,85 @@ def split_key(key: str) -> tuple[str, Operator]:
     return key, "is"
 
 
-def tests_of(fact_tests: Mapping[str, Any]) -> tuple[FactTest, ...]:
-    """The comparisons of a valid match, sorted by key."""
+def compile_fact_tests(fact_tests: Mapping[str, Any]) -> tuple[FactTest, ...]:
+    """Return the comparisons of a valid match, sorted by key."""
     return tuple(FactTest(*split_key(key), value) for key, value in sorted(fact_tests.items()))
 
 
-def is_known(fact: str, declared: Iterable[str]) -> bool:
-    """Whether a fact is built in, declared, or a time window such as `amount_usd_24h` or `count_1h`."""
+def is_known_fact(fact: str, declared: Iterable[str]) -> bool:
+    """Return whether a fact is built in, declared, or a time window such as `amount_usd_24h` or `count_1h`."""
     names = set(declared)
-    window = window_of(fact)
+    window = parse_window(fact)
     if window is None:
         return fact in BUILT_IN_FACTS or fact in names
-    return window.fact == COUNT or window.fact in SUMMED or window.fact in names
+    return window.fact == COUNT or window.fact in SUMMABLE_FACTS or window.fact in names
 
 
-def fact_name_problem(name: str) -> str | None:
-    """Why an action cannot declare a fact of this name, or None."""
+def find_fact_name_problem(name: str) -> str | None:
+    """Return why an action cannot declare a fact of this name, or None."""
     if name in COMPUTED_FACTS:
         return f"the gate computes `{name}`, so a payload cannot set it"
     if name == CONFIDENCE:
         return "agents report `confidence` with the job, so it is not read from the payload"
-    if window_of(name) is not None:
+    if parse_window(name) is not None:
         return f"`{name}` is the name of a time window, which the gate computes"
     if split_key(name)[1] != "is" or name in MATCH_FIELDS or name == COUNT:
         return f"`{name}` has another meaning in a match"
     return None
 
 
-def key_problem(key: str, value: Any, declared: Iterable[str]) -> tuple[str, str, bool] | None:
-    """(message, fix, whether the key is at fault) when a match key does not compare a fact, else None."""
+def find_key_problem(key: str, value: Any, declared: Iterable[str]) -> tuple[str, str, bool] | None:
+    """Return (message, fix, whether the key is at fault) for an invalid fact comparison, else None."""
     declared = set(declared)
     fact, operator = split_key(key)
-    vocabulary = _vocabulary(declared)
-    number = isinstance(value, int | float) and not isinstance(value, bool)
+    valid_keys = _list_match_keys(declared)
+    is_number = isinstance(value, int | float) and not isinstance(value, bool)
     if operator == "is" and key in BUILT_IN_FACTS and BUILT_IN_FACTS[key] is None and not isinstance(value, bool):
         return f"`{key}` is true or false", "write `true` or `false`", False
-    if operator == "is" and is_known(key, declared) and not isinstance(value, bool):
+    if operator == "is" and is_known_fact(key, declared) and not isinstance(value, bool):
         return f"`{key}` is compared as a number", f"write `{key}_above` or `{key}_below`, and a number", True
     if operator == "is" and not isinstance(value, bool):
-        base = _begins_with(key, declared)
-        if base is not None and nearest(key, vocabulary, cutoff=0.9) is None:
+        base = _find_fact_prefix(key, declared)
+        if base is not None and find_nearest(key, valid_keys, cutoff=0.9) is None:
             return (
                 f"unknown key `{key}`",
                 f"write `{base}_above` or `{base}_below`, which leave out the value itself",
                 True,
             )
-        close = nearest(key, vocabulary) is not None or not number
-        fix = suggest(key, vocabulary) if close else f"write `{key}_above` or `{key}_below` to compare a number"
+        should_suggest = find_nearest(key, valid_keys) is not None or not is_number
+        fix = (
+            suggest(key, valid_keys) if should_suggest else f"write `{key}_above` or `{key}_below` to compare a number"
+        )
         return f"unknown key `{key}`", fix, True
-    if operator != "is" and not number:
+    if operator != "is" and not is_number:
         return f"`{key}` compares with a number", "write a number", False
-    if not is_known(fact, declared):
-        said = window_problem(fact, {*declared, *SUMMED, COUNT})
-        if said is not None:
-            return f"unknown fact `{fact}`", said, True
-        close_name = nearest(key, vocabulary, cutoff=0.85)
-        if close_name is not None:
-            fix = f"did you mean `{close_name}`? else declare the fact `{fact}` in actions.yaml"
+    if not is_known_fact(fact, declared):
+        window_fix = suggest_window_fix(fact, {*declared, *SUMMABLE_FACTS, COUNT})
+        if window_fix is not None:
+            return f"unknown fact `{fact}`", window_fix, True
+        similar_key = find_nearest(key, valid_keys, cutoff=0.85)
+        if similar_key is not None:
+            fix = f"did you mean `{similar_key}`? else declare the fact `{fact}` in actions.yaml"
             return f"unknown fact `{fact}`", fix, True
         return None
-    return _range_problem(key, fact, operator, value)
+    return _find_range_problem(key, fact, operator, value)
 
 
-def _begins_with(key: str, declared: Iterable[str]) -> str | None:
-    """The longest numeric fact at the start of a key, as in `amount_usd_gt`."""
-    numeric = {name for name, span in BUILT_IN_FACTS.items() if span is not None} | set(declared)
+def _find_fact_prefix(key: str, declared: Iterable[str]) -> str | None:
+    """Return the longest numeric fact at the start of a key, as in `amount_usd_gt`."""
+    numeric = {name for name, value_range in BUILT_IN_FACTS.items() if value_range is not None} | set(declared)
     return max((name for name in numeric if key.startswith(f"{name}_")), key=len, default=None)
 
 
-def _range_problem(key: str, fact: str, operator: Operator, value: Any) -> tuple[str, str, bool] | None:
+def _find_range_problem(key: str, fact: str, operator: Operator, value: Any) -> tuple[str, str, bool] | None:
     if fact not in BUILT_IN_FACTS:
         return None
-    span = BUILT_IN_FACTS[fact]
-    if span is None:
+    value_range = BUILT_IN_FACTS[fact]
+    if value_range is None:
         if operator == "is":
             return None
         return f"`{fact}` is true or false, not a number", f"write `{fact}: true`", True
-    low, high = span
+    low, high = value_range
     if operator == "is":
         return f"`{fact}` is a number", f"write `{fact}_above` or `{fact}_below`", True
     limits = f"from {low:g} to {high:g}" if math.isfinite(high) else f"from {low:g}"
@@ -145,18 +147,20 @@ def _range_problem(key: str, fact: str, operator: Operator, value: Any) -> tuple
     return None
 
 
-def empty_range(fact_tests: Mapping[str, Any]) -> str | None:
-    """The first fact with two thresholds that no number can satisfy."""
+def find_empty_range(fact_tests: Mapping[str, Any]) -> str | None:
+    """Return the first fact with two thresholds that no number can satisfy."""
     for key, value in fact_tests.items():
         fact, operator = split_key(key)
         upper = fact_tests.get(f"{fact}_below")
-        numbers = all(isinstance(each, int | float) and not isinstance(each, bool) for each in (value, upper))
-        if operator == "above" and numbers and upper <= value:
+        are_numbers = all(
+            isinstance(threshold, int | float) and not isinstance(threshold, bool) for threshold in (value, upper)
+        )
+        if operator == "above" and are_numbers and upper <= value:
             return fact
     return None
 
 
-def _vocabulary(declared: set[str]) -> list[str]:
+def _list_match_keys(declared: set[str]) -> list[str]:
     names = list(MATCH_FIELDS)
     for fact in {*BUILT_IN_FACTS, *declared}:
         if BUILT_IN_FACTS.get(fact, (0.0, 0.0)) is None:

@@ -1,8 +1,8 @@
-"""Features of an intent for the anomaly score: what is looked at, and into which small bin each of it falls.
+"""Extract the features of an intent for the anomaly score, and map each one to a histogram bin.
 
-Every fact comes from what the gate itself knows (time, size, how many of late) or from a path that the platform team
-mapped, none from what an agent says of itself. Numbers fall into two bins to an octave by their exponent and leading
-bit, so that no logarithm of the C library decides about a bin.
+Every fact comes from what the gate itself knows (time, size, recent count) or from a path that the platform team
+mapped, none from an agent's own claims. Numbers get two bins per power of two, chosen by their exponent and leading
+bit, so that bins do not depend on the C library's logarithm.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ FEATURES: Final = ("rate", "hour", "amount", "affected_users", "payload_size", "
 """Names of the features, in the order of their bins. All come from what the gate knows or the platform team mapped."""
 
 Bins = tuple[int, ...]
-"""One bin per feature, then the target folded to its places in the bitmap (0 where there is none)."""
+"""One bin per feature, followed by the target's truncated hash, which indexes the bitmap (0 without a target)."""
 
-ABSENT: Final = 0
-ODD: Final = 1
-"""The bin of a number that is negative or none (NaN)."""
+ABSENT_BIN: Final = 0
+INVALID_BIN: Final = 1
+"""The bin of a number that is negative or NaN."""
 _RATE_BINS: Final = 26
 _HOUR_BINS: Final = 24
 _AMOUNT_BINS: Final = 52
@@ -31,7 +31,7 @@ _USERS_BINS: Final = 42
 _SIZE_BINS: Final = 36
 _SHAPE_BINS: Final = 32
 _TARGET_BINS: Final = 3
-WIDTHS: Final = (_RATE_BINS, _HOUR_BINS, _AMOUNT_BINS, _USERS_BINS, _SIZE_BINS, _SHAPE_BINS, _TARGET_BINS)
+BIN_COUNTS: Final = (_RATE_BINS, _HOUR_BINS, _AMOUNT_BINS, _USERS_BINS, _SIZE_BINS, _SHAPE_BINS, _TARGET_BINS)
 _SEEN: Final = 1
 _NEW: Final = 2
 
@@ -42,7 +42,7 @@ _USERS_LOW: Final = 0
 _SIZE_LOW: Final = 5
 
 TARGET_BITS: Final = 20
-"""Of a target's hash that are kept: two places of 10 bits in a sketch's bitmap."""
+"""How many bits of a target's hash are kept: two 10-bit indexes into a sketch's bitmap."""
 
 _SHAPE_DEPTH_MAX: Final = 6
 _SHAPE_NODES_MAX: Final = 128
@@ -51,7 +51,7 @@ _TARGET_CHARS_MAX: Final = 4_096
 
 
 class Observation(msgspec.Struct, frozen=True, kw_only=True):
-    """What the features are made of, from trusted data only.
+    """The raw values that the features are computed from. They come from trusted data only.
 
     ``recent_count`` are the agent's intents within the last 10 minutes, this one included. ``amount_usd`` and
     ``affected_users`` are facts of the platform team's mapping, None where the payload has none. ``shape`` is
@@ -67,33 +67,33 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     target: int | None = None
 
 
-def shape_of(payload: Any) -> int:
-    """A 32-bit hash of the keys and types in a payload, without its values.
+def hash_shape(payload: Any) -> int:
+    """Return a 32-bit hash of the keys and types in a payload, without its values.
 
     The first entries of a list count, its length does not. Content deeper than 6 levels or after 128 nodes is ignored.
     Someone who can choose keys freely can find some that give a known hash, so the shape only shows changes and
     protects against nothing by itself.
     """
     parts: list[str] = []
-    _describe(payload, _SHAPE_DEPTH_MAX, parts)
+    _append_shape(payload, _SHAPE_DEPTH_MAX, parts)
     return int.from_bytes(hashlib.blake2b("\x1f".join(parts).encode("utf-8", "replace"), digest_size=4).digest())
 
 
-def form_of(payload: Any) -> str:
-    """A hash of a payload's form: its keys, the type of each value and the length of each list, without values.
+def hash_structure(payload: Any) -> str:
+    """Hash a payload's full structure: its keys, the type of each value and the length of each list, but no values.
 
-    Unlike ``shape_of`` it ignores nothing, because a permission for future jobs must not cover additional keys.
+    Unlike ``hash_shape`` it ignores nothing, because a permission for future jobs must not cover additional keys.
     """
-    return hashlib.sha256(json.dumps(_form(payload), sort_keys=True).encode()).hexdigest()
+    return hashlib.sha256(json.dumps(_strip_values(payload), sort_keys=True).encode()).hexdigest()
 
 
-def _form(value: Any) -> Any:
+def _strip_values(value: Any) -> Any:
     if isinstance(value, dict):
-        return {key: _form(entry) for key, entry in value.items()}
-    return [_form(entry) for entry in value] if isinstance(value, list) else _kind(value)
+        return {key: _strip_values(entry) for key, entry in value.items()}
+    return [_strip_values(entry) for entry in value] if isinstance(value, list) else _get_type_code(value)
 
 
-def _describe(value: Any, depth: int, parts: list[str]) -> None:
+def _append_shape(value: Any, depth: int, parts: list[str]) -> None:
     if len(parts) >= _SHAPE_NODES_MAX:
         return
     if isinstance(value, Mapping):
@@ -103,19 +103,19 @@ def _describe(value: Any, depth: int, parts: list[str]) -> None:
                 if len(parts) >= _SHAPE_NODES_MAX:
                     break
                 parts.append(key[:_SHAPE_KEY_CHARS_MAX])
-                _describe(value.get(key), depth - 1, parts)
+                _append_shape(value.get(key), depth - 1, parts)
         parts.append("}")
     elif isinstance(value, list | tuple):
         parts.append("[")
         if depth and value:
-            _describe(value[0], depth - 1, parts)
-            parts.extend(sorted({_kind(entry) for entry in value[1:8]} - {_kind(value[0])}))
+            _append_shape(value[0], depth - 1, parts)
+            parts.extend(sorted({_get_type_code(entry) for entry in value[1:8]} - {_get_type_code(value[0])}))
         parts.append("]")
     else:
-        parts.append(_kind(value))
+        parts.append(_get_type_code(value))
 
 
-def _kind(value: Any) -> str:
+def _get_type_code(value: Any) -> str:
     if isinstance(value, bool):
         return "b"
     if isinstance(value, int | float):
@@ -125,8 +125,8 @@ def _kind(value: Any) -> str:
     return "0" if value is None else type(value).__name__
 
 
-def target_of(value: Any) -> int | None:
-    """A 64-bit hash of a target in a payload; None without one. 1 and 1.0 are the same target, 1 and "1" are not."""
+def hash_target(value: Any) -> int | None:
+    """Return a 64-bit hash of a target, or None for None. 1 and 1.0 are the same target; 1 and "1" are not."""
     if value is None:
         return None
     if isinstance(value, float) and value.is_integer():
@@ -138,33 +138,33 @@ def target_of(value: Any) -> int | None:
     return int.from_bytes(hashlib.blake2b(text.encode("utf-8", "replace"), digest_size=8).digest())
 
 
-def bins_by(knows: Callable[[int], bool], observation: Observation) -> Bins:
-    """The bins of an observation; ``knows`` tells whether the agent has used a target before."""
+def assign_bins(has_seen_target: Callable[[int], bool], observation: Observation) -> Bins:
+    """Return the bins of an observation; ``has_seen_target`` tells whether the agent has used a target before."""
     target = observation.target
     if target is None:
-        folded, known = 0, ABSENT
+        target_hash, target_bin = 0, ABSENT_BIN
     else:
         # Two parts of one hash, which is as good as two hashes.
-        folded = target & ((1 << TARGET_BITS) - 1)
-        known = _SEEN if knows(folded) else _NEW
+        target_hash = target & ((1 << TARGET_BITS) - 1)
+        target_bin = _SEEN if has_seen_target(target_hash) else _NEW
     return (
-        _half_octave(observation.recent_count, 0, _RATE_BINS),
+        _to_log_bin(observation.recent_count, 0, _RATE_BINS),
         (observation.at_ms // _HOUR_MS) % 24,
-        _half_octave(observation.amount_usd, _AMOUNT_LOW, _AMOUNT_BINS),
-        _half_octave(observation.affected_users, _USERS_LOW, _USERS_BINS),
-        _half_octave(observation.payload_bytes, _SIZE_LOW, _SIZE_BINS),
+        _to_log_bin(observation.amount_usd, _AMOUNT_LOW, _AMOUNT_BINS),
+        _to_log_bin(observation.affected_users, _USERS_LOW, _USERS_BINS),
+        _to_log_bin(observation.payload_bytes, _SIZE_LOW, _SIZE_BINS),
         observation.shape % _SHAPE_BINS,
-        known,
-        folded,
+        target_bin,
+        target_hash,
     )
 
 
-def _half_octave(value: float | None, low: int, width: int) -> int:
-    """The bin of a number: missing, invalid, below 2**low, then two per octave, and one for all larger numbers."""
+def _to_log_bin(value: float | None, low: int, width: int) -> int:
+    """Return a number's bin: missing, invalid, below 2**low, then two per power of two, and an overflow bin."""
     if value is None:
-        return ABSENT
+        return ABSENT_BIN
     if not value >= 0:
-        return ODD
+        return INVALID_BIN
     try:
         mantissa, exponent = math.frexp(value)
     except OverflowError:

@@ -14,16 +14,16 @@ _STAR: Final = "*"
 
 
 class RuleIndex:
-    """``add`` all rules by their number, then ask for ``candidates``."""
+    """Maps topics and tags to rule indexes. Call `add` for every rule, then `find_candidates`."""
 
     def __init__(self) -> None:
-        self._whole: dict[str, list[int]] = defaultdict(list)
-        self._begins: dict[str, list[int]] = defaultdict(list)
-        self._ends: dict[str, list[int]] = defaultdict(list)
-        self._tags: dict[str, list[int]] = defaultdict(list)
+        self._by_topic: dict[str, list[int]] = defaultdict(list)
+        self._by_prefix: dict[str, list[int]] = defaultdict(list)
+        self._by_suffix: dict[str, list[int]] = defaultdict(list)
+        self._by_tag: dict[str, list[int]] = defaultdict(list)
         self._always: list[int] = []
-        self._begin_chars: tuple[int, ...] = ()
-        self._end_chars: tuple[int, ...] = ()
+        self._prefix_lengths: tuple[int, ...] = ()
+        self._suffix_lengths: tuple[int, ...] = ()
 
     def add(self, index: int, topics: Iterable[str], any_tags: Collection[str], all_tags: Collection[str]) -> None:
         """Index a rule by its topics, else by the tags it may need; a rule with neither is always a candidate."""
@@ -33,36 +33,36 @@ class RuleIndex:
                 self._add_pattern(index, pattern)
         elif any_tags:
             for tag in any_tags:
-                self._tags[tag].append(index)
+                self._by_tag[tag].append(index)
         elif all_tags:
-            self._tags[min(all_tags)].append(index)
+            self._by_tag[min(all_tags)].append(index)
         else:
             self._always.append(index)
 
     def _add_pattern(self, index: int, pattern: str) -> None:
         if _STAR not in pattern:
-            self._whole[pattern].append(index)
+            self._by_topic[pattern].append(index)
             return
-        begin, end = pattern.partition(_STAR)[0], pattern.rpartition(_STAR)[2]
-        if len(begin) >= len(end):
-            self._begins[begin].append(index)
-            self._begin_chars = tuple(sorted({*self._begin_chars, len(begin)}))
+        prefix, suffix = pattern.partition(_STAR)[0], pattern.rpartition(_STAR)[2]
+        if len(prefix) >= len(suffix):
+            self._by_prefix[prefix].append(index)
+            self._prefix_lengths = tuple(sorted({*self._prefix_lengths, len(prefix)}))
         else:
-            self._ends[end].append(index)
-            self._end_chars = tuple(sorted({*self._end_chars, len(end)}))
+            self._by_suffix[suffix].append(index)
+            self._suffix_lengths = tuple(sorted({*self._suffix_lengths, len(suffix)}))
 
-    def candidates(self, topic: str, tags: Iterable[str]) -> list[int]:
-        """The numbers of all rules that may match, in order. All other rules cannot match."""
-        return sorted({index for bucket in self._buckets(topic, tags) for index in bucket})
+    def find_candidates(self, topic: str, tags: Iterable[str]) -> list[int]:
+        """Return the numbers of all rules that may match, in order. All other rules cannot match."""
+        return sorted({index for bucket in self._iter_buckets(topic, tags) for index in bucket})
 
-    def _buckets(self, topic: str, tags: Iterable[str]) -> Iterator[list[int]]:
+    def _iter_buckets(self, topic: str, tags: Iterable[str]) -> Iterator[list[int]]:
         yield self._always
-        yield self._whole.get(topic, [])
-        for chars in self._begin_chars:
-            if chars <= len(topic):
-                yield self._begins.get(topic[:chars], [])
-        for chars in self._end_chars:
-            if chars <= len(topic):
-                yield self._ends.get(topic[len(topic) - chars :], [])
+        yield self._by_topic.get(topic, [])
+        for length in self._prefix_lengths:
+            if length <= len(topic):
+                yield self._by_prefix.get(topic[:length], [])
+        for length in self._suffix_lengths:
+            if length <= len(topic):
+                yield self._by_suffix.get(topic[len(topic) - length :], [])
         for tag in tags:
-            yield self._tags.get(tag, [])
+            yield self._by_tag.get(tag, [])

@@ -10,12 +10,12 @@ from pydantic import AfterValidator, Field
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.parsing.fields import Confidence
 from sluicegate.policies.rules.evaluate import FactValue
-from sluicegate.schemas.files.models import Refused, Strict, validated
-from sluicegate.schemas.files.names import FACT, OWN_TAG, PATTERN_WORDS, TOPIC, misspelt
+from sluicegate.schemas.files.models import InvalidValue, StrictModel, validate_source
+from sluicegate.schemas.files.names import AGENT_TAG, FACT, PATTERN_DESCRIPTIONS, TOPIC, check_spelling
 from sluicegate.schemas.files.reading import read_source
 from sluicegate.schemas.files.source import Source
 
-CHARS_MAX: Final = 200
+NAME_CHARS_MAX: Final = 200
 """The longest job id, agent id or topic, in characters; the gate has the same limit."""
 TAGS_MAX: Final = 64
 TAG_CHARS_MAX: Final = 100
@@ -25,36 +25,36 @@ _FACT: Final = re.compile(FACT)
 
 
 def _check_name(text: str) -> str:
-    if not 0 < len(text) <= CHARS_MAX:
-        said = "the text is empty" if not text else f"the text has {len(text)} characters"
-        raise Refused(said, f"write 1 to {CHARS_MAX} characters")
+    if not 0 < len(text) <= NAME_CHARS_MAX:
+        message = "the text is empty" if not text else f"the text has {len(text)} characters"
+        raise InvalidValue(message, f"write 1 to {NAME_CHARS_MAX} characters")
     return text
 
 
 def _check_spelling(text: str, pattern: str) -> str:
-    found = misspelt(text, pattern)
-    if found is not None:
-        raise Refused(*found)
+    problem = check_spelling(text, pattern)
+    if problem is not None:
+        raise InvalidValue(*problem)
     return text
 
 
 def _check_tags(tags: list[str]) -> list[str]:
     if len(tags) > TAGS_MAX or not all(0 < len(tag) <= TAG_CHARS_MAX for tag in tags):
         fix = f"write at most {TAGS_MAX} tags of 1 to {TAG_CHARS_MAX} characters each"
-        raise Refused("these tags are not valid", fix)
-    return [_check_spelling(tag, OWN_TAG) for tag in tags]
+        raise InvalidValue("these tags are not valid", fix)
+    return [_check_spelling(tag, AGENT_TAG) for tag in tags]
 
 
-Named = Annotated[str, AfterValidator(_check_name)]
+BoundedName = Annotated[str, AfterValidator(_check_name)]
 TopicName = Annotated[str, AfterValidator(lambda text: _check_spelling(_check_name(text), TOPIC))]
 IntentTags = Annotated[list[str], AfterValidator(_check_tags)]
 
 
-class IntentDocument(Strict):
+class IntentDocument(StrictModel):
     """An intent before it is submitted. ``payload`` is the job's JSON; ``confidence`` is 0 to 1."""
 
-    job_id: Named
-    agent_id: Named
+    job_id: BoundedName
+    agent_id: BoundedName
     topic: TopicName
     risk_tags: IntentTags = Field(default=[])
     payload: dict[str, Any] = Field(default={})
@@ -62,38 +62,38 @@ class IntentDocument(Strict):
 
 
 def read_intent(file: str, text: str) -> IntentDocument:
-    """The intent in a file's text: JSON if ``file`` ends in `.json`, else YAML. Raises PolicyFaults."""
+    """Return the intent in a file's text: JSON if ``file`` ends in `.json`, else YAML. Raises PolicyFaults."""
     source = read_source(file, text)
-    intent = validated(source, IntentDocument)
+    intent = validate_source(source, IntentDocument)
     if intent is None or source.faults:
         raise PolicyFaults(source.faults)
     return intent
 
 
 def read_facts(file: str, text: str) -> dict[str, FactValue]:
-    """The facts in a file's text: name to a number, true, false, or null for a missing fact. Raises PolicyFaults."""
+    """Parse a file's text to facts: numbers, booleans, or None for a missing fact. Raises PolicyFaults."""
     source = read_source(file, text)
-    facts = facts_in(source)
+    facts = extract_facts(source)
     if source.faults:
         raise PolicyFaults(source.faults)
     return facts
 
 
-def facts_in(source: Source, path: tuple[str | int, ...] = ()) -> dict[str, FactValue]:
-    """The facts in the mapping at ``path``. Invalid facts are recorded as faults."""
+def extract_facts(source: Source, path: tuple[str | int, ...] = ()) -> dict[str, FactValue]:
+    """Return the facts in the mapping at ``path``. Invalid facts are recorded as faults."""
     node = source.root
     for step in path:
-        found = node.child(step) if node is not None else None
-        node = found[1] if found is not None else None
+        child = node.get_child(step) if node is not None else None
+        node = child[1] if child is not None else None
     facts: dict[str, FactValue] = {}
     for key, value in node.value if node is not None and node.kind == "map" else ():
         name = str(key.value)
         if not _FACT.fullmatch(name):
             message = f"`{name}` is not a valid fact name"
-            source.fault((*path, name), message, f"use {PATTERN_WORDS[FACT]}", at_key=True)
+            source.add_fault((*path, name), message, f"use {PATTERN_DESCRIPTIONS[FACT]}", at_key=True)
         elif not (value.value is None or isinstance(value.value, bool | int | float)):
             message = f"the fact `{name}` must be a number, `true` or `false`"
-            source.fault((*path, name), message, "write a number, `true`, `false`, or `null` if it is absent")
+            source.add_fault((*path, name), message, "write a number, `true`, `false`, or `null` if it is absent")
         else:
             facts[name] = value.value
     return facts

@@ -21,8 +21,8 @@ class StaticMatch(msgspec.Struct, frozen=True):
     only_tags: frozenset[str] | None = None
 
     @classmethod
-    def of(cls, match: Match) -> Self:
-        """A document's match, compiled."""
+    def from_document(cls, match: Match) -> Self:
+        """Compile a match as written in a document."""
         return cls(
             globs=tuple(map(Glob, match.topics or ())),
             any_tags=frozenset(match.risk_tags or ()),
@@ -30,16 +30,16 @@ class StaticMatch(msgspec.Struct, frozen=True):
             only_tags=None if match.risk_tags_only is None else frozenset(match.risk_tags_only),
         )
 
-    def fits(self, topic: str, tags: frozenset[str]) -> bool:
-        """Whether topic and tags match."""
+    def matches(self, topic: str, tags: frozenset[str]) -> bool:
+        """Return whether topic and tags match."""
         if self.any_tags and self.any_tags.isdisjoint(tags):
             return False
         if not self.all_tags <= tags:
             return False
         if self.only_tags is not None and not tags <= self.only_tags:
             return False
-        return self.names(topic)
+        return self.matches_topic(topic)
 
-    def names(self, topic: str) -> bool:
-        """Whether the topic matches, whatever the tags."""
+    def matches_topic(self, topic: str) -> bool:
+        """Return whether the topic matches, whatever the tags."""
         return not self.globs or any(glob.matches(topic) for glob in self.globs)

@@ -1,4 +1,4 @@
-"""Check payloads against the JSON Schema of their action: a part of draft 2020-12 with a bounded running time. Pure.
+"""Validate payloads against their action's JSON Schema, using a subset of draft 2020-12 in bounded time. Pure.
 
 Local references are inlined, so a schema is a tree and never recursive. The work is counted in steps and stops at a
 limit, so every machine gives the same answer. The keywords work as in sections 6 and 10 of draft 2020-12; `format` is
@@ -12,24 +12,24 @@ from collections.abc import Callable, Iterable, Mapping
 from fractions import Fraction
 from typing import Any, Final
 
-from sluicegate.policies.rules.schema_words import PATTERN, inline_references, is_number, regex
+from sluicegate.policies.rules.schema_keywords import PATTERN, compile_regex, inline_references, is_number
 
 STEPS_MAX: Final = 1_000_000
 """How many steps one payload may take; a step takes about a microsecond."""
-CHARS_EACH_STEP: Final = 256
+CHARS_PER_STEP: Final = 256
 """How many characters are written or hashed in one step."""
-PLACE_CHARS_MAX: Final = 300
-"""How many characters of a place are shown."""
-STATES_EACH_STEP: Final = 64
+PATH_CHARS_MAX: Final = 300
+"""How many characters of a schema path are shown."""
+STATES_PER_STEP: Final = 64
 """How many characters times pattern instructions RE2 handles in one step, in the worst case."""
 
-_NAMELESS: Final = ("", "if")
-"""Keywords that add nothing to a place: the schema `false`, and `if`, because `then` and `else` are named instead."""
+_OMITTED_FROM_PATH: Final = ("", "if")
+"""Keywords left out of schema paths: the schema `false`, and `if`, because `then` and `else` are named instead."""
 
-Place = tuple[str | int, ...]
+SchemaPath = tuple[str | int, ...]
 _Applies = Callable[[Any], bool]
-"""Whether a keyword says something about a value: `minLength` only about text, `items` only about lists."""
-_Check = Callable[["_Run", Any, Any], Place | None]
+"""Whether a keyword applies to a value: `minLength` only to strings, `items` only to lists."""
+_Check = Callable[["_Validation", Any, Any], SchemaPath | None]
 _Node = tuple[tuple[str, _Applies, _Check, Any], ...]
 
 
@@ -41,23 +41,23 @@ class PayloadSchema:
     """A compiled JSON Schema."""
 
     def __init__(self, schema: Mapping[str, Any]) -> None:
-        """``schema`` must be valid, see ``schema_problems``."""
-        self._node = _compiled(inline_references(dict(schema)))
+        """Compile a schema, which must have passed ``find_schema_problems``."""
+        self._node = _compile_node(inline_references(dict(schema)))
 
-    def fault(self, payload: Any) -> str | None:
-        """The first place in the schema that the payload breaks, without content of the payload; None when it is valid.
+    def find_violation(self, payload: Any) -> str | None:
+        """Describe the first schema violation without quoting the payload; return None if the payload is valid.
 
         The order of keys in the schema does not matter.
         """
         try:
-            place = _Run().breach(self._node, payload)
+            path = _Validation().find_violation(self._node, payload)
         except _OutOfStepsError:
             return f"the schema takes more than {STEPS_MAX} steps for it"
-        return None if place is None else f"`{'.'.join(map(str, place))[:PLACE_CHARS_MAX]}` does not hold"
+        return None if path is None else f"`{'.'.join(map(str, path))[:PATH_CHARS_MAX]}` does not hold"
 
 
-class _Run:
-    """The check of one payload, with the number of steps left."""
+class _Validation:
+    """One validation of a payload, with its remaining budget of steps."""
 
     __slots__ = ("left",)
 
@@ -69,47 +69,50 @@ class _Run:
         if self.left < 0:
             raise _OutOfStepsError
 
-    def breach(self, node: _Node, value: Any) -> Place | None:
-        """The place, below this node, of the first keyword that the value breaks; None when it is valid."""
+    def find_violation(self, node: _Node, value: Any) -> SchemaPath | None:
+        """Return the path, below this node, of the first keyword that the value violates; None if it is valid."""
         self.spend(1 + len(node))
-        for word, applies, check, argument in node:
-            place = check(self, argument, value) if applies(value) else None
-            if place is not None:
-                return place if word in _NAMELESS else (word, *place)
+        for keyword_name, applies, check, argument in node:
+            path = check(self, argument, value) if applies(value) else None
+            if path is not None:
+                return path if keyword_name in _OMITTED_FROM_PATH else (keyword_name, *path)
         return None
 
-    def fits(self, node: _Node, value: Any) -> bool:
-        return self.breach(node, value) is None
+    def is_valid(self, node: _Node, value: Any) -> bool:
+        return self.find_violation(node, value) is None
 
-    def form(self, value: Any) -> str:
-        """A text that is equal for two values exactly if JSON Schema treats them as equal: 1 and 1.0, but not true."""
+    def canonicalize(self, value: Any) -> str:
+        """Return a string that is equal for values that JSON Schema treats as equal: 1 and 1.0, but not true."""
         self.spend(1)
         if isinstance(value, str):
-            self.spend(len(value) // CHARS_EACH_STEP)
+            self.spend(len(value) // CHARS_PER_STEP)
             return f'"{len(value)}:{value}'
         if isinstance(value, dict):
-            return "{" + "".join(self.form(key) + self.form(value[key]) for key in sorted(value)) + "}"
+            return "{" + "".join(self.canonicalize(key) + self.canonicalize(value[key]) for key in sorted(value)) + "}"
         if isinstance(value, list):
-            return "[" + "".join(map(self.form, value)) + "]"
+            return "[" + "".join(map(self.canonicalize, value)) + "]"
         if isinstance(value, float) and value.is_integer():
             value = int(value)
         # Hexadecimal, because writing decimal digits of a large number takes quadratic time.
         return f"{value:x}," if isinstance(value, int) and not isinstance(value, bool) else f"{value!r},"
 
 
-def _compiled(schema: Any) -> _Node:
+def _compile_node(schema: Any) -> _Node:
     if schema is True:
         return ()
     if schema is False:
         return (("", _always, lambda *_: (), None),)
-    found = ((word, row) for word, row in _KEYWORDS.items() if word in schema)
-    return tuple((word, applies, check, make(schema)) for word, (applies, check, make) in found)
+    rows = ((keyword_name, row) for keyword_name, row in _KEYWORDS.items() if keyword_name in schema)
+    return tuple(
+        (keyword_name, applies, check, compile_argument(schema))
+        for keyword_name, (applies, check, compile_argument) in rows
+    )
 
 
-# --- keywords of every value
+# --- keywords for any type
 
 
-def _type(run: _Run, names: tuple[str, ...], value: Any) -> Place | None:
+def _check_type(validation: _Validation, names: tuple[str, ...], value: Any) -> SchemaPath | None:
     return None if any(_TYPES[name](value) for name in names) else ()
 
 
@@ -128,32 +131,32 @@ _TYPES: Final[dict[str, Callable[[Any], bool]]] = {
 }
 
 
-def _enum(run: _Run, forms: frozenset[str], value: Any) -> Place | None:
-    return None if run.form(value) in forms else ()
+def _check_enum(validation: _Validation, allowed: frozenset[str], value: Any) -> SchemaPath | None:
+    return None if validation.canonicalize(value) in allowed else ()
 
 
-def _forms(values: Iterable[Any]) -> frozenset[str]:
-    return frozenset(map(_Run().form, values))
+def _canonicalize_all(values: Iterable[Any]) -> frozenset[str]:
+    return frozenset(map(_Validation().canonicalize, values))
 
 
 # --- numbers
 
 
-def _multiple_of(run: _Run, divisor: int | Fraction, value: Any) -> Place | None:
-    """Uses the decimal digits as written: 19.99 is a multiple of 0.01, although its binary form is not."""
-    run.spend(8)
+def _check_multiple_of(validation: _Validation, divisor: int | Fraction, value: Any) -> SchemaPath | None:
+    """Check `multipleOf` in decimal: 19.99 is a multiple of 0.01, although its binary form is not."""
+    validation.spend(8)
     if isinstance(value, float) and not math.isfinite(value):
         return ()
-    if isinstance(divisor, Fraction) and isinstance(value, int) and abs(value) >= _FLOAT_END:
+    if isinstance(divisor, Fraction) and isinstance(value, int) and abs(value) >= _FLOAT_LIMIT:
         return ()  # a number beyond the range of floats is not accepted where fractions are expected
     exact = Fraction(repr(value)) if isinstance(value, float) else value
     return None if exact % divisor == 0 else ()
 
 
-_FLOAT_END: Final = 2**1024
+_FLOAT_LIMIT: Final = 2**1024
 
 
-def _divisor(schema: Any) -> int | Fraction:
+def _compile_divisor(schema: Any) -> int | Fraction:
     divisor = schema["multipleOf"]
     return int(divisor) if isinstance(divisor, int) or divisor.is_integer() else Fraction(repr(divisor))
 
@@ -161,142 +164,150 @@ def _divisor(schema: Any) -> int | Fraction:
 # --- text
 
 
-def _pattern(run: _Run, pattern: Any, value: Any) -> Place | None:
+def _check_pattern(validation: _Validation, pattern: Any, value: Any) -> SchemaPath | None:
     try:
         text = value.encode()
     except UnicodeEncodeError:
         return ()  # half of a surrogate pair is not valid text
-    run.spend(1 + len(text) * pattern.programsize // STATES_EACH_STEP)
+    validation.spend(1 + len(text) * pattern.programsize // STATES_PER_STEP)
     return () if pattern.search(text) is None else None
 
 
 # --- lists
 
 
-def _unique_items(run: _Run, wanted: bool, value: Any) -> Place | None:
-    return None if not wanted or len(set(map(run.form, value))) == len(value) else ()
+def _check_unique_items(validation: _Validation, must_be_unique: bool, value: Any) -> SchemaPath | None:
+    return None if not must_be_unique or len(set(map(validation.canonicalize, value))) == len(value) else ()
 
 
-def _prefix_items(run: _Run, nodes: tuple[_Node, ...], value: Any) -> Place | None:
-    return _first(run, zip(range(len(nodes)), nodes, value, strict=False))
+def _check_prefix_items(validation: _Validation, nodes: tuple[_Node, ...], value: Any) -> SchemaPath | None:
+    return _check_parts(validation, zip(range(len(nodes)), nodes, value, strict=False))
 
 
-def _items(run: _Run, argument: tuple[int, _Node], value: Any) -> Place | None:
+def _check_items(validation: _Validation, argument: tuple[int, _Node], value: Any) -> SchemaPath | None:
     begin, node = argument
-    return _in_any(run, node, value[begin:])
+    return _check_values(validation, node, value[begin:])
 
 
-def _contains(run: _Run, argument: tuple[_Node, float, float], value: Any) -> Place | None:
-    node, least, most = argument
-    fitting = 0
+def _check_contains(validation: _Validation, argument: tuple[_Node, float, float], value: Any) -> SchemaPath | None:
+    node, min_count, max_count = argument
+    match_count = 0
     for entry in value:
-        fitting += run.fits(node, entry)
-        if fitting > most:
+        match_count += validation.is_valid(node, entry)
+        if match_count > max_count:
             return ()
-    return () if fitting < least else None
+    return () if match_count < min_count else None
 
 
 # --- mappings
 
 
-def _required(run: _Run, names: tuple[str, ...], value: Any) -> Place | None:
-    run.spend(len(names))
+def _check_required(validation: _Validation, names: tuple[str, ...], value: Any) -> SchemaPath | None:
+    validation.spend(len(names))
     return () if isinstance(value, dict) and any(name not in value for name in names) else None
 
 
-def _dependent_required(run: _Run, wanted: tuple[tuple[str, tuple[str, ...]], ...], value: Any) -> Place | None:
-    run.spend(len(wanted))
-    for name, names in wanted:
-        if name in value and _required(run, names, value) is not None:
+def _check_dependent_required(
+    validation: _Validation, dependencies: tuple[tuple[str, tuple[str, ...]], ...], value: Any
+) -> SchemaPath | None:
+    validation.spend(len(dependencies))
+    for name, names in dependencies:
+        if name in value and _check_required(validation, names, value) is not None:
             return ()
     return None
 
 
-def _properties(run: _Run, nodes: tuple[tuple[str, _Node], ...], value: Any) -> Place | None:
-    run.spend(len(nodes))
-    return _first(run, ((name, node, value[name]) for name, node in nodes if name in value))
+def _check_properties(validation: _Validation, nodes: tuple[tuple[str, _Node], ...], value: Any) -> SchemaPath | None:
+    validation.spend(len(nodes))
+    return _check_parts(validation, ((name, node, value[name]) for name, node in nodes if name in value))
 
 
-def _dependent_schemas(run: _Run, nodes: tuple[tuple[str, _Node], ...], value: Any) -> Place | None:
-    run.spend(len(nodes))
-    return _first(run, ((name, node, value) for name, node in nodes if name in value))
+def _check_dependent_schemas(
+    validation: _Validation, nodes: tuple[tuple[str, _Node], ...], value: Any
+) -> SchemaPath | None:
+    validation.spend(len(nodes))
+    return _check_parts(validation, ((name, node, value) for name, node in nodes if name in value))
 
 
-def _additional_properties(run: _Run, argument: tuple[frozenset[str], _Node], value: Any) -> Place | None:
-    named, node = argument
-    run.spend(len(value))
-    return _in_any(run, node, (each for name, each in value.items() if name not in named))
+def _check_additional_properties(
+    validation: _Validation, argument: tuple[frozenset[str], _Node], value: Any
+) -> SchemaPath | None:
+    declared_names, node = argument
+    validation.spend(len(value))
+    return _check_values(validation, node, (child for name, child in value.items() if name not in declared_names))
 
 
-def _property_names(run: _Run, node: _Node, value: Any) -> Place | None:
-    return _in_any(run, node, value)
+def _check_property_names(validation: _Validation, node: _Node, value: Any) -> SchemaPath | None:
+    return _check_values(validation, node, value)
 
 
-# --- schemas of the same value
+# --- combinations of schemas
 
 
-def _all_of(run: _Run, nodes: tuple[_Node, ...], value: Any) -> Place | None:
-    return _first(run, ((index, node, value) for index, node in enumerate(nodes)))
+def _check_all_of(validation: _Validation, nodes: tuple[_Node, ...], value: Any) -> SchemaPath | None:
+    return _check_parts(validation, ((index, node, value) for index, node in enumerate(nodes)))
 
 
-def _any_of(run: _Run, nodes: tuple[_Node, ...], value: Any) -> Place | None:
-    return None if any(run.fits(node, value) for node in nodes) else ()
+def _check_any_of(validation: _Validation, nodes: tuple[_Node, ...], value: Any) -> SchemaPath | None:
+    return None if any(validation.is_valid(node, value) for node in nodes) else ()
 
 
-def _one_of(run: _Run, nodes: tuple[_Node, ...], value: Any) -> Place | None:
-    fitting = 0
+def _check_one_of(validation: _Validation, nodes: tuple[_Node, ...], value: Any) -> SchemaPath | None:
+    match_count = 0
     for node in nodes:
-        fitting += run.fits(node, value)
-        if fitting > 1:
+        match_count += validation.is_valid(node, value)
+        if match_count > 1:
             return ()
-    return None if fitting == 1 else ()
+    return None if match_count == 1 else ()
 
 
-def _not(run: _Run, node: _Node, value: Any) -> Place | None:
-    return () if run.fits(node, value) else None
+def _check_not(validation: _Validation, node: _Node, value: Any) -> SchemaPath | None:
+    return () if validation.is_valid(node, value) else None
 
 
-def _if(run: _Run, argument: tuple[_Node, _Node, _Node], value: Any) -> Place | None:
+def _check_if(validation: _Validation, argument: tuple[_Node, _Node, _Node], value: Any) -> SchemaPath | None:
     condition, then, otherwise = argument
-    word, node = ("then", then) if run.fits(condition, value) else ("else", otherwise)
-    place = run.breach(node, value)
-    return None if place is None else (word, *place)
+    keyword_name, node = ("then", then) if validation.is_valid(condition, value) else ("else", otherwise)
+    path = validation.find_violation(node, value)
+    return None if path is None else (keyword_name, *path)
 
 
-def _in_any(run: _Run, node: _Node, values: Iterable[Any]) -> Place | None:
-    """The first breach of one schema by any of these values."""
-    places = (run.breach(node, value) for value in values)
-    return next((place for place in places if place is not None), None)
+def _check_values(validation: _Validation, node: _Node, values: Iterable[Any]) -> SchemaPath | None:
+    """Validate each value against one schema and return the first violation, or None."""
+    paths = (validation.find_violation(node, value) for value in values)
+    return next((path for path in paths if path is not None), None)
 
 
-def _first(run: _Run, parts: Iterable[tuple[str | int, _Node, Any]]) -> Place | None:
+def _check_parts(validation: _Validation, parts: Iterable[tuple[str | int, _Node, Any]]) -> SchemaPath | None:
     for step, node, value in parts:
-        place = run.breach(node, value)
-        if place is not None:
-            return (step, *place)
+        path = validation.find_violation(node, value)
+        if path is not None:
+            return (step, *path)
     return None
 
 
-# --- what is made of a keyword's value before any payload is seen
+# --- factories for the functions that compile a keyword's value
 
 
-def _as_it_is(word: str) -> Callable[[Any], Any]:
-    return lambda schema: schema[word]
+def _raw_compiler(keyword_name: str) -> Callable[[Any], Any]:
+    return lambda schema: schema[keyword_name]
 
 
-def _node(word: str) -> Callable[[Any], Any]:
-    return lambda schema: _compiled(schema[word])
+def _node_compiler(keyword_name: str) -> Callable[[Any], Any]:
+    return lambda schema: _compile_node(schema[keyword_name])
 
 
-def _nodes(word: str) -> Callable[[Any], Any]:
-    return lambda schema: tuple(map(_compiled, schema[word]))
+def _node_list_compiler(keyword_name: str) -> Callable[[Any], Any]:
+    return lambda schema: tuple(map(_compile_node, schema[keyword_name]))
 
 
-def _named_nodes(word: str) -> Callable[[Any], Any]:
-    return lambda schema: tuple((name, _compiled(each)) for name, each in sorted(schema[word].items()))
+def _node_map_compiler(keyword_name: str) -> Callable[[Any], Any]:
+    return lambda schema: tuple(
+        (name, _compile_node(subschema)) for name, subschema in sorted(schema[keyword_name].items())
+    )
 
 
-def _bound(fails: Callable[[Any, Any], bool]) -> _Check:
+def _make_bound_check(fails: Callable[[Any, Any], bool]) -> _Check:
     return lambda _, bound, value: () if fails(value, bound) else None
 
 
@@ -304,57 +315,65 @@ _text, _list, _map = _TYPES["string"], _TYPES["array"], _TYPES["object"]
 _KEYWORDS: Final[dict[str, tuple[_Applies, _Check, Callable[[Any], Any]]]] = {
     "type": (
         _always,
-        _type,
+        _check_type,
         lambda schema: (schema["type"],) if isinstance(schema["type"], str) else tuple(schema["type"]),
     ),
-    "const": (_always, _enum, lambda schema: _forms([schema["const"]])),
-    "enum": (_always, _enum, lambda schema: _forms(schema["enum"])),
-    "minimum": (is_number, _bound(lambda value, bound: value < bound), _as_it_is("minimum")),
-    "maximum": (is_number, _bound(lambda value, bound: value > bound), _as_it_is("maximum")),
-    "exclusiveMinimum": (is_number, _bound(lambda value, bound: value <= bound), _as_it_is("exclusiveMinimum")),
-    "exclusiveMaximum": (is_number, _bound(lambda value, bound: value >= bound), _as_it_is("exclusiveMaximum")),
-    "multipleOf": (is_number, _multiple_of, _divisor),
-    "minLength": (_text, _bound(lambda value, bound: len(value) < bound), _as_it_is("minLength")),
-    "maxLength": (_text, _bound(lambda value, bound: len(value) > bound), _as_it_is("maxLength")),
-    PATTERN: (_text, _pattern, lambda schema: regex(schema[PATTERN])),
-    "minItems": (_list, _bound(lambda value, bound: len(value) < bound), _as_it_is("minItems")),
-    "maxItems": (_list, _bound(lambda value, bound: len(value) > bound), _as_it_is("maxItems")),
-    "minProperties": (_map, _bound(lambda value, bound: len(value) < bound), _as_it_is("minProperties")),
-    "maxProperties": (_map, _bound(lambda value, bound: len(value) > bound), _as_it_is("maxProperties")),
-    "required": (_always, _required, lambda schema: tuple(schema["required"])),
+    "const": (_always, _check_enum, lambda schema: _canonicalize_all([schema["const"]])),
+    "enum": (_always, _check_enum, lambda schema: _canonicalize_all(schema["enum"])),
+    "minimum": (is_number, _make_bound_check(lambda value, bound: value < bound), _raw_compiler("minimum")),
+    "maximum": (is_number, _make_bound_check(lambda value, bound: value > bound), _raw_compiler("maximum")),
+    "exclusiveMinimum": (
+        is_number,
+        _make_bound_check(lambda value, bound: value <= bound),
+        _raw_compiler("exclusiveMinimum"),
+    ),
+    "exclusiveMaximum": (
+        is_number,
+        _make_bound_check(lambda value, bound: value >= bound),
+        _raw_compiler("exclusiveMaximum"),
+    ),
+    "multipleOf": (is_number, _check_multiple_of, _compile_divisor),
+    "minLength": (_text, _make_bound_check(lambda value, bound: len(value) < bound), _raw_compiler("minLength")),
+    "maxLength": (_text, _make_bound_check(lambda value, bound: len(value) > bound), _raw_compiler("maxLength")),
+    PATTERN: (_text, _check_pattern, lambda schema: compile_regex(schema[PATTERN])),
+    "minItems": (_list, _make_bound_check(lambda value, bound: len(value) < bound), _raw_compiler("minItems")),
+    "maxItems": (_list, _make_bound_check(lambda value, bound: len(value) > bound), _raw_compiler("maxItems")),
+    "minProperties": (_map, _make_bound_check(lambda value, bound: len(value) < bound), _raw_compiler("minProperties")),
+    "maxProperties": (_map, _make_bound_check(lambda value, bound: len(value) > bound), _raw_compiler("maxProperties")),
+    "required": (_always, _check_required, lambda schema: tuple(schema["required"])),
     "dependentRequired": (
         _map,
-        _dependent_required,
+        _check_dependent_required,
         lambda schema: tuple((name, tuple(names)) for name, names in sorted(schema["dependentRequired"].items())),
     ),
-    "properties": (_map, _properties, _named_nodes("properties")),
+    "properties": (_map, _check_properties, _node_map_compiler("properties")),
     "additionalProperties": (
         _map,
-        _additional_properties,
-        lambda schema: (frozenset(schema.get("properties", ())), _compiled(schema["additionalProperties"])),
+        _check_additional_properties,
+        lambda schema: (frozenset(schema.get("properties", ())), _compile_node(schema["additionalProperties"])),
     ),
-    "propertyNames": (_map, _property_names, _node("propertyNames")),
-    "prefixItems": (_list, _prefix_items, _nodes("prefixItems")),
-    "items": (_list, _items, lambda schema: (len(schema.get("prefixItems", ())), _compiled(schema["items"]))),
+    "propertyNames": (_map, _check_property_names, _node_compiler("propertyNames")),
+    "prefixItems": (_list, _check_prefix_items, _node_list_compiler("prefixItems")),
+    "items": (_list, _check_items, lambda schema: (len(schema.get("prefixItems", ())), _compile_node(schema["items"]))),
     "contains": (
         _list,
-        _contains,
+        _check_contains,
         lambda schema: (
-            _compiled(schema["contains"]),
+            _compile_node(schema["contains"]),
             schema.get("minContains", 1),
             schema.get("maxContains", float("inf")),
         ),
     ),
-    "uniqueItems": (_list, _unique_items, _as_it_is("uniqueItems")),
-    "dependentSchemas": (_map, _dependent_schemas, _named_nodes("dependentSchemas")),
-    "allOf": (_always, _all_of, _nodes("allOf")),
-    "anyOf": (_always, _any_of, _nodes("anyOf")),
-    "oneOf": (_always, _one_of, _nodes("oneOf")),
-    "not": (_always, _not, _node("not")),
+    "uniqueItems": (_list, _check_unique_items, _raw_compiler("uniqueItems")),
+    "dependentSchemas": (_map, _check_dependent_schemas, _node_map_compiler("dependentSchemas")),
+    "allOf": (_always, _check_all_of, _node_list_compiler("allOf")),
+    "anyOf": (_always, _check_any_of, _node_list_compiler("anyOf")),
+    "oneOf": (_always, _check_one_of, _node_list_compiler("oneOf")),
+    "not": (_always, _check_not, _node_compiler("not")),
     "if": (
         _always,
-        _if,
-        lambda schema: tuple(_compiled(schema.get(word, True)) for word in ("if", "then", "else")),
+        _check_if,
+        lambda schema: tuple(_compile_node(schema.get(word, True)) for word in ("if", "then", "else")),
     ),
 }
 """For each keyword, the values that it applies to, its check and what it is compiled to. Cheap checks come first."""

@@ -26,31 +26,31 @@ from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.rules.facts import MATCH_FIELDS, split_key
 from sluicegate.schemas.files.source import Source
 
-FILINGS_MAX: Final = 64
+INDEX_ENTRIES_MAX: Final = 64
 """How many pairs of pattern and tag one rule is indexed by; with more pairs, only its patterns are used."""
 
 Path = tuple[str | int, ...]
 _PatternKey = tuple[str, str]
-_Band = tuple[float, float]
-"""Numbers above the first and below the second."""
+_Interval = tuple[float, float]
+"""An open interval: (lower bound, upper bound)."""
 
 
-class _Reach(msgspec.Struct, frozen=True):
+class _MatchSpace(msgspec.Struct, frozen=True):
     """What a rule can match: patterns, one tag of ``some``, all of ``every``, no tag outside ``only``, and facts."""
 
     patterns: frozenset[str]
     some: frozenset[str]
     every: frozenset[str]
     only: frozenset[str] | None
-    bands: Mapping[str, _Band]
+    bands: Mapping[str, _Interval]
     flags: Mapping[str, bool]
 
-    def facts(self) -> tuple[str, ...]:
-        """The facts that it compares."""
+    def list_facts(self) -> tuple[str, ...]:
+        """Return the facts that it compares."""
         return tuple(sorted({*self.bands, *self.flags}))
 
-    def least_tags(self) -> Iterator[frozenset[str]]:
-        """The smallest sets of tags that it matches."""
+    def iter_minimal_tag_sets(self) -> Iterator[frozenset[str]]:
+        """Yield the smallest sets of tags that it matches."""
         if not self.some or self.some & self.every:
             yield self.every
             return
@@ -58,70 +58,70 @@ class _Reach(msgspec.Struct, frozen=True):
             yield self.every | {tag}
 
 
-def shadows(rules: Sequence[Any]) -> Iterator[tuple[int, int]]:
-    """(index of a rule that never decides, index of the first earlier rule that covers it), in order."""
-    reaches = [_reach_of(rule.get("match")) if isinstance(rule, Mapping) else None for rule in rules]
-    earlier = _Earlier([reach for reach in reaches if reach is not None])
-    for index, reach in enumerate(reaches):
-        if reach is None:
+def find_shadowed_rules(rules: Sequence[Any]) -> Iterator[tuple[int, int]]:
+    """Yield (index of a rule that never decides, index of the first earlier rule that covers it), in order."""
+    spaces = [_parse_match(rule.get("match")) if isinstance(rule, Mapping) else None for rule in rules]
+    earlier = _EarlierRules([space for space in spaces if space is not None])
+    for index, space in enumerate(spaces):
+        if space is None:
             continue
-        first = earlier.first_over(reach)
+        first = earlier.find_first_covering(space)
         if first is None:
-            earlier.add(index, reach)
+            earlier.add(index, space)
         else:
             # A covered rule can be skipped: whatever it covers, the earlier rule covers too.
             yield index, first
 
 
-def impossible(match: Any) -> str | None:
-    """Why nothing can satisfy a match, as a message, or None. `empty_range` checks thresholds."""
+def find_contradiction(match: Any) -> str | None:
+    """Return a message if nothing can satisfy a match, else None. `find_empty_range` checks thresholds."""
     if not isinstance(match, Mapping):
         return None
-    some, every = _texts(match.get("risk_tags")), _texts(match.get("risk_tags_all"))
-    only = _texts(match.get("risk_tags_only"))
-    if only is not None and some and some.isdisjoint(only):
+    any_tags, all_tags = _to_string_set(match.get("risk_tags")), _to_string_set(match.get("risk_tags_all"))
+    only_tags = _to_string_set(match.get("risk_tags_only"))
+    if only_tags is not None and any_tags and any_tags.isdisjoint(only_tags):
         return "no tag of `risk_tags` is in `risk_tags_only`, so the match never applies"
-    if only is not None and every and not every <= only:
-        outside = min(every - only)
+    if only_tags is not None and all_tags and not all_tags <= only_tags:
+        outside = min(all_tags - only_tags)
         return f"`{outside}` of `risk_tags_all` is not in `risk_tags_only`, so the match never applies"
-    bands, flags = _tests(match)
-    both = min(set(bands) & set(flags), default=None)
-    if both is not None:
-        return f"`{both}` cannot be a number and also true or false, so the match never applies"
+    bands, flags = _parse_fact_tests(match)
+    conflicting_fact = min(set(bands) & set(flags), default=None)
+    if conflicting_fact is not None:
+        return f"`{conflicting_fact}` cannot be a number and also true or false, so the match never applies"
     return None
 
 
 def report_covered(
-    source: Source, path: Path, layer: str, rules: Sequence[Any], index: int, first: int, matches: str = "matches"
+    source: Source, path: Path, layer: str, rules: Sequence[Any], index: int, first: int, verb: str = "matches"
 ) -> None:
     """Record that the rule at ``index`` is never used, because the one at ``first`` covers it."""
-    name, cover = (rules[each].get("id") or f"{layer}/{each}" for each in (index, first))
-    line = source.line_of((*path, first))
+    name, covering_name = (rules[rule_index].get("id") or f"{layer}/{rule_index}" for rule_index in (index, first))
+    line = source.get_line((*path, first))
     where = f" in line {line}" if line else ""
-    message = f"rule `{name}` is never used: `{cover}`{where} {matches} everything that it matches"
-    step = "id" if rules[index].get("id") else "match"
-    source.fault((*path, index, step), message, "move it up or remove it", at_key=step == "match")
+    message = f"rule `{name}` is never used: `{covering_name}`{where} {verb} everything that it matches"
+    key = "id" if rules[index].get("id") else "match"
+    source.add_fault((*path, index, key), message, "move it up or remove it", at_key=key == "match")
 
 
 def report_empty(source: Source, path: Path, match: Mapping[str, Any], names: Sequence[str]) -> None:
-    """Record a match without any key, and those of the keys ``names`` that have no value."""
+    """Report a match that has no keys, and each key in ``names`` that is present but has no value."""
     if not match:
-        source.fault(path, "an empty match matches nothing", 'write `topics: ["*"]` to match everything')
+        source.add_fault(path, "an empty match matches nothing", 'write `topics: ["*"]` to match everything')
     for name in names:
         if name in match and match[name] is None:
-            source.fault((*path, name), f"`{name}` is empty", "add an entry or remove the key", at_key=True)
+            source.add_fault((*path, name), f"`{name}` is empty", "add an entry or remove the key", at_key=True)
 
 
-def _texts(value: Any) -> frozenset[str] | None:
-    """A list of texts as a set; None for anything else."""
+def _to_string_set(value: Any) -> frozenset[str] | None:
+    """Return a list of texts as a set; None for anything else."""
     if isinstance(value, list) and all(isinstance(item, str) for item in value):
         return frozenset(value)
     return None
 
 
-def _tests(match: Mapping[str, Any]) -> tuple[dict[str, _Band], dict[str, bool]]:
-    """The numeric and the boolean comparisons; values of a wrong type are skipped."""
-    bands: dict[str, _Band] = {}
+def _parse_fact_tests(match: Mapping[str, Any]) -> tuple[dict[str, _Interval], dict[str, bool]]:
+    """Return the numeric and the boolean comparisons; values of a wrong type are skipped."""
+    bands: dict[str, _Interval] = {}
     flags: dict[str, bool] = {}
     for key, value in match.items():
         if key in MATCH_FIELDS:
@@ -136,19 +136,19 @@ def _tests(match: Mapping[str, Any]) -> tuple[dict[str, _Band], dict[str, bool]]
     return bands, flags
 
 
-def _reach_of(match: Any) -> _Reach | None:
-    """What a match can match; None when it has a wrong type or can match nothing."""
-    if not isinstance(match, Mapping) or not match or impossible(match) is not None:
+def _parse_match(match: Any) -> _MatchSpace | None:
+    """Return what a match can match; None when it has a wrong type or can match nothing."""
+    if not isinstance(match, Mapping) or not match or find_contradiction(match) is not None:
         return None
-    sets = {name: _texts(match[name]) for name in MATCH_FIELDS if name in match}
-    if not all(found or (name == "risk_tags_only" and found is not None) for name, found in sets.items()):
+    sets = {name: _to_string_set(match[name]) for name in MATCH_FIELDS if name in match}
+    if not all(values or (name == "risk_tags_only" and values is not None) for name, values in sets.items()):
         return None
-    bands, flags = _tests(match)
-    asked = sum(1 for key in match if key not in MATCH_FIELDS)
-    read = len(flags) + sum(math.isfinite(low) + math.isfinite(high) for low, high in bands.values())
-    if asked != read or any(high <= low for low, high in bands.values()):
+    bands, flags = _parse_fact_tests(match)
+    test_count = sum(1 for key in match if key not in MATCH_FIELDS)
+    parsed_count = len(flags) + sum(math.isfinite(low) + math.isfinite(high) for low, high in bands.values())
+    if test_count != parsed_count or any(high <= low for low, high in bands.values()):
         return None
-    return _Reach(
+    return _MatchSpace(
         patterns=sets.get("topics") or frozenset("*"),
         some=sets.get("risk_tags") or frozenset(),
         every=sets.get("risk_tags_all") or frozenset(),
@@ -158,32 +158,32 @@ def _reach_of(match: Any) -> _Reach | None:
     )
 
 
-def _ends(pattern: str) -> tuple[str, str]:
-    """The texts before the first and after the last `*`; the whole pattern twice when it has none."""
+def _split_affixes(pattern: str) -> tuple[str, str]:
+    """Return the texts before the first and after the last `*`; the whole pattern twice when it has none."""
     return pattern.split("*", 1)[0], pattern.rsplit("*", 1)[-1]
 
 
-class _Group:
+class _RuleGroup:
     """Earlier rules that differ only in their thresholds, so that topics and tags are compared once."""
 
     __slots__ = ("_band_fact", "_globs", "_highs", "_literals", "_lows", "_members", "_reach")
 
-    def __init__(self, reach: _Reach) -> None:
-        self._reach = reach
-        self._literals = frozenset(pattern for pattern in reach.patterns if "*" not in pattern)
-        self._globs = [Glob(pattern) for pattern in sorted(reach.patterns - self._literals)]
-        self._band_fact = next(iter(reach.bands)) if len(reach.bands) == 1 and not reach.flags else None
-        self._members: list[tuple[int, _Reach]] = []
+    def __init__(self, space: _MatchSpace) -> None:
+        self._reach = space
+        self._literals = frozenset(pattern for pattern in space.patterns if "*" not in pattern)
+        self._globs = [Glob(pattern) for pattern in sorted(space.patterns - self._literals)]
+        self._band_fact = next(iter(space.bands)) if len(space.bands) == 1 and not space.flags else None
+        self._members: list[tuple[int, _MatchSpace]] = []
         # For each fact, the ranges that lie in no other range, by their lower end. Their upper ends rise too.
         self._lows: list[float] = []
         self._highs: list[float] = []
 
-    def add(self, index: int, reach: _Reach) -> None:
+    def add(self, index: int, space: _MatchSpace) -> None:
         """Add a rule that no rule of the group covers."""
-        self._members.append((index, reach))
+        self._members.append((index, space))
         if self._band_fact is None:
             return
-        low, high = reach.bands[self._band_fact]
+        low, high = space.bands[self._band_fact]
         start = end = bisect_right(self._lows, low)
         if start and self._lows[start - 1] == low:
             start -= 1
@@ -192,122 +192,125 @@ class _Group:
         self._lows[start:end] = [low]
         self._highs[start:end] = [high]
 
-    def first_over(self, reach: _Reach, witnesses: Sequence[str]) -> int | None:
-        """The index of the group's first rule that covers ``reach``."""
+    def find_first_covering(self, space: _MatchSpace, witnesses: Sequence[str]) -> int | None:
+        """Return the index of the group's first rule that covers ``space``."""
         fact = self._band_fact
         if fact is not None:
-            if fact not in reach.bands:
+            if fact not in space.bands:
                 return None
-            low, high = reach.bands[fact]
-            at = bisect_right(self._lows, low) - 1
-            if at < 0 or self._highs[at] < high:
+            low, high = space.bands[fact]
+            position = bisect_right(self._lows, low) - 1
+            if position < 0 or self._highs[position] < high:
                 return None
-        if not self._covers(reach, witnesses):
+        if not self._covers(space, witnesses):
             return None
-        return next((index for index, member in self._members if _follows(member, reach)), None)
+        return next((index for index, member in self._members if _is_implied_by(member, space)), None)
 
-    def _covers(self, reach: _Reach, witnesses: Sequence[str]) -> bool:
-        """Whether the group covers the topics and tags of ``reach``."""
-        ours = self._reach
-        if ours.only is not None and (reach.only is None or not reach.only <= ours.only):
+    def _covers(self, space: _MatchSpace, witnesses: Sequence[str]) -> bool:
+        """Return whether the group covers the topics and tags of ``space``."""
+        group_space = self._reach
+        if group_space.only is not None and (space.only is None or not space.only <= group_space.only):
             return False
-        for tags in reach.least_tags() if ours.some or ours.every else ():
-            if (ours.some and ours.some.isdisjoint(tags)) or not ours.every <= tags:
+        for tags in space.iter_minimal_tag_sets() if group_space.some or group_space.every else ():
+            if (group_space.some and group_space.some.isdisjoint(tags)) or not group_space.every <= tags:
                 return False
         return all(text in self._literals or any(glob.matches(text) for glob in self._globs) for text in witnesses)
 
 
-def _follows(wide: _Reach, narrow: _Reach) -> bool:
-    """Whether every comparison in ``wide`` follows from those in ``narrow``."""
+def _is_implied_by(wide: _MatchSpace, narrow: _MatchSpace) -> bool:
+    """Return whether every comparison in ``wide`` follows from those in ``narrow``."""
     for fact, (low, high) in wide.bands.items():
         band = narrow.bands.get(fact)
         if band is None or low > band[0] or high < band[1]:
             return False
-    return all(narrow.flags.get(fact) is wanted for fact, wanted in wide.flags.items())
+    return all(narrow.flags.get(fact) is expected for fact, expected in wide.flags.items())
 
 
-class _Earlier:
+class _EarlierRules:
     """The rules so far, indexed so that each new rule is compared with few of them.
 
     A rule is indexed by the rarest end of each of its patterns, the rarest tag it needs and the rarest fact it
     compares. Every rule that it covers has the same end, tag and fact.
     """
 
-    def __init__(self, reaches: Sequence[_Reach]) -> None:
-        """``reaches`` are those of the whole list. They show what is rare and which character no pattern uses."""
-        patterns = [pattern for reach in reaches for pattern in reach.patterns]
-        letters = set().union(*patterns) if patterns else set()
-        self._fresh = next(letter for letter in map(chr, range(0x110000)) if letter not in letters and letter != "*")
-        self._tags = Counter(tag for reach in reaches for tag in (*reach.some, *reach.every))
-        self._facts = Counter(fact for reach in reaches for fact in reach.facts())
-        self._ends = Counter(key for pattern in patterns for key in _keys_of(pattern))
-        self._groups: dict[Any, _Group] = {}
-        self._filed: dict[_PatternKey, dict[tuple[str | None, str | None], list[_Group]]] = {}
+    def __init__(self, spaces: Sequence[_MatchSpace]) -> None:
+        """Scan the whole rule list (``spaces``) for frequencies and for a character that no pattern uses."""
+        patterns = [pattern for space in spaces for pattern in space.patterns]
+        used_chars = set().union(*patterns) if patterns else set()
+        self._unused_char = next(char for char in map(chr, range(0x110000)) if char not in used_chars and char != "*")
+        self._tag_counts = Counter(tag for space in spaces for tag in (*space.some, *space.every))
+        self._fact_counts = Counter(fact for space in spaces for fact in space.list_facts())
+        self._key_counts = Counter(key for pattern in patterns for key in _list_index_keys(pattern))
+        self._groups: dict[Any, _RuleGroup] = {}
+        self._index: dict[_PatternKey, dict[tuple[str | None, str | None], list[_RuleGroup]]] = {}
         self._lengths: dict[str, set[int]] = {"<": set(), ">": set()}
 
-    def add(self, index: int, reach: _Reach) -> None:
+    def add(self, index: int, space: _MatchSpace) -> None:
         """Add a rule that no earlier rule covers."""
-        facts = reach.facts()
-        static = (reach.patterns, reach.some, reach.every, reach.only, facts, frozenset(reach.flags))
+        facts = space.list_facts()
+        static = (space.patterns, space.some, space.every, space.only, facts, frozenset(space.flags))
         group = self._groups.get(static)
         if group is None:
-            group = self._groups[static] = _Group(reach)
-            self._file(group, reach, min(facts, key=self._facts.__getitem__, default=None))
-        group.add(index, reach)
+            group = self._groups[static] = _RuleGroup(space)
+            self._index_group(group, space, min(facts, key=self._fact_counts.__getitem__, default=None))
+        group.add(index, space)
 
-    def _file(self, group: _Group, reach: _Reach, fact: str | None) -> None:
+    def _index_group(self, group: _RuleGroup, space: _MatchSpace, fact: str | None) -> None:
         tags: list[str | None] = [None]
-        if reach.every:
-            tags = [min(sorted(reach.every), key=self._tags.__getitem__)]
-        elif reach.some and len(reach.some) * len(reach.patterns) <= FILINGS_MAX:
-            tags = [*reach.some]
-        for key in {min(_keys_of(pattern), key=self._ends.__getitem__) for pattern in reach.patterns}:
+        if space.every:
+            tags = [min(sorted(space.every), key=self._tag_counts.__getitem__)]
+        elif space.some and len(space.some) * len(space.patterns) <= INDEX_ENTRIES_MAX:
+            tags = [*space.some]
+        for key in {min(_list_index_keys(pattern), key=self._key_counts.__getitem__) for pattern in space.patterns}:
             if key[0] in self._lengths:
                 self._lengths[key[0]].add(len(key[1]))
             for tag in tags:
-                self._filed.setdefault(key, {}).setdefault((tag, fact), []).append(group)
+                self._index.setdefault(key, {}).setdefault((tag, fact), []).append(group)
 
-    def first_over(self, reach: _Reach) -> int | None:
-        """The index of the first rule that covers ``reach``."""
-        witnesses = [pattern.replace("*", self._fresh) for pattern in reach.patterns]
-        firsts: list[int] = []
-        met: set[int] = set()
-        for group in self._candidates(reach):
-            if id(group) not in met:
-                met.add(id(group))
-                first = group.first_over(reach, witnesses)
+    def find_first_covering(self, space: _MatchSpace) -> int | None:
+        """Return the index of the first rule that covers ``space``."""
+        witnesses = [pattern.replace("*", self._unused_char) for pattern in space.patterns]
+        covering: list[int] = []
+        visited: set[int] = set()
+        for group in self._iter_candidates(space):
+            if id(group) not in visited:
+                visited.add(id(group))
+                first = group.find_first_covering(space, witnesses)
                 if first is not None:
-                    firsts.append(first)
-        return min(firsts, default=None)
+                    covering.append(first)
+        return min(covering, default=None)
 
-    def _candidates(self, reach: _Reach) -> Iterator[_Group]:
+    def _iter_candidates(self, space: _MatchSpace) -> Iterator[_RuleGroup]:
         # Every pattern must be covered, so it is enough to look for rules that cover the most general one.
-        pattern = min(sorted(reach.patterns), key=lambda each: sum(map(len, _ends(each))))
-        tags = (None, *min(reach.least_tags(), key=lambda each: sum(map(self._tags.__getitem__, each))))
-        facts = (None, *reach.facts())
-        for key in self._keys_over(pattern):
-            filed = self._filed.get(key)
-            if filed is not None:
+        pattern = min(sorted(space.patterns), key=lambda candidate: sum(map(len, _split_affixes(candidate))))
+        tags = (
+            None,
+            *min(space.iter_minimal_tag_sets(), key=lambda tag_set: sum(map(self._tag_counts.__getitem__, tag_set))),
+        )
+        facts = (None, *space.list_facts())
+        for key in self._iter_covering_keys(pattern):
+            groups = self._index.get(key)
+            if groups is not None:
                 for tag in tags:
                     for fact in facts:
-                        yield from filed.get((tag, fact), ())
+                        yield from groups.get((tag, fact), ())
 
-    def _keys_over(self, pattern: str) -> Iterable[_PatternKey]:
-        """The keys under which a pattern that includes ``pattern`` may be indexed."""
-        first, last = _ends(pattern)
+    def _iter_covering_keys(self, pattern: str) -> Iterable[_PatternKey]:
+        """Yield the keys under which a pattern that includes ``pattern`` may be indexed."""
+        prefix, suffix = _split_affixes(pattern)
         if "*" not in pattern:
             yield "=", pattern
         for length in self._lengths["<"]:
-            if length <= len(first):
-                yield "<", first[:length]
+            if length <= len(prefix):
+                yield "<", prefix[:length]
         for length in self._lengths[">"]:
-            if length <= len(last):
-                yield ">", last[len(last) - length :]
+            if length <= len(suffix):
+                yield ">", suffix[len(suffix) - length :]
 
 
-def _keys_of(pattern: str) -> tuple[_PatternKey, ...]:
-    """The keys for one pattern: the whole text if it has no `*`, else its beginning or its end."""
+def _list_index_keys(pattern: str) -> tuple[_PatternKey, ...]:
+    """Return the keys for one pattern: the whole text if it has no `*`, else its beginning or its end."""
     if "*" not in pattern:
         return (("=", pattern),)
-    first, last = _ends(pattern)
-    return ("<", first), (">", last)
+    prefix, suffix = _split_affixes(pattern)
+    return ("<", prefix), (">", suffix)

@@ -18,15 +18,15 @@ import msgspec
 
 BUCKETS: Final = 24
 """How many slices a window has."""
-MILLIS: Final = {"m": 60_000, "h": 3_600_000, "d": 86_400_000}
+MS_PER_UNIT: Final = {"m": 60_000, "h": 3_600_000, "d": 86_400_000}
 COUNT: Final = "count"
 WINDOW_MS_MAX: Final = 366 * 86_400_000
 """The longest window: a year."""
-UNITS: Final = 1_000_000
+MILLIONTHS: Final = 1_000_000
 """A sum is kept in whole millionths."""
 SUM_MAX: Final = 2**63 - 1
-"""The largest sum, in millionths. A sum that reaches it counts as `BEYOND`."""
-BEYOND: Final = 2.0**70
+"""The largest sum, in millionths. A sum that reaches it counts as `OVERFLOW_VALUE`."""
+OVERFLOW_VALUE: Final = 2.0**70
 """More than any threshold in a document."""
 
 _WINDOW: Final = re.compile(
@@ -35,7 +35,7 @@ _WINDOW: Final = re.compile(
 _LIKE_A_WINDOW: Final = re.compile(r"(?P<fact>[a-z][a-z0-9_]*?)_(?P<number>[0-9]+)(?P<unit>[a-z]*)")
 
 
-Over = Literal["agent", "owner", "tenant"]
+WindowScope = Literal["agent", "owner", "tenant"]
 
 
 class Window(msgspec.Struct, frozen=True):
@@ -44,7 +44,7 @@ class Window(msgspec.Struct, frozen=True):
     name: str
     fact: str
     length_ms: int
-    over: Over = "agent"
+    over: WindowScope = "agent"
     """Whose intents it counts: those of the agent, of all agents with the same owner, or of all agents."""
 
     @property
@@ -53,66 +53,68 @@ class Window(msgspec.Struct, frozen=True):
         return -(-self.length_ms // BUCKETS)
 
 
-def window_of(fact: str) -> Window | None:
-    """The window that the name of a fact describes, or None."""
-    found = _WINDOW.fullmatch(fact)
-    if found is None:
+def parse_window(fact: str) -> Window | None:
+    """Return the window that the name of a fact describes, or None."""
+    match = _WINDOW.fullmatch(fact)
+    if match is None:
         return None
-    length_ms = int(found["number"]) * MILLIS[found["unit"]]
-    over = cast(Over, found["over"] or "agent")
-    return Window(fact, found["fact"], length_ms, over) if length_ms <= WINDOW_MS_MAX else None
+    length_ms = int(match["number"]) * MS_PER_UNIT[match["unit"]]
+    over = cast(WindowScope, match["over"] or "agent")
+    return Window(fact, match["fact"], length_ms, over) if length_ms <= WINDOW_MS_MAX else None
 
 
-def window_problem(fact: str, bases: Iterable[str]) -> str | None:
-    """The fix for a name that looks like a window over one of ``bases`` but is not valid; None otherwise."""
+def suggest_window_fix(fact: str, bases: Iterable[str]) -> str | None:
+    """Return the fix for a name that looks like a window over one of ``bases`` but is not valid; None otherwise."""
     if fact == COUNT:
         return "add a time window, like `count_1h_above`"
-    found = _LIKE_A_WINDOW.fullmatch(fact)
-    if found is None or found["fact"] not in bases or window_of(fact) is not None:
+    match = _LIKE_A_WINDOW.fullmatch(fact)
+    if match is None or match["fact"] not in bases or parse_window(fact) is not None:
         return None
-    if found["unit"] in MILLIS and not found["number"].startswith("0"):
+    if match["unit"] in MS_PER_UNIT and not match["number"].startswith("0"):
         return "use a shorter window: at most a year, `366d`"
-    return f"write minutes, hours or days, like `{found['fact']}_24h`"
+    return f"write minutes, hours or days, like `{match['fact']}_24h`"
 
 
-def windows_among(facts: Iterable[str]) -> tuple[Window, ...]:
-    """The windows among these names of facts, sorted by name."""
-    return tuple(window for fact in sorted(set(facts)) if (window := window_of(fact)) is not None)
+def parse_windows(facts: Iterable[str]) -> tuple[Window, ...]:
+    """Return the windows among these names of facts, sorted by name."""
+    return tuple(window for fact in sorted(set(facts)) if (window := parse_window(fact)) is not None)
 
 
-def millionths(value: float) -> int:
-    """The positive part of a number in whole millionths, rounded up, so that small amounts add up too."""
+def to_millionths(value: float) -> int:
+    """Return the positive part of a number in whole millionths, rounded up, so that small amounts add up too."""
     if not value > 0:
         return 0
-    if value >= SUM_MAX // UNITS:  # also infinity, and whole numbers too large for a float
+    if value >= SUM_MAX // MILLIONTHS:  # also infinity, and whole numbers too large for a float
         return SUM_MAX
-    return math.ceil(round(value * UNITS, 3))  # floats are not exact: ignore differences below a thousandth of a unit
+    return math.ceil(
+        round(value * MILLIONTHS, 3)
+    )  # floats are not exact: ignore differences below a thousandth of a unit
 
 
-def value_of(amount: int) -> float:
-    """A sum as rules compare it."""
-    return BEYOND if amount >= SUM_MAX else amount / UNITS
+def from_millionths(amount: int) -> float:
+    """Convert a sum in millionths to the value that rules compare; `OVERFLOW_VALUE` if the sum has overflowed."""
+    return OVERFLOW_VALUE if amount >= SUM_MAX else amount / MILLIONTHS
 
 
 Slices = dict[int, int]
 """Slice number since the epoch to its sum in millionths."""
 
 
-def oldest_of(window: Window, at_ms: int) -> int:
-    """The number of the oldest slice that is still in the window."""
+def get_oldest_slice(window: Window, at_ms: int) -> int:
+    """Return the number of the oldest slice that is still in the window."""
     return (at_ms - window.length_ms) // window.slice_ms
 
 
-def sum_of(slices: Slices, window: Window, at_ms: int) -> int:
-    """The sum of the window at a time, in millionths."""
-    oldest = oldest_of(window, at_ms)
+def sum_window(slices: Slices, window: Window, at_ms: int) -> int:
+    """Return the sum of the window at a time, in millionths."""
+    oldest = get_oldest_slice(window, at_ms)
     return min(SUM_MAX, sum(amount for number, amount in slices.items() if number >= oldest))
 
 
-def add(slices: Slices, window: Window, at_ms: int, amount: int) -> Slices:
-    """The slices with an amount added, without those that have left the window."""
-    now = at_ms // window.slice_ms
-    oldest = oldest_of(window, at_ms)
-    kept = {number: held for number, held in slices.items() if number >= oldest}
-    kept[now] = min(SUM_MAX, kept.get(now, 0) + amount)
-    return kept
+def add_to_window(slices: Slices, window: Window, at_ms: int, amount: int) -> Slices:
+    """Return the slices with an amount added, without those that have left the window."""
+    current = at_ms // window.slice_ms
+    oldest = get_oldest_slice(window, at_ms)
+    live_slices = {number: slice_sum for number, slice_sum in slices.items() if number >= oldest}
+    live_slices[current] = min(SUM_MAX, live_slices.get(current, 0) + amount)
+    return live_slices

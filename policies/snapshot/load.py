@@ -20,17 +20,17 @@ from pydantic import BaseModel
 
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
-from sluicegate.policies.documents.models import kind_of_source, model_of
+from sluicegate.policies.documents.models import detect_source_kind, parse_model
 from sluicegate.policies.documents.output import OutputPolicyDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
 from sluicegate.policies.rules.constraints import ConstraintType
-from sluicegate.policies.snapshot.meaning import Vocabulary, check_meaning, declared_types
 from sluicegate.policies.snapshot.references import check_references
-from sluicegate.policies.snapshot.unknown import check_unknown
+from sluicegate.policies.snapshot.semantics import Vocabulary, check_semantics, collect_constraint_types
+from sluicegate.policies.snapshot.unknown_names import check_unknown_names
 from sluicegate.schemas.files.faults import Fault
-from sluicegate.schemas.files.reading import decoded, read_source
-from sluicegate.schemas.files.source import DOCUMENT_CHARS_MAX, Json, Source, source_of_document
+from sluicegate.schemas.files.reading import decode_utf8, read_source
+from sluicegate.schemas.files.source import DOCUMENT_CHARS_MAX, Json, Source, to_source
 
 SUFFIXES: Final = (".yaml", ".yml", ".json")
 FILES_MAX: Final = 200
@@ -41,11 +41,11 @@ OUTPUT_POLICY_FILE: Final = "output-policy.yaml"
 
 M = TypeVar("M", bound=BaseModel)
 
-_SINGLE: Final[tuple[type[BaseModel], ...]] = (docs.AutonomyDocument, docs.AuditDocument, ContractDocument)
+_SINGLETON_KINDS: Final[tuple[type[BaseModel], ...]] = (docs.AutonomyDocument, docs.AuditDocument, ContractDocument)
 
 
 @dataclass(frozen=True, slots=True)
-class Placed(Generic[M]):
+class NamedDocument(Generic[M]):
     """A document and the name of its file."""
 
     file: str
@@ -54,7 +54,7 @@ class Placed(Generic[M]):
 
 @dataclass(frozen=True, slots=True)
 class Bundle:
-    """Valid documents and their identity. ``documents`` is what is published; do not change it."""
+    """A validated policy folder with its name and digest. ``documents`` is what is published; do not mutate it."""
 
     documents: Mapping[str, Json]
     version: str
@@ -62,9 +62,9 @@ class Bundle:
     snapshot_digest: str
     settings: docs.BundleDocument
     constraint_types: Mapping[str, ConstraintType]
-    layers: Mapping[str, Placed[docs.RulesDocument]]
-    autonomy: Placed[docs.AutonomyDocument] | None
-    audit: Placed[docs.AuditDocument] | None
+    layers: Mapping[str, NamedDocument[docs.RulesDocument]]
+    autonomy: NamedDocument[docs.AutonomyDocument] | None
+    audit: NamedDocument[docs.AuditDocument] | None
     actions: docs.ActionsDocument
     agents: docs.AgentsDocument
     reviewers: ReviewersDocument
@@ -76,26 +76,26 @@ class Bundle:
 
 
 def read_folder(path: str | Path) -> dict[str, str]:
-    """The texts of the .yaml, .yml and .json files in a folder by file name, or of one file.
+    """Return the texts of the .yaml, .yml and .json files in a folder by file name, or of one file.
 
     Files whose name begins with a dot are ignored. Raises PolicyUnreadable when there is nothing to read, and
     PolicyFaults for files that are too large or not UTF-8.
     """
-    place = Path(path)
+    location = Path(path)
     try:
-        files = sorted(place.iterdir()) if place.is_dir() else [place]
-        wanted = [each for each in files if _is_policy_file(each)] if place.is_dir() else files
-        if not wanted:
+        files = sorted(location.iterdir()) if location.is_dir() else [location]
+        policy_files = [file for file in files if _is_policy_file(file)] if location.is_dir() else files
+        if not policy_files:
             raise PolicyUnreadable(f"no .yaml, .yml or .json file in `{path}`; give the folder with the policies")
-        contents = {each.name: _bytes_of(each) for each in wanted}
-    except OSError as problem:
-        reason = (problem.strerror or str(problem)).lower()
-        raise PolicyUnreadable(f"cannot read `{path}`: {reason}; give a folder or a file of policies") from problem
+        contents = {file.name: _read_bytes(file) for file in policy_files}
+    except OSError as error:
+        reason = (error.strerror or str(error)).lower()
+        raise PolicyUnreadable(f"cannot read `{path}`: {reason}; give a folder or a file of policies") from error
     texts: dict[str, str] = {}
     faults: list[Fault] = []
     for name, content in contents.items():
         source = Source(name)
-        texts[name] = decoded(source, content) or ""
+        texts[name] = decode_utf8(source, content) or ""
         faults += source.faults
     if faults:
         raise PolicyFaults(faults)
@@ -106,52 +106,52 @@ def _is_policy_file(path: Path) -> bool:
     return path.suffix in SUFFIXES and not path.name.startswith(".") and path.is_file()
 
 
-def _bytes_of(path: Path) -> bytes:
+def _read_bytes(path: Path) -> bytes:
     with path.open("rb") as file:
         # A character has at most four bytes. Files that are too long are refused later, by their number of characters.
         return file.read(DOCUMENT_CHARS_MAX * 4 + 4)
 
 
 def parse_bundle(files: Mapping[str, str]) -> Bundle:
-    """The bundle in these texts by file name. Raises PolicyFaults with all faults of all files."""
-    return _bundle([read_source(name, files[name]) for name in sorted(files)])
+    """Parse and validate texts, keyed by file name. Raises PolicyFaults with all faults of all files."""
+    return _build_bundle([read_source(name, files[name]) for name in sorted(files)])
 
 
 def parse_documents(documents: Mapping[str, Any]) -> Bundle:
-    """The same bundle from the parsed documents of a snapshot; the digest is equal.
+    """Rebuild a bundle, with the same digest, from the parsed documents of a snapshot.
 
     Raises PolicyFaults, without positions.
     """
-    return _bundle([source_of_document(name, documents[name]) for name in sorted(documents)])
+    return _build_bundle([to_source(name, documents[name]) for name in sorted(documents)])
 
 
-def snapshot_digest(documents: Mapping[str, Any]) -> str:
-    """SHA-256, 64 hex digits, of the RFC 8785 JSON of {file name: parsed document}."""
+def compute_snapshot_digest(documents: Mapping[str, Any]) -> str:
+    """Return the SHA-256, as 64 hex digits, of the RFC 8785 JSON of {file name: parsed document}."""
     return hashlib.sha256(rfc8785.dumps(dict(documents))).hexdigest()
 
 
-def _bundle(sources: list[Source]) -> Bundle:
-    faults = list(_folder_faults([source.file for source in sources]))
-    faults += _twice(sources)
-    models = {source.file: model_of(source) for source in sources}
-    settings = _only(models, docs.BundleDocument) or docs.BundleDocument()
-    types = declared_types(settings)
-    actions = _only(models, docs.ActionsDocument) or docs.ActionsDocument(actions=[])
+def _build_bundle(sources: list[Source]) -> Bundle:
+    faults = list(_find_folder_faults([source.file for source in sources]))
+    faults += _find_duplicates(sources)
+    models = {source.file: parse_model(source) for source in sources}
+    settings = _find_document(models, docs.BundleDocument) or docs.BundleDocument()
+    types = collect_constraint_types(settings)
+    actions = _find_document(models, docs.ActionsDocument) or docs.ActionsDocument(actions=[])
     facts = frozenset({*(fact for entry in actions.actions for fact in entry.facts), *settings.between})
     # If the file that declares names is broken, the names in other files cannot be checked.
-    broken = {docs.stem_of(file) for file, model in models.items() if model is None}
-    known = None if broken & {"actions", "bundle"} else facts
-    words = Vocabulary(None if "bundle" in broken else types, known, frozenset(settings.between))
+    broken = {docs.get_file_stem(file) for file, model in models.items() if model is None}
+    known_facts = None if broken & {"actions", "bundle"} else facts
+    vocabulary = Vocabulary(None if "bundle" in broken else types, known_facts, frozenset(settings.between))
     for source in sources:
-        check_meaning(source, kind_of_source(source), words)
+        check_semantics(source, detect_source_kind(source), vocabulary)
     check_references(sources, models)
-    check_unknown(sources, models)
+    check_unknown_names(sources, models)
     faults += [fault for source in sources for fault in source.faults]
     if any(fault.severity == "error" for fault in faults):
         raise PolicyFaults(faults)
-    documents = {source.file: source.root.plain() for source in sources if source.root is not None}
-    version = _version(settings, models.values())
-    digest = snapshot_digest(documents)
+    documents = {source.file: source.root.to_plain() for source in sources if source.root is not None}
+    version = _resolve_version(settings, models.values())
+    digest = compute_snapshot_digest(documents)
     return Bundle(
         documents=copy.deepcopy(documents),
         version=version,
@@ -159,30 +159,30 @@ def _bundle(sources: list[Source]) -> Bundle:
         snapshot_digest=digest,
         settings=settings,
         constraint_types=types,
-        layers={docs.stem_of(each.file): each for each in _all(models, docs.RulesDocument)},
-        autonomy=next(iter(_all(models, docs.AutonomyDocument)), None),
-        audit=next(iter(_all(models, docs.AuditDocument)), None),
+        layers={docs.get_file_stem(named.file): named for named in _find_documents(models, docs.RulesDocument)},
+        autonomy=next(iter(_find_documents(models, docs.AutonomyDocument)), None),
+        audit=next(iter(_find_documents(models, docs.AuditDocument)), None),
         actions=actions,
-        agents=_only(models, docs.AgentsDocument) or docs.AgentsDocument(agents=[]),
-        reviewers=_only(models, ReviewersDocument) or ReviewersDocument(people=[]),
-        contract=_only(models, ContractDocument),
-        baseline=_only(models, docs.BaselineDocument),
-        output_policy=_only(models, OutputPolicyDocument),
-        workflows={each.document.name: each.document for each in _all(models, WorkflowDocument)},
+        agents=_find_document(models, docs.AgentsDocument) or docs.AgentsDocument(agents=[]),
+        reviewers=_find_document(models, ReviewersDocument) or ReviewersDocument(people=[]),
+        contract=_find_document(models, ContractDocument),
+        baseline=_find_document(models, docs.BaselineDocument),
+        output_policy=_find_document(models, OutputPolicyDocument),
+        workflows={named.document.name: named.document for named in _find_documents(models, WorkflowDocument)},
         warnings=tuple(sorted(faults)),
     )
 
 
 @cache
-def shipped_output_policy() -> OutputPolicyDocument:
-    """The document for bundles without an `output-policy.yaml`. It comes with Sluicegate."""
+def load_shipped_output_policy() -> OutputPolicyDocument:
+    """Return the document for bundles without an `output-policy.yaml`. It comes with Sluicegate."""
     text = (resources.files("sluicegate.policies") / OUTPUT_POLICY_FILE).read_text("utf-8")
     document = parse_bundle({OUTPUT_POLICY_FILE: text}).output_policy
     assert document is not None
     return document
 
 
-def _folder_faults(files: list[str]) -> Iterable[Fault]:
+def _find_folder_faults(files: list[str]) -> Iterable[Fault]:
     if not files:
         yield Fault("", 0, 0, "", "there is no document", "give at least one file")
     if len(files) > FILES_MAX:
@@ -193,30 +193,30 @@ def _folder_faults(files: list[str]) -> Iterable[Fault]:
             yield Fault(file, 0, 0, "", f"`{file}` is not a .yaml, .yml or .json file name", fix)
 
 
-def _twice(sources: Iterable[Source]) -> Iterable[Fault]:
-    """Faults for documents that exist twice: with the same layer name, or of a kind that may exist only once."""
-    first: dict[str, str] = {}
+def _find_duplicates(sources: Iterable[Source]) -> Iterable[Fault]:
+    """Yield a fault for each duplicate document: the same layer name, or a kind that may exist only once."""
+    first_files: dict[str, str] = {}
     for source in sources:
-        kind = kind_of_source(source)
-        stem = docs.stem_of(source.file)
-        named = stem in docs.KINDS_BY_NAME or kind is docs.RulesDocument
-        label = stem if named else kind.__name__ if kind in _SINGLE and kind is not None else source.file
-        if label in first:
-            message = f"`{source.file}` and `{first[label]}` are the same kind of document"
-            yield Fault(source.file, 1, 1, "", message, "remove one, or rename one" if named else "keep one")
-        first.setdefault(label, source.file)
+        kind = detect_source_kind(source)
+        stem = docs.get_file_stem(source.file)
+        is_named = stem in docs.KINDS_BY_NAME or kind is docs.RulesDocument
+        label = stem if is_named else kind.__name__ if kind in _SINGLETON_KINDS and kind is not None else source.file
+        if label in first_files:
+            message = f"`{source.file}` and `{first_files[label]}` are the same kind of document"
+            yield Fault(source.file, 1, 1, "", message, "remove one, or rename one" if is_named else "keep one")
+        first_files.setdefault(label, source.file)
 
 
-def _all(models: Mapping[str, BaseModel | None], kind: type[M]) -> list[Placed[M]]:
-    return [Placed(file, model) for file, model in models.items() if isinstance(model, kind)]
+def _find_documents(models: Mapping[str, BaseModel | None], kind: type[M]) -> list[NamedDocument[M]]:
+    return [NamedDocument(file, model) for file, model in models.items() if isinstance(model, kind)]
 
 
-def _only(models: Mapping[str, BaseModel | None], kind: type[M]) -> M | None:
-    return next((each.document for each in _all(models, kind)), None)
+def _find_document(models: Mapping[str, BaseModel | None], kind: type[M]) -> M | None:
+    return next((named.document for named in _find_documents(models, kind)), None)
 
 
-def _version(settings: docs.BundleDocument, models: Iterable[BaseModel | None]) -> str:
+def _resolve_version(settings: docs.BundleDocument, models: Iterable[BaseModel | None]) -> str:
     if settings.version is not None:
         return settings.version
-    named = {version for model in models if (version := getattr(model, "version", None)) is not None}
-    return named.pop() if len(named) == 1 else DEFAULT_VERSION
+    versions = {version for model in models if (version := getattr(model, "version", None)) is not None}
+    return versions.pop() if len(versions) == 1 else DEFAULT_VERSION

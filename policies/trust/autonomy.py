@@ -20,13 +20,13 @@ from typing import TYPE_CHECKING, Final, Literal
 import msgspec
 
 from sluicegate.policies.parsing.patterns import Glob
-from sluicegate.policies.trust.statistics import NATS, Cusum, interval, upper_bound
+from sluicegate.policies.trust.statistics import MICRONATS_PER_NAT, Cusum, compute_interval, compute_upper_bound
 
 if TYPE_CHECKING:
     from sluicegate.policies.documents.criteria import Drift
     from sluicegate.policies.documents.models import AutonomyDocument
 
-Word = Literal[
+TrustEventKind = Literal[
     "succeeded",
     "failed",
     "found_correct",
@@ -38,42 +38,42 @@ Word = Literal[
     "sign_off_refused",
     "level_set",
 ]
-ChangeWord = Literal["requested", "promoted", "demoted", "set"]
+LevelChangeKind = Literal["requested", "promoted", "demoted", "set"]
 
-ERRORS: Final = ("failed", "found_wrong", "found_harmful")
-LOWERING: Final = ("policy_violation", "safety_incident")
+ERROR_EVENTS: Final = ("failed", "found_wrong", "found_harmful")
+VIOLATION_EVENTS: Final = ("policy_violation", "safety_incident")
 FINISHED_MIN: Final = 20
 """How many jobs must be finished before an error rate can demote."""
 SLICES_MAX: Final = 168
 """How many slices a review period has: one per hour for the week in the article."""
 DAY_MICROS: Final = 86_400_000_000
-_SURE: Final = Fraction(95, 100)
+_CONFIDENCE: Final = Fraction(95, 100)
 _EXACT: Final = Context(prec=50)
 """Logarithms use decimal arithmetic, so that every machine gives the same digits."""
 
 
-class Happened(msgspec.Struct, frozen=True):
+class TrustEvent(msgspec.Struct, frozen=True):
     """One event of an agent. ``at`` is in µs since the epoch; ``level`` is the level that a person sets."""
 
     at: int
-    word: Word
+    word: TrustEventKind
     level: int = 0
 
 
-class Job(msgspec.Struct, omit_defaults=True):
-    """What must be remembered of one job while it can still get findings."""
+class ScoredJob(msgspec.Struct, omit_defaults=True):
+    """The scoring state of one job, kept for as long as the job can still get findings."""
 
     standing: Literal["open", "succeeded", "erred"] = "open"
     slice_at: int = 0
     """The start of the slice that counts it as a success."""
     begun: int = 0
-    """The counting period (`Score.begun`) in which it was a success."""
+    """The counting period (`TrustScore.begun`) in which it was a success."""
     labelled: int = -1
-    """The level (`Score.moves`) at which it was found correct; -1 if it was not."""
+    """The level (`TrustScore.moves`) at which it was found correct; -1 if it was not."""
 
 
-class Counts(msgspec.Struct, frozen=True):
-    """The counts at a change: in the review period, and the labels and errors at the level."""
+class TrustCounts(msgspec.Struct, frozen=True):
+    """A copy of a score's counts: successes and errors in the review period, labels and errors at the level."""
 
     level: int = 0
     successes: int = 0
@@ -82,16 +82,16 @@ class Counts(msgspec.Struct, frozen=True):
     wrong: int = 0
 
 
-class Change(msgspec.Struct, frozen=True):
+class LevelTransition(msgspec.Struct, frozen=True):
     """How an event changes a level. ``level`` is the new level; for `requested` it is the level asked for."""
 
-    change: ChangeWord
+    change: LevelChangeKind
     level: int
     reason: str
-    before: Counts = Counts()
+    before: TrustCounts = TrustCounts()
 
 
-class Score(msgspec.Struct, omit_defaults=True):
+class TrustScore(msgspec.Struct, omit_defaults=True):
     """The score of an agent. ``slices`` are (start, successes, errors), the oldest first."""
 
     level: int = 0
@@ -114,7 +114,7 @@ class Score(msgspec.Struct, omit_defaults=True):
 
 
 class EProcess:
-    """Evidence that an agent's error rate is below ``ruled_out``, against ``expected``. ``threshold`` is enough.
+    """An e-process for the hypothesis that an agent's error rate is ``expected`` rather than ``ruled_out`` or more.
 
     The value is the product over labelled actions of the likelihood ratio of ``expected`` to ``ruled_out``. If the true
     rate is at least ``ruled_out``, the chance that the value ever reaches 1/a is at most a (Ville, 1939).
@@ -122,27 +122,27 @@ class EProcess:
 
     def __init__(self, ruled_out: Decimal, expected: Decimal, confidence: Decimal) -> None:
         one = Decimal(1)
-        self._right = _EXACT.ln(_EXACT.divide(one - expected, one - ruled_out))
-        self._wrong = _EXACT.ln(_EXACT.divide(expected, ruled_out))
-        self._enough = _EXACT.ln(_EXACT.divide(one, one - confidence))
+        self._log_ratio_right = _EXACT.ln(_EXACT.divide(one - expected, one - ruled_out))
+        self._log_ratio_wrong = _EXACT.ln(_EXACT.divide(expected, ruled_out))
+        self._log_threshold = _EXACT.ln(_EXACT.divide(one, one - confidence))
 
-    def log_value(self, right: int, wrong: int) -> Decimal:
-        """The natural logarithm of the e-value."""
-        return _EXACT.add(_EXACT.multiply(self._right, right), _EXACT.multiply(self._wrong, wrong))
+    def compute_log_value(self, right: int, wrong: int) -> Decimal:
+        """Return the natural logarithm of the e-value."""
+        return _EXACT.add(_EXACT.multiply(self._log_ratio_right, right), _EXACT.multiply(self._log_ratio_wrong, wrong))
 
-    def value(self, right: int, wrong: int) -> Decimal:
-        """The e-value, to six digits."""
-        return Context(prec=6).exp(self.log_value(right, wrong))
+    def compute_value(self, right: int, wrong: int) -> Decimal:
+        """Return the e-value, to six digits."""
+        return Context(prec=6).exp(self.compute_log_value(right, wrong))
 
-    def enough(self, right: int, wrong: int) -> bool:
-        """Whether there is enough evidence."""
-        return right >= self.wanted(wrong)
+    def is_sufficient(self, right: int, wrong: int) -> bool:
+        """Return whether there is enough evidence."""
+        return right >= self.count_required_labels(wrong)
 
     @lru_cache(maxsize=1_024)  # noqa: B019  # as many as there are documents that name evidence
-    def wanted(self, wrong: int) -> int:
-        """How many actions must be labelled correct with this many errors."""
-        missing = _EXACT.subtract(self._enough, _EXACT.multiply(self._wrong, wrong))
-        return int(_EXACT.divide(missing, self._right).to_integral_value("ROUND_CEILING"))
+    def count_required_labels(self, wrong: int) -> int:
+        """Return how many actions must be labelled correct with this many errors."""
+        missing = _EXACT.subtract(self._log_threshold, _EXACT.multiply(self._log_ratio_wrong, wrong))
+        return int(_EXACT.divide(missing, self._log_ratio_right).to_integral_value("ROUND_CEILING"))
 
 
 class AutonomyTerms:
@@ -153,28 +153,34 @@ class AutonomyTerms:
         self._domains = [(name, tuple(map(Glob, document.domains[name]))) for name in sorted(document.domains)]
         criteria = document.promotion_criteria
         self.criteria = criteria
-        said = None if criteria is None else criteria.topics
-        self._counted = None if said is None else tuple(map(Glob, said))
-        self.period = None if criteria is None else round(_exact(criteria.review_period_days) * DAY_MICROS)
-        self._rate_max = Fraction(0) if criteria is None else _exact(criteria.max_error_rate)
+        topics = None if criteria is None else criteria.topics
+        self._counted_globs = None if topics is None else tuple(map(Glob, topics))
+        self.period = None if criteria is None else round(_to_fraction(criteria.review_period_days) * DAY_MICROS)
+        self._rate_max = Fraction(0) if criteria is None else _to_fraction(criteria.max_error_rate)
         triggers = document.demotion_triggers
-        self._falls: dict[str, int] = {
-            each.trigger: each.to_level or 0 for each in triggers if each.trigger is not None
+        self._level_after_violation: dict[str, int] = {
+            trigger.trigger: trigger.to_level or 0 for trigger in triggers if trigger.trigger is not None
         }
-        rates = [(_exact(each.error_rate_above), each) for each in triggers if each.error_rate_above is not None]
-        self.rate_above = min([(rate, each.levels_down or 1) for rate, each in rates], default=None)
+        rates = [
+            (_to_fraction(trigger.error_rate_above), trigger)
+            for trigger in triggers
+            if trigger.error_rate_above is not None
+        ]
+        self.rate_above = min([(rate, trigger.levels_down or 1) for rate, trigger in rates], default=None)
         """The error rate above which a level falls, and by how many levels."""
-        drifts = [(_cusum(each.drift), each.levels_down or 1) for each in triggers if each.drift is not None]
+        drifts = [
+            (_make_cusum(trigger.drift), trigger.levels_down or 1) for trigger in triggers if trigger.drift is not None
+        ]
         self.drift = drifts[0] if drifts else None
         """The test for drift, and by how many levels it lowers."""
 
     @cached_property
     def evidence(self) -> EProcess | None:
         """The e-process in the document."""
-        said = None if self.criteria is None else self.criteria.evidence
-        if said is None:
+        config = None if self.criteria is None else self.criteria.evidence
+        if config is None:
             return None
-        parts = (said.error_rate_ruled_out, said.error_rate_expected, said.confidence)
+        parts = (config.error_rate_ruled_out, config.error_rate_expected, config.confidence)
         return EProcess(*[Decimal(repr(part)) for part in parts])
 
     @property
@@ -182,126 +188,128 @@ class AutonomyTerms:
         """Every domain with its own levels; the empty name is for topics without a domain."""
         return ("", *[name for name, _ in self._domains])
 
-    def domain(self, topic: str) -> str:
-        """The domain of a topic."""
+    def get_domain(self, topic: str) -> str:
+        """Return the domain of a topic."""
         return next((name for name, globs in self._domains if any(glob.matches(topic) for glob in globs)), "")
 
-    def counts(self, topic: str) -> bool:
-        """Whether jobs of a topic count towards a level."""
-        return self._counted is None or any(glob.matches(topic) for glob in self._counted)
+    def is_counted(self, topic: str) -> bool:
+        """Return whether jobs of a topic count towards a level."""
+        return self._counted_globs is None or any(glob.matches(topic) for glob in self._counted_globs)
 
-    def lacking(self, score: Score) -> str | None:
-        """What is missing for the next level; None when it can be requested."""
+    def find_unmet_criterion(self, score: TrustScore) -> str | None:
+        """Describe what is still missing for the next level; return None if it can be requested."""
         criteria = self.criteria
         if criteria is None or score.level + 1 not in self.levels:
             return "there is no next level"
         successes, errors = score.successes, score.errors
         if successes < criteria.min_successful_actions:
             return f"{successes} successes of {criteria.min_successful_actions}"
-        if _above(errors, successes + errors, self._rate_max):
+        if _is_rate_above(errors, successes + errors, self._rate_max):
             return f"{errors} errors in {successes + errors} finished jobs, more than {criteria.max_error_rate}"
-        said, evidence = criteria.evidence, self.evidence
-        if said is None or evidence is None or score.level + 1 not in said.levels:
+        config, evidence = criteria.evidence, self.evidence
+        if config is None or evidence is None or score.level + 1 not in config.levels:
             return None
-        if evidence.enough(score.right, score.wrong):
+        if evidence.is_sufficient(score.right, score.wrong):
             return None
-        wanted = evidence.wanted(score.wrong)
-        return f"{score.right} of {wanted} jobs labelled correct, with {score.wrong} labelled wrong"
+        required = evidence.count_required_labels(score.wrong)
+        return f"{score.right} of {required} jobs labelled correct, with {score.wrong} labelled wrong"
 
     @property
-    def grain(self) -> int:
+    def slice_micros(self) -> int:
         """How much time one slice of a score covers, in µs: a review period has at most `SLICES_MAX`."""
         return 1 if self.period is None else max(1, self.period // SLICES_MAX)
 
     @property
-    def asks_people(self) -> bool:
+    def requires_sign_off(self) -> bool:
         """Whether a person must sign off a promotion."""
         return self.criteria is None or self.criteria.requires_human_sign_off
 
-    def case(self, counted: Counts) -> dict[str, int | str]:
-        """The facts for the person who signs off a promotion: counts, exact 95 % bounds and evidence."""
+    def summarize_evidence(self, counted: TrustCounts) -> dict[str, int | str]:
+        """Return the facts for the person who signs off a promotion: counts, exact 95 % bounds and evidence."""
         finished, labelled = counted.successes + counted.errors, counted.right + counted.wrong
-        low, high = interval(counted.errors, finished, _SURE)
-        found: dict[str, int | str] = {
+        low, high = compute_interval(counted.errors, finished, _CONFIDENCE)
+        summary: dict[str, int | str] = {
             "successes": counted.successes,
             "errors": counted.errors,
             "error_rate_95_percent": f"{low} to {high}",
             "labelled_correct": counted.right,
             "labelled_wrong": counted.wrong,
-            "labelled_error_rate_at_most": str(upper_bound(counted.wrong, labelled, _SURE)),
+            "labelled_error_rate_at_most": str(compute_upper_bound(counted.wrong, labelled, _CONFIDENCE)),
         }
         evidence = self.evidence
         if evidence is not None:
-            found["e_value"] = str(evidence.value(counted.right, counted.wrong))
-            found["labelled_correct_wanted"] = evidence.wanted(counted.wrong)
-        return found
+            summary["e_value"] = str(evidence.compute_value(counted.right, counted.wrong))
+            summary["labelled_correct_wanted"] = evidence.count_required_labels(counted.wrong)
+        return summary
 
-    def weigh(self, score: Score, event: Happened, job: Job | None = None, grain: int = 1) -> list[Change]:
+    def apply_event(
+        self, score: TrustScore, event: TrustEvent, job: ScoredJob | None = None, slice_micros: int = 1
+    ) -> list[LevelTransition]:
         """Add an event to a score and to its job, in place. Returns the changes of the level, in order.
 
-        ``grain`` is how much time one slice covers, in µs: 1 is exact. Larger slices keep the score small, and count
-        until all of their time has left the review period.
+        ``slice_micros`` is how much time one slice covers, in µs: 1 is exact. Larger slices keep the score small, and
+        count until all of their time has left the review period.
         """
-        self.forget(score, event.at, grain)
-        job = Job() if job is None else job
-        changes: list[Change] = []
-        word = event.word
-        if word == "succeeded":
+        self.forget(score, event.at, slice_micros)
+        job = ScoredJob() if job is None else job
+        changes: list[LevelTransition] = []
+        kind = event.word
+        if kind == "succeeded":
             if job.standing == "open":
                 job.standing, job.begun = "succeeded", score.begun
-                job.slice_at = _count(score, event.at, grain, succeeded=1)
-                self._drifts(score, wrong=False)
-        elif word == "found_correct":
-            _found_correct(score, job)
-        elif word in ERRORS:
-            if _erred(score, job, event.at, grain):
-                self._drifts(score, wrong=True)
-        elif word in LOWERING:
-            lowest = self._falls.get(word, score.level)
+                job.slice_at = _count_job(score, event.at, slice_micros, succeeded=1)
+                self._update_drift(score, wrong=False)
+        elif kind == "found_correct":
+            _record_correct(score, job)
+        elif kind in ERROR_EVENTS:
+            if _record_error(score, job, event.at, slice_micros):
+                self._update_drift(score, wrong=True)
+        elif kind in VIOLATION_EVENTS:
+            lowest = self._level_after_violation.get(kind, score.level)
             if score.level > lowest:
-                changes.append(_moved(score, "demoted", lowest, word.replace("_", " ")))
-        elif word == "level_set":
+                changes.append(_change_level(score, "demoted", lowest, kind.replace("_", " ")))
+        elif kind == "level_set":
             if event.level != score.level:
-                changes.append(_moved(score, "set", event.level, "set by a person"))
-        elif word == "signed_off":
-            asked, score.asked = score.asked, None
-            if asked is not None and self.lacking(score) is None:
-                changes.append(_moved(score, "promoted", asked, "signed off"))
-        elif word == "sign_off_refused":
+                changes.append(_change_level(score, "set", event.level, "set by a person"))
+        elif kind == "signed_off":
+            requested_level, score.asked = score.asked, None
+            if requested_level is not None and self.find_unmet_criterion(score) is None:
+                changes.append(_change_level(score, "promoted", requested_level, "signed off"))
+        elif kind == "sign_off_refused":
             score.asked = None
-            _begin(score)
-        return changes + self._follows(score)
+            _reset_counts(score)
+        return changes + self._apply_criteria(score)
 
-    def _follows(self, score: Score) -> list[Change]:
-        """The changes that follow from the counts."""
+    def _apply_criteria(self, score: TrustScore) -> list[LevelTransition]:
+        """Demote, promote or request a promotion if the counts call for it, and return the changes."""
         finished = score.successes + score.errors
         if score.level and self.rate_above is not None and finished >= FINISHED_MIN:
-            most, down = self.rate_above
-            if _above(score.errors, finished, most):
-                reason = f"{score.errors} errors of {finished} finished, above {float(most)}"
-                return [_moved(score, "demoted", max(0, score.level - down), reason)]
+            max_rate, levels_down = self.rate_above
+            if _is_rate_above(score.errors, finished, max_rate):
+                reason = f"{score.errors} errors of {finished} finished, above {float(max_rate)}"
+                return [_change_level(score, "demoted", max(0, score.level - levels_down), reason)]
         if score.level and self.drift is not None and score.drift >= self.drift[0].threshold:
-            reason = f"drift: {score.errors} errors of {finished} finished, {score.drift / NATS:.2f} nats"
-            return [_moved(score, "demoted", max(0, score.level - self.drift[1]), reason)]
-        if score.asked is None and self.lacking(score) is None:
+            reason = f"drift: {score.errors} errors of {finished} finished, {score.drift / MICRONATS_PER_NAT:.2f} nats"
+            return [_change_level(score, "demoted", max(0, score.level - self.drift[1]), reason)]
+        if score.asked is None and self.find_unmet_criterion(score) is None:
             reason = f"{score.successes} successes, {score.errors} errors of {finished} finished"
-            if not self.asks_people:
-                return [_moved(score, "promoted", score.level + 1, reason)]
+            if not self.requires_sign_off:
+                return [_change_level(score, "promoted", score.level + 1, reason)]
             score.asked = score.level + 1
-            return [Change("requested", score.asked, reason, counts(score))]
+            return [LevelTransition("requested", score.asked, reason, get_counts(score))]
         return []
 
-    def _drifts(self, score: Score, *, wrong: bool) -> None:
+    def _update_drift(self, score: TrustScore, *, wrong: bool) -> None:
         if self.drift is not None:
-            score.drift = self.drift[0].next(score.drift, wrong=wrong)
+            score.drift = self.drift[0].advance(score.drift, wrong=wrong)
 
-    def forget(self, score: Score, at: int, grain: int) -> None:
+    def forget(self, score: TrustScore, at: int, slice_micros: int) -> None:
         """Drop slices that are older than the review period. Without criteria there is no period."""
         if self.period is None:
             return
         begin, old = at - self.period, 0
         for first, successes, errors in score.slices:
-            if first + grain - 1 >= begin:
+            if first + slice_micros - 1 >= begin:
                 break
             old += 1
             score.successes -= successes
@@ -309,77 +317,79 @@ class AutonomyTerms:
         del score.slices[:old]
 
 
-def _exact(number: float) -> Fraction:
-    """A number exactly as the document has it."""
+def _to_fraction(number: float) -> Fraction:
+    """Return a number exactly as the document has it."""
     return Fraction(repr(number))
 
 
-def _cusum(said: Drift) -> Cusum:
-    return Cusum(_exact(said.usual_error_rate), _exact(said.feared_error_rate), _exact(said.threshold))
+def _make_cusum(drift: Drift) -> Cusum:
+    return Cusum(
+        _to_fraction(drift.usual_error_rate), _to_fraction(drift.feared_error_rate), _to_fraction(drift.threshold)
+    )
 
 
-def _above(errors: int, finished: int, rate: Fraction) -> bool:
-    """Whether the error rate is strictly above this one."""
+def _is_rate_above(errors: int, finished: int, rate: Fraction) -> bool:
+    """Return whether the error rate is strictly above this one."""
     return errors * rate.denominator > rate.numerator * finished
 
 
-def _count(score: Score, at: int, grain: int, *, succeeded: int = 0, erred: int = 0) -> int:
+def _count_job(score: TrustScore, at: int, slice_micros: int, *, succeeded: int = 0, erred: int = 0) -> int:
     """Count one job. Returns the start of its slice, which is never before the last slice."""
-    begin = at // grain * grain
+    slice_start = at // slice_micros * slice_micros
     last = score.slices[-1] if score.slices else None
-    if last is not None and last[0] >= begin:
-        begin = last[0]
-        score.slices[-1] = (begin, last[1] + succeeded, last[2] + erred)
+    if last is not None and last[0] >= slice_start:
+        slice_start = last[0]
+        score.slices[-1] = (slice_start, last[1] + succeeded, last[2] + erred)
     else:
-        score.slices.append((begin, succeeded, erred))
+        score.slices.append((slice_start, succeeded, erred))
     score.successes += succeeded
     score.errors += erred
-    return begin
+    return slice_start
 
 
-def _found_correct(score: Score, job: Job) -> None:
+def _record_correct(score: TrustScore, job: ScoredJob) -> None:
     if job.standing != "erred" and job.labelled != score.moves:
         job.labelled = score.moves
         score.right += 1
 
 
-def _erred(score: Score, job: Job, at: int, grain: int) -> bool:
-    """Count an error. A job has at most one, and is then neither a success nor correct."""
+def _record_error(score: TrustScore, job: ScoredJob, at: int, slice_micros: int) -> bool:
+    """Count a job's error and undo its success and label. Return False if it had already counted as an error."""
     if job.standing == "erred":
         return False
     if job.standing == "succeeded" and job.begun == score.begun:
-        place = bisect_left(score.slices, (job.slice_at,))
-        if place < len(score.slices) and score.slices[place][0] == job.slice_at:
-            begin, successes, errors = score.slices[place]
-            score.slices[place] = (begin, successes - 1, errors)
+        index = bisect_left(score.slices, (job.slice_at,))
+        if index < len(score.slices) and score.slices[index][0] == job.slice_at:
+            slice_start, successes, errors = score.slices[index]
+            score.slices[index] = (slice_start, successes - 1, errors)
             score.successes -= 1
     if job.labelled == score.moves:
         score.right -= 1
     job.standing, job.labelled = "erred", -1
-    _count(score, at, grain, erred=1)
+    _count_job(score, at, slice_micros, erred=1)
     score.wrong += 1
     return True
 
 
-def _begin(score: Score) -> None:
+def _reset_counts(score: TrustScore) -> None:
     score.slices.clear()
     score.successes = score.errors = score.drift = 0
     score.begun += 1
 
 
-def _moved(score: Score, change: ChangeWord, level: int, reason: str) -> Change:
-    return Change(change, level, reason, move(score, level))
+def _change_level(score: TrustScore, change: LevelChangeKind, level: int, reason: str) -> LevelTransition:
+    return LevelTransition(change, level, reason, set_score_level(score, level))
 
 
-def move(score: Score, level: int) -> Counts:
+def set_score_level(score: TrustScore, level: int) -> TrustCounts:
     """Set the level, and start all counts again. Returns the old counts."""
-    before = counts(score)
-    _begin(score)
+    before = get_counts(score)
+    _reset_counts(score)
     score.level, score.asked, score.right, score.wrong = level, None, 0, 0
     score.moves += 1
     return before
 
 
-def counts(score: Score) -> Counts:
-    """The current counts."""
-    return Counts(score.level, score.successes, score.errors, score.right, score.wrong)
+def get_counts(score: TrustScore) -> TrustCounts:
+    """Return the current counts."""
+    return TrustCounts(score.level, score.successes, score.errors, score.right, score.wrong)

@@ -1,4 +1,4 @@
-"""How far an agent is from its next level, and from losing its own. Pure.
+"""Compute how far an agent is from promotion and from demotion. Pure.
 
 No criterion is repeated here: each figure is found by asking `AutonomyTerms` what it would do.
 """
@@ -12,13 +12,13 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from sluicegate.policies.trust.autonomy import AutonomyTerms, Happened, Score, Word
+from sluicegate.policies.trust.autonomy import AutonomyTerms, TrustEvent, TrustEventKind, TrustScore
 
 JOBS_MAX: Final = 10**9
 """More jobs than this count as never."""
 
 
-class Distance(msgspec.Struct, frozen=True, kw_only=True):
+class LevelDistance(msgspec.Struct, frozen=True, kw_only=True):
     """What it takes to change a level, if no counted job leaves the review period meanwhile."""
 
     next_level: int | None
@@ -35,35 +35,44 @@ class Distance(msgspec.Struct, frozen=True, kw_only=True):
     """The level after each of these; None if it stays."""
 
 
-def distance(terms: AutonomyTerms, score: Score) -> Distance:
-    """The distances of an agent with this score."""
+def compute_distance(terms: AutonomyTerms, score: TrustScore) -> LevelDistance:
+    """Return the distances of an agent with this score."""
 
-    def earned(successes: int) -> bool:
-        return terms.lacking(replace(score, successes=score.successes + successes, right=JOBS_MAX)) is None
+    def has_enough_successes(successes: int) -> bool:
+        return terms.find_unmet_criterion(replace(score, successes=score.successes + successes, right=JOBS_MAX)) is None
 
-    def proven(labels: int) -> bool:
-        return terms.lacking(replace(score, successes=JOBS_MAX, errors=0, right=score.right + labels)) is None
+    def has_enough_labels(labels: int) -> bool:
+        return (
+            terms.find_unmet_criterion(replace(score, successes=JOBS_MAX, errors=0, right=score.right + labels)) is None
+        )
 
-    def after(errors: int) -> int | None:
+    def level_after_errors(errors: int) -> int | None:
         drift = score.drift + (errors - 1) * (0 if terms.drift is None else terms.drift[0].wrong)
-        return _lowered(terms, replace(score, errors=score.errors + errors - 1, drift=drift, slices=[]), "failed")
+        return _simulate_demotion(
+            terms, replace(score, errors=score.errors + errors - 1, drift=drift, slices=[]), "failed"
+        )
 
-    labels, errors = _fewest(proven), _fewest(lambda count: count > 0 and after(count) is not None)
-    return Distance(
+    labels, errors = (
+        _find_min_count(has_enough_labels),
+        _find_min_count(lambda count: count > 0 and level_after_errors(count) is not None),
+    )
+    return LevelDistance(
         next_level=None if labels is None else score.level + 1,
-        successes=_fewest(earned),
+        successes=_find_min_count(has_enough_successes),
         labels=labels or 0,
         errors=errors,
-        after_errors=None if errors is None else after(errors),
-        after_violation=_lowered(terms, Score(score.level), "policy_violation"),
-        after_incident=_lowered(terms, Score(score.level), "safety_incident"),
+        after_errors=None if errors is None else level_after_errors(errors),
+        after_violation=_simulate_demotion(terms, TrustScore(score.level), "policy_violation"),
+        after_incident=_simulate_demotion(terms, TrustScore(score.level), "safety_incident"),
     )
 
 
-def _fewest(enough: Callable[[int], bool]) -> int | None:
-    found = bisect_left(range(JOBS_MAX), True, key=enough)
-    return None if found == JOBS_MAX else found
+def _find_min_count(is_enough: Callable[[int], bool]) -> int | None:
+    count = bisect_left(range(JOBS_MAX), True, key=is_enough)
+    return None if count == JOBS_MAX else count
 
 
-def _lowered(terms: AutonomyTerms, score: Score, word: Word) -> int | None:
-    return next((each.level for each in terms.weigh(score, Happened(0, word)) if each.change == "demoted"), None)
+def _simulate_demotion(terms: AutonomyTerms, score: TrustScore, kind: TrustEventKind) -> int | None:
+    return next(
+        (change.level for change in terms.apply_event(score, TrustEvent(0, kind)) if change.change == "demoted"), None
+    )

@@ -10,9 +10,16 @@ from pydantic import AfterValidator, AwareDatetime, Field, TypeAdapter, model_va
 
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.evaluate import FactValue
-from sluicegate.policies.rules.intents import IntentDocument, Named, facts_in
-from sluicegate.policies.trust.autonomy import AutonomyTerms, Change, Happened, Job, Score, Word
-from sluicegate.schemas.files.models import Refused, Strict, validated
+from sluicegate.policies.rules.intents import BoundedName, IntentDocument, extract_facts
+from sluicegate.policies.trust.autonomy import (
+    AutonomyTerms,
+    LevelTransition,
+    ScoredJob,
+    TrustEvent,
+    TrustEventKind,
+    TrustScore,
+)
+from sluicegate.schemas.files.models import InvalidValue, StrictModel, validate_source
 from sluicegate.schemas.files.reading import read_lines
 
 RFC_3339: Final = re.compile(
@@ -24,8 +31,8 @@ _EPOCH: Final = _TIMES.validate_python("1970-01-01T00:00:00Z")
 _FIX: Final = "write it like `2026-11-24T18:00:00Z` (RFC 3339)"
 
 
-def micros_of(text: str) -> int:
-    """A time in RFC 3339 as µs since the epoch; finer digits are dropped. Raises ValueError."""
+def parse_micros(text: str) -> int:
+    """Parse an RFC 3339 time to µs since the epoch, dropping finer digits. Raises ValueError."""
     if not RFC_3339.fullmatch(text):
         raise ValueError("not a time in RFC 3339")
     since = _TIMES.validate_python(text.upper()) - _EPOCH
@@ -34,27 +41,27 @@ def micros_of(text: str) -> int:
 
 def _check_time(text: str) -> str:
     try:
-        micros_of(text)
+        parse_micros(text)
     except (ValueError, OverflowError):
-        raise Refused(f"`{text[:40]}` is not a valid time", _FIX) from None
+        raise InvalidValue(f"`{text[:40]}` is not a valid time", _FIX) from None
     return text
 
 
-class EventLine(Strict):
+class EventLine(StrictModel):
     """One event of an agent. Only `level_set` has a ``level``."""
 
     at: Annotated[str, AfterValidator(_check_time)]
-    agent_id: Named
-    event: Word
+    agent_id: BoundedName
+    event: TrustEventKind
     level: Annotated[int, Field(ge=0, le=LEVEL_MAX)] | None = None
-    job_id: Named | None = None
+    job_id: BoundedName | None = None
 
     @model_validator(mode="after")
     def _check_level(self) -> EventLine:
         if (self.event == "level_set") != (self.level is not None):
             if self.level is None:
-                raise Refused("`level_set` needs a `level`", "write the level, 0 to 3")
-            raise Refused(f"`{self.event}` has no `level`", "remove it")
+                raise InvalidValue("`level_set` needs a `level`", "write the level, 0 to 3")
+            raise InvalidValue(f"`{self.event}` has no `level`", "remove it")
         return self
 
 
@@ -65,16 +72,18 @@ class JobLine(IntentDocument):
 
 
 def read_events(file: str, text: str) -> list[EventLine]:
-    """The events in a file's text. Raises PolicyFaults, also when they are not in time order."""
+    """Return the events in a file's text. Raises PolicyFaults, also when they are not in time order."""
     events: list[EventLine] = []
     faults = []
     latest = None
     for source in read_lines(file, text):
-        event = validated(source, EventLine)
+        event = validate_source(source, EventLine)
         if event is not None:
-            at = micros_of(event.at)
+            at = parse_micros(event.at)
             if latest is not None and at < latest:
-                source.fault(("at",), f"`{event.at}` is earlier than the event before it", "sort the events by time")
+                source.add_fault(
+                    ("at",), f"`{event.at}` is earlier than the event before it", "sort the events by time"
+                )
             latest = at
             events.append(event)
         faults += source.faults
@@ -84,12 +93,12 @@ def read_events(file: str, text: str) -> list[EventLine]:
 
 
 def read_jobs(file: str, text: str) -> list[tuple[JobLine, dict[str, FactValue]]]:
-    """The jobs in a file's text, each with its facts. Raises PolicyFaults."""
+    """Return the jobs in a file's text, each with its facts. Raises PolicyFaults."""
     jobs: list[tuple[JobLine, dict[str, FactValue]]] = []
     faults = []
     for source in read_lines(file, text):
-        job = validated(source, JobLine)
-        facts = facts_in(source, ("facts",))
+        job = validate_source(source, JobLine)
+        facts = extract_facts(source, ("facts",))
         if job is not None:
             jobs.append((job, facts))
         faults += source.faults
@@ -98,13 +107,13 @@ def read_jobs(file: str, text: str) -> list[tuple[JobLine, dict[str, FactValue]]
     return jobs
 
 
-def scored(terms: AutonomyTerms, events: list[EventLine]) -> Iterator[tuple[EventLine, Change]]:
-    """All changes of level from these events, in order. Every agent starts at level 0."""
-    scores: dict[str, Score] = {}
-    jobs: dict[tuple[str, str], Job] = {}
+def replay_events(terms: AutonomyTerms, events: list[EventLine]) -> Iterator[tuple[EventLine, LevelTransition]]:
+    """Replay events in order and yield each level change with its event. Every agent starts at level 0."""
+    scores: dict[str, TrustScore] = {}
+    jobs: dict[tuple[str, str], ScoredJob] = {}
     for event in events:
-        score = scores.setdefault(event.agent_id, Score())
-        job = None if event.job_id is None else jobs.setdefault((event.agent_id, event.job_id), Job())
-        happened = Happened(micros_of(event.at), event.event, event.level or 0)
-        for change in terms.weigh(score, happened, job):
+        score = scores.setdefault(event.agent_id, TrustScore())
+        job = None if event.job_id is None else jobs.setdefault((event.agent_id, event.job_id), ScoredJob())
+        trust_event = TrustEvent(parse_micros(event.at), event.event, event.level or 0)
+        for change in terms.apply_event(score, trust_event, job):
             yield event, change

@@ -23,59 +23,59 @@ DIGITS: Final = 6
 """The decimal places of a bound. Lower bounds are rounded down, upper bounds up."""
 _UNIT: Final = 10**DIGITS
 _EXACT: Final = Context(prec=60)
-NATS: Final = 1_000_000
+MICRONATS_PER_NAT: Final = 1_000_000
 """CUSUMs count in millionths of a nat."""
 
 
-def upper_bound(errors: int, count: int, confidence: Fraction) -> Decimal:
-    """The upper bound of the error rate, rounded up: one-sided, exact. It is 1 without any actions.
+def compute_upper_bound(errors: int, count: int, confidence: Fraction) -> Decimal:
+    """Return the upper bound of the error rate, rounded up: one-sided, exact. It is 1 without any actions.
 
     Raises ValueError when there are more errors than actions.
     """
-    _check(errors, count)
+    _check_counts(errors, count)
     if errors == count:
         return Decimal(1)
-    alpha = _decimal(1 - confidence)
-    return _least(lambda rate: _at_most(errors, count, rate) <= alpha)
+    alpha = _to_decimal(1 - confidence)
+    return _bisect_min_rate(lambda rate: _binomial_cdf(errors, count, rate) <= alpha)
 
 
-def lower_bound(errors: int, count: int, confidence: Fraction) -> Decimal:
-    """The lower bound of the error rate, rounded down: one-sided, exact."""
-    _check(errors, count)
+def compute_lower_bound(errors: int, count: int, confidence: Fraction) -> Decimal:
+    """Return the lower bound of the error rate, rounded down: one-sided, exact."""
+    _check_counts(errors, count)
     if errors == 0:
         return Decimal(0)
-    return 1 - upper_bound(count - errors, count, confidence)
+    return 1 - compute_upper_bound(count - errors, count, confidence)
 
 
-def interval(errors: int, count: int, confidence: Fraction) -> tuple[Decimal, Decimal]:
-    """Both bounds of a rate, each with half of the risk."""
-    each = 1 - (1 - confidence) / 2
-    return lower_bound(errors, count, each), upper_bound(errors, count, each)
+def compute_interval(errors: int, count: int, confidence: Fraction) -> tuple[Decimal, Decimal]:
+    """Return the exact two-sided confidence interval of an error rate, with half of alpha in each tail."""
+    one_sided = 1 - (1 - confidence) / 2
+    return compute_lower_bound(errors, count, one_sided), compute_upper_bound(errors, count, one_sided)
 
 
-def _check(errors: int, count: int) -> None:
+def _check_counts(errors: int, count: int) -> None:
     if not 0 <= errors <= count:
         raise ValueError(f"{errors} errors of {count} actions")
 
 
-def _decimal(number: Fraction) -> Decimal:
+def _to_decimal(number: Fraction) -> Decimal:
     return _EXACT.divide(Decimal(number.numerator), Decimal(number.denominator))
 
 
-def _least(holds: Callable[[Decimal], bool]) -> Decimal:
-    """The smallest rate on the grid for which this is true. It must be true from there on, and at 1."""
+def _bisect_min_rate(predicate: Callable[[Decimal], bool]) -> Decimal:
+    """Return the smallest rate on the grid for which this is true. It must be true from there on, and at 1."""
     low, high = 0, _UNIT
     while low < high:
         middle = (low + high) // 2
-        if holds(Decimal(middle).scaleb(-DIGITS)):
+        if predicate(Decimal(middle).scaleb(-DIGITS)):
             high = middle
         else:
             low = middle + 1
     return Decimal(low).scaleb(-DIGITS)
 
 
-def _at_most(errors: int, count: int, rate: Decimal) -> Decimal:
-    """The chance of at most this many errors in independent actions with this rate."""
+def _binomial_cdf(errors: int, count: int, rate: Decimal) -> Decimal:
+    """Return the chance of at most this many errors in independent actions with this rate."""
     if rate == 0:
         return Decimal(1)
     if rate == 1:
@@ -88,7 +88,7 @@ def _at_most(errors: int, count: int, rate: Decimal) -> Decimal:
     return total
 
 
-class Sampled(msgspec.Struct, frozen=True):
+class StratumCounts(msgspec.Struct, frozen=True):
     """Jobs with the same probability: all, those reviewed, those found wrong, and those waiting for a review."""
 
     population: int
@@ -98,8 +98,8 @@ class Sampled(msgspec.Struct, frozen=True):
     """Drawn but not reviewed yet, so they may be right or wrong."""
 
 
-def wrong_in(sampled: Sampled, confidence: Fraction) -> tuple[int, int]:
-    """The smallest and the largest possible number of wrong jobs among all, at this confidence: exact, two-sided.
+def bound_wrong_jobs(sampled: StratumCounts, confidence: Fraction) -> tuple[int, int]:
+    """Return exact two-sided bounds, at this confidence, on the number of wrong jobs in the population.
 
     Jobs without a review count as right for the lower bound and as wrong for the upper bound. Raises ValueError for
     impossible counts.
@@ -108,33 +108,33 @@ def wrong_in(sampled: Sampled, confidence: Fraction) -> tuple[int, int]:
     if not 0 <= sampled.wrong <= sampled.judged or size > sampled.population:
         raise ValueError(f"{sampled.wrong} wrong of {sampled.judged} judged of {sampled.population}")
     alpha = (1 - confidence) / 2
-    low = _fewest(sampled.population, size, sampled.wrong, alpha)
+    low = _find_min_marked(sampled.population, size, sampled.wrong, alpha)
     right = sampled.judged - sampled.wrong
-    return low, sampled.population - _fewest(sampled.population, size, right, alpha)
+    return low, sampled.population - _find_min_marked(sampled.population, size, right, alpha)
 
 
-def _fewest(population: int, size: int, found: int, alpha: Fraction) -> int:
-    """The fewest marked jobs for which a sample has this many of them with a chance above ``alpha``."""
-    low, high = found, population - (size - found)
+def _find_min_marked(population: int, size: int, observed: int, alpha: Fraction) -> int:
+    """Return the fewest marked jobs for which P(the sample has at least ``observed`` of them) exceeds ``alpha``."""
+    low, high = observed, population - (size - observed)
     while low < high:
         middle = (low + high) // 2
-        if _at_least(population, size, middle, found, alpha):
+        if _is_tail_above(population, size, middle, observed, alpha):
             high = middle
         else:
             low = middle + 1
     return low
 
 
-def _at_least(population: int, size: int, marked: int, found: int, alpha: Fraction) -> bool:
-    """Whether a sample has at least ``found`` of the ``marked`` jobs with a chance above ``alpha``."""
+def _is_tail_above(population: int, size: int, marked: int, observed: int, alpha: Fraction) -> bool:
+    """Return whether a sample has at least ``observed`` of the ``marked`` jobs with a chance above ``alpha``."""
     first = max(0, size - (population - marked))
-    whole = math.comb(population, size)
+    sample_count = math.comb(population, size)
     below = 0
-    if found > first:
+    if observed > first:
         term = math.comb(marked, first) * math.comb(population - marked, size - first)
-        for number in range(first, found):
+        for number in range(first, observed):
             below += term
-            if (whole - below) * alpha.denominator <= whole * alpha.numerator:
+            if (sample_count - below) * alpha.denominator <= sample_count * alpha.numerator:
                 return False
             term = term * (marked - number) * (size - number)
             term //= (number + 1) * (population - marked - size + number + 1)
@@ -142,7 +142,7 @@ def _at_least(population: int, size: int, marked: int, found: int, alpha: Fracti
 
 
 class Estimate(msgspec.Struct, frozen=True):
-    """An error rate with exact bounds, estimated with Horvitz and Thompson."""
+    """A Horvitz-Thompson estimate of an error rate, with exact bounds."""
 
     population: int
     judged: int
@@ -154,65 +154,65 @@ class Estimate(msgspec.Struct, frozen=True):
     high: Decimal
 
 
-def estimate(sets: Sequence[tuple[Decimal, Sampled]], confidence: Fraction) -> Estimate:
-    """The error rate of all jobs in these sets, each with its probability.
+def estimate_error_rate(strata: Sequence[tuple[Decimal, StratumCounts]], confidence: Fraction) -> Estimate:
+    """Return the error rate of all jobs in these sets, each with its probability.
 
     Horvitz and Thompson (A generalization of sampling without replacement from a finite universe, 1952): each wrong job
     counts for 1/p jobs. Jobs without a review do not change the rate, but widen the bounds. The rate leaves out sets
     without any reviews.
     """
-    population = sum(each.population for _, each in sets)
-    judged = sum(each.judged for _, each in sets)
+    population = sum(stratum.population for _, stratum in strata)
+    judged = sum(stratum.judged for _, stratum in strata)
     low = high = 0
-    told, answered_for = Fraction(0), 0
-    for probability, each in sets:
-        share = 1 - (1 - confidence) / len(sets)
-        least, most = wrong_in(each, share)
-        low, high = low + least, high + most
-        answered_for += each.population if each.judged or not each.waiting else 0
-        if each.judged:
-            answered = Fraction(each.judged, each.judged + each.waiting)
-            told += Fraction(each.wrong) / (Fraction(probability) * answered)
-    rate = None if not judged else _rounded(min(Fraction(1), told / answered_for))
+    estimated_wrong, covered_population = Fraction(0), 0
+    for probability, stratum in strata:
+        stratum_confidence = 1 - (1 - confidence) / len(strata)
+        min_wrong, max_wrong = bound_wrong_jobs(stratum, stratum_confidence)
+        low, high = low + min_wrong, high + max_wrong
+        covered_population += stratum.population if stratum.judged or not stratum.waiting else 0
+        if stratum.judged:
+            response_rate = Fraction(stratum.judged, stratum.judged + stratum.waiting)
+            estimated_wrong += Fraction(stratum.wrong) / (Fraction(probability) * response_rate)
+    rate = None if not judged else _round(min(Fraction(1), estimated_wrong / covered_population))
     return Estimate(
         population=population,
         judged=judged,
-        wrong=sum(each.wrong for _, each in sets),
-        waiting=sum(each.waiting for _, each in sets),
+        wrong=sum(stratum.wrong for _, stratum in strata),
+        waiting=sum(stratum.waiting for _, stratum in strata),
         rate=rate,
-        low=_rounded(Fraction(low, population)) if population else Decimal(0),
-        high=_rounded(Fraction(high, population)) if population else Decimal(1),
+        low=_round(Fraction(low, population)) if population else Decimal(0),
+        high=_round(Fraction(high, population)) if population else Decimal(1),
     )
 
 
-def _rounded(number: Fraction) -> Decimal:
+def _round(number: Fraction) -> Decimal:
     return Decimal(round(number * _UNIT)).scaleb(-DIGITS)
 
 
-def actions_to_find(defect: Fraction, probability: Fraction, confidence: Fraction) -> int | None:
-    """How many actions it takes until an error of this rate is drawn once, at this confidence; None for never."""
-    hit = defect * probability
-    if hit <= 0:
+def count_actions_to_detect(error_rate: Fraction, probability: Fraction, confidence: Fraction) -> int | None:
+    """Return how many actions it takes to sample at least one error at this confidence; None for never."""
+    hit_probability = error_rate * probability
+    if hit_probability <= 0:
         return None
-    if hit >= 1:
+    if hit_probability >= 1:
         return 1
-    wanted = _EXACT.divide(_EXACT.ln(_decimal(1 - confidence)), _EXACT.ln(_decimal(1 - hit)))
-    return int(wanted.to_integral_value("ROUND_CEILING"))
+    action_count = _EXACT.divide(_EXACT.ln(_to_decimal(1 - confidence)), _EXACT.ln(_to_decimal(1 - hit_probability)))
+    return int(action_count.to_integral_value("ROUND_CEILING"))
 
 
 class Cusum:
     """A sequential test for drift from the usual error rate to a feared one."""
 
     def __init__(self, usual: Fraction, feared: Fraction, threshold: Fraction) -> None:
-        """``threshold`` is in nats: with 4, a false alarm comes after about 2,300 good actions, for 1 % against 5 %."""
-        self.wrong = _nats(feared / usual)
-        self.right = _nats((1 - feared) / (1 - usual))
-        self.threshold = round(threshold * NATS)
+        """Set up the test. ``threshold`` is in nats: 4 gives a false alarm per ~2,300 good actions at 1 % vs 5 %."""
+        self.wrong = _to_micronats(feared / usual)
+        self.right = _to_micronats((1 - feared) / (1 - usual))
+        self.threshold = round(threshold * MICRONATS_PER_NAT)
 
-    def next(self, value: int, *, wrong: bool) -> int:
-        """The sum after one more action, in millionths of a nat; never below 0."""
+    def advance(self, value: int, *, wrong: bool) -> int:
+        """Return the sum after one more action, in millionths of a nat; never below 0."""
         return max(0, value + (self.wrong if wrong else self.right))
 
 
-def _nats(ratio: Fraction) -> int:
-    return int((_EXACT.ln(_decimal(ratio)) * NATS).to_integral_value())
+def _to_micronats(ratio: Fraction) -> int:
+    return int((_EXACT.ln(_to_decimal(ratio)) * MICRONATS_PER_NAT).to_integral_value())

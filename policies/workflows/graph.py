@@ -1,4 +1,4 @@
-"""Analyse the order of steps, independent of results: circles and unreachable steps."""
+"""Analyse the order of steps, independent of results: cycles and unreachable steps."""
 
 from __future__ import annotations
 
@@ -11,153 +11,162 @@ from typing import Final
 
 from sluicegate.policies.documents.definition import Branch, Step
 
-WORLDS_MAX: Final = 4_096
+COMBINATIONS_MAX: Final = 4_096
 """How many combinations of branches are tried; larger workflows are not searched for unreachable steps."""
 
 _Moment = tuple[str, bool]
 """The start of a step, or with True its end."""
 
 
-def leads_to(step: Step) -> Iterator[str]:
-    """The steps to which a step may lead."""
+def iter_successors(step: Step) -> Iterator[str]:
+    """Yield the steps to which a step may lead: its parallel steps, its branches and its `next`."""
     yield from step.steps
     yield from (branch.next for branch in step.branches)
     if step.next is not None:
         yield step.next
 
 
-def in_control(steps: Mapping[str, Step], name: str) -> list[str]:
-    """The approvals that get control, one after the other, after a condition has led to the first one.
+def find_approval_chain(steps: Mapping[str, Step], name: str) -> list[str]:
+    """Return the approvals that get control, one after the other, after a condition has led to the first one.
 
     Empty when a condition that leads there finishes at once.
     """
-    found: list[str] = []
-    while steps[name].type == "approval" and name not in found:
-        found.append(name)
+    approvals: list[str] = []
+    while steps[name].type == "approval" and name not in approvals:
+        approvals.append(name)
         following = steps[name].next
         if following is None:
-            return found
+            return approvals
         name = following
     return []
 
 
-def returns_to(steps: Mapping[str, Step], condition: str) -> list[str]:
-    """The steps that depend on a condition and that something must lead to. One of them follows after the approval."""
+def find_return_targets(steps: Mapping[str, Step], condition: str) -> list[str]:
+    """Return the steps that depend on a condition and must be led to. One of them follows after the approval."""
     return [name for name, step in steps.items() if condition in step.depends_on and step.led_to]
 
 
-def circle(steps: Mapping[str, Step]) -> list[str]:
-    """Steps that wait for each other, with the first one repeated at the end; empty when there is no circle."""
+def find_cycle(steps: Mapping[str, Step]) -> list[str]:
+    """Return steps that wait for each other, with the first repeated at the end; empty if there is no cycle."""
     try:
-        TopologicalSorter(_before(steps)).prepare()
-    except CycleError as found:
-        names = [name for name, _ in reversed(found.args[1][1:])]
-        way = [name for at, name in enumerate(names) if name != names[at - 1]] or names[:1]
-        first = min(range(len(way)), key=lambda at: list(steps).index(way[at]))
-        return [*way[first:], *way[:first], way[first]]
-    before = earlier(steps)
+        TopologicalSorter(_build_precedence(steps)).prepare()
+    except CycleError as error:
+        names = [name for name, _ in reversed(error.args[1][1:])]
+        cycle = [name for at, name in enumerate(names) if name != names[at - 1]] or names[:1]
+        first = min(range(len(cycle)), key=lambda at: list(steps).index(cycle[at]))
+        return [*cycle[first:], *cycle[:first], cycle[first]]
+    before = find_earlier_steps(steps)
     for name, step in steps.items():
-        reviews = {branch.next: in_control(steps, branch.next) for branch in step.branches}
-        for one, other in permutations((first for first, turns in reviews.items() if turns), 2):
+        chains = {branch.next: find_approval_chain(steps, branch.next) for branch in step.branches}
+        for one, other in permutations((first for first, chain in chains.items() if chain), 2):
             # A branch that was not taken is known after the approval with control, which may follow only by `next`.
-            waits = _awaited(steps, one) if one in reviews[other] else before[one]
+            waits = _collect_dependencies(steps, one) if one in chains[other] else before[one]
             if other in waits:
                 return [name, one, other, name]
     return []
 
 
-def _awaited(steps: Mapping[str, Step], name: str) -> set[str]:
-    """All steps that a step depends on, directly or indirectly."""
-    found: set[str] = set()
-    waiting = [name]
-    while waiting:
-        before = {*steps[waiting.pop()].depends_on} - found
-        found |= before
-        waiting += before
-    return found
+def _collect_dependencies(steps: Mapping[str, Step], name: str) -> set[str]:
+    """Return all steps that a step depends on, directly or indirectly."""
+    dependencies: set[str] = set()
+    stack = [name]
+    while stack:
+        before = {*steps[stack.pop()].depends_on} - dependencies
+        dependencies |= before
+        stack += before
+    return dependencies
 
 
-def ordered(steps: Mapping[str, Step]) -> list[str]:
-    """The names of the steps in an order in which they can start, otherwise as in the document.
+def sort_steps(steps: Mapping[str, Step]) -> list[str]:
+    """Return the names of the steps in an order in which they can start, otherwise in document order.
 
-    There must be no circle.
+    There must be no cycle.
     """
-    return [name for name, over in _moments(_before(steps)) if not over]
+    return [name for name, is_end in _sort_moments(_build_precedence(steps)) if not is_end]
 
 
-def earlier(steps: Mapping[str, Step]) -> dict[str, set[str]]:
-    """For each step, all steps that may have finished when it starts. There must be no circle."""
-    before, found = _before(steps), dict[_Moment, set[str]]()
-    for moment in _moments(before):
-        known = (found[each] | ({each[0]} if each[1] else set()) for each in before[moment])
-        found[moment] = set[str]().union(*known)
-    return {name: found[name, False] for name in steps}
+def find_earlier_steps(steps: Mapping[str, Step]) -> dict[str, set[str]]:
+    """Return, for each step, all steps that may have finished when it starts. There must be no cycle."""
+    before, finished_by = _build_precedence(steps), dict[_Moment, set[str]]()
+    for moment in _sort_moments(before):
+        finished_sets = (
+            finished_by[previous] | ({previous[0]} if previous[1] else set()) for previous in before[moment]
+        )
+        finished_by[moment] = set[str]().union(*finished_sets)
+    return {name: finished_by[name, False] for name in steps}
 
 
-def _moments(before: Mapping[_Moment, list[_Moment]]) -> list[_Moment]:
-    """All starts and ends in a possible order. If several are possible, the first one in the document comes first."""
+def _sort_moments(before: Mapping[_Moment, list[_Moment]]) -> list[_Moment]:
+    """Sort all starts and ends topologically. Ties are broken by document order."""
     sorter = TopologicalSorter(before)
     sorter.prepare()
-    places = {moment: (not moment[1], place) for place, moment in enumerate(before)}
+    priorities = {moment: (not moment[1], index) for index, moment in enumerate(before)}
     ready: list[tuple[tuple[bool, int], _Moment]] = []
     moments: list[_Moment] = []
     while sorter.is_active():
         for moment in sorter.get_ready():
-            heapq.heappush(ready, (places[moment], moment))
+            heapq.heappush(ready, (priorities[moment], moment))
         moments.append(heapq.heappop(ready)[1])
         sorter.done(moments[-1])
     return moments
 
 
-def _before(steps: Mapping[str, Step]) -> dict[_Moment, list[_Moment]]:
-    """What must happen before a step starts, and before it ends."""
+def _build_precedence(steps: Mapping[str, Step]) -> dict[_Moment, list[_Moment]]:
+    """Return what must happen before each step starts, and before it ends."""
     before: dict[_Moment, set[_Moment]] = {(name, False): set() for name in steps}
     before |= {(name, True): {(name, False)} for name in steps}
     for name, step in steps.items():
-        before[name, False] |= {(each, True) for each in (*step.depends_on, step.undoes) if each is not None}
+        before[name, False] |= {
+            (dependency, True) for dependency in (*step.depends_on, step.undoes) if dependency is not None
+        }
         if step.next is not None:
             before[step.next, False].add((name, True))
         # Steps inside a step run between its start and its end. So do approvals that get control from a condition.
-        within = [*step.steps, *(each.name for each in steps.values() if each.parent == name and each.undoes is None)]
-        within += [each for branch in step.branches for each in in_control(steps, branch.next)]
-        for each in within:
-            before[each, False].add((name, False))
-            before[name, True].add((each, True))
+        within = [
+            *step.steps,
+            *(child.name for child in steps.values() if child.parent == name and child.undoes is None),
+        ]
+        within += [approval for branch in step.branches for approval in find_approval_chain(steps, branch.next)]
+        for inner in within:
+            before[inner, False].add((name, False))
+            before[name, True].add((inner, True))
         # A branch that was not taken is known when the condition has finished.
         others = {branch.next for branch in step.branches} - {*within}
-        for each in others:
-            before[each, False].add((name, True))
+        for target in others:
+            before[target, False].add((name, True))
     return {moment: sorted(moments) for moment, moments in before.items()}
 
 
-def unreached(steps: Mapping[str, Step]) -> list[str]:
-    """The steps that start with no combination of branches. There must be no circle."""
+def find_unreachable(steps: Mapping[str, Step]) -> list[str]:
+    """Return the steps that start under no combination of branches. There must be no cycle."""
     conditions = [step for step in steps.values() if step.type == "condition" and step.branches]
-    if math.prod(len(step.branches) for step in conditions) > WORLDS_MAX:
+    if math.prod(len(step.branches) for step in conditions) > COMBINATIONS_MAX:
         return []
-    order = ordered(steps)
-    left = {name for name, step in steps.items() if step.type != "compensate"}
+    order = sort_steps(steps)
+    unreachable = {name for name, step in steps.items() if step.type != "compensate"}
     for taken in product(*(step.branches for step in conditions)):
-        left -= _begun(steps, order, {step.name: branch for step, branch in zip(conditions, taken, strict=True)})
-        if not left:
+        unreachable -= _find_started(
+            steps, order, {step.name: branch for step, branch in zip(conditions, taken, strict=True)}
+        )
+        if not unreachable:
             break
-    return [name for name in steps if name in left]
+    return [name for name in steps if name in unreachable]
 
 
-def _begun(steps: Mapping[str, Step], order: list[str], taken: Mapping[str, Branch]) -> set[str]:
-    """The steps that start with these branches."""
-    begun: set[str] = set()
+def _find_started(steps: Mapping[str, Step], order: list[str], taken: Mapping[str, Branch]) -> set[str]:
+    """Return the steps that start when these branches are taken."""
+    started: set[str] = set()
     led: set[str] = set()
     for name in order:
         step = steps[name]
-        waited = not step.depends_on or any(each in begun for each in step.depends_on)
-        if not waited or (step.led_to and name not in led):
+        dependencies_met = not step.depends_on or any(dependency in started for dependency in step.depends_on)
+        if not dependencies_met or (step.led_to and name not in led):
             continue
-        begun.add(name)
+        started.add(name)
         if name not in taken:
-            led.update(leads_to(step))
+            led.update(iter_successors(step))
             continue
         led.add(taken[name].next)
-        if in_control(steps, taken[name].next):
-            led.update(returns_to(steps, name)[:1])
-    return begun
+        if find_approval_chain(steps, taken[name].next):
+            led.update(find_return_targets(steps, name)[:1])
+    return started

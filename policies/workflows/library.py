@@ -32,7 +32,7 @@ class Workflows:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """Their names."""
+        """The names of all workflows, sorted."""
         return tuple(sorted(self._documents))
 
     @property
@@ -40,35 +40,37 @@ class Workflows:
         """All triggers."""
         return tuple(sorted(self._triggers))
 
-    def begun_by(self, trigger: str) -> str | None:
-        """The workflow that a trigger starts."""
+    def find_by_trigger(self, trigger: str) -> str | None:
+        """Return the name of the workflow that a trigger starts, or None."""
         return self._triggers.get(trigger)
 
-    def may_begin(self, agent_id: str, name: str) -> bool:
+    def can_start(self, agent_id: str, name: str) -> bool:
         """Whether an agent may start a workflow."""
         agents = self._documents[name].agents
-        return agents is None or any(Glob(each).matches(agent_id) for each in agents)
+        return agents is None or any(Glob(pattern).matches(agent_id) for pattern in agents)
 
-    def text(self, name: str) -> str:
-        """A workflow and its subworkflows, as canonical JSON (RFC 8785) of {name: document}."""
+    def to_json(self, name: str) -> str:
+        """Return a workflow and its subworkflows as canonical JSON (RFC 8785) of {name: document}."""
         if name not in self._texts:
-            wanted, waiting = {name}, [name]
-            while waiting:
-                steps = self._documents[waiting.pop()].steps.values()
-                inner = {step.workflow for step in steps if step.workflow is not None} - wanted
-                wanted |= inner
-                waiting += sorted(inner)
-            plain = {each: self._documents[each].model_dump(mode="json", exclude_unset=True) for each in wanted}
-            self._texts[name] = rfc8785.dumps(plain).decode()
+            included, stack = {name}, [name]
+            while stack:
+                steps = self._documents[stack.pop()].steps.values()
+                subworkflows = {step.workflow for step in steps if step.workflow is not None} - included
+                included |= subworkflows
+                stack += sorted(subworkflows)
+            documents = {
+                workflow: self._documents[workflow].model_dump(mode="json", exclude_unset=True) for workflow in included
+            }
+            self._texts[name] = rfc8785.dumps(documents).decode()
         return self._texts[name]
 
-    def digest(self, name: str) -> str:
-        """The SHA-256 of that text in hex."""
-        return hashlib.sha256(self.text(name).encode()).hexdigest()
+    def compute_digest(self, name: str) -> str:
+        """Return the SHA-256 of the workflow's canonical JSON, in hex."""
+        return hashlib.sha256(self.to_json(name).encode()).hexdigest()
 
 
 @lru_cache(maxsize=DEFINITIONS_MAX)
-def definition_of(text: str, name: str) -> Definition:
-    """The definition in a text from `Workflows.text`."""
-    documents = {each: WorkflowDocument.model_validate(document) for each, document in json.loads(text).items()}
+def load_definition(text: str, name: str) -> Definition:
+    """Compile the named workflow from the canonical JSON that a run keeps. Results are cached."""
+    documents = {workflow: WorkflowDocument.model_validate(document) for workflow, document in json.loads(text).items()}
     return compile_workflow(documents[name], documents)

@@ -14,8 +14,8 @@ Phase = Literal["waiting", "running", "asked", "held", "again", "leaving", "over
 it still takes effect, it is undone.
 """
 StepOutcome = Literal["done", "skipped", "failed", "denied", "expired", "withdrawn"]
-TimerWord = Literal["timeout", "again", "wait"]
-LIVE: Final = ("running", "asked", "again", "leaving")
+TimerKind = Literal["timeout", "again", "wait"]
+ACTIVE_PHASES: Final = ("running", "asked", "again", "leaving")
 """The phases in which the run waits for something."""
 
 
@@ -30,15 +30,15 @@ class StepState(msgspec.Struct, kw_only=True, omit_defaults=True):
     postponed: int = 0
     """How often it was postponed because the agent had reached its limit."""
     led_by: str | None = None
-    """The steps that have led to it."""
+    """The step that has led to it."""
     follows: str | None = None
     """The step whose result it gets, if it depends on none."""
     carrier: str | None = None
-    """For an approval: the action whose intent asks the people."""
+    """For an approval: the action whose intent carries the request to the reviewers."""
     approval: str | None = None
     """For an action: the approval that its intent asks for. Until there is an answer its phase is ``asked``."""
     agreed: bool = False
-    """For an action: people have approved it, and its retries under ``retry``."""
+    """For an action: whether people have approved it, which also covers its retries under ``retry``."""
     open: bool = False
     """For an action: its last attempt was submitted and may still run, even if the run no longer waits for it."""
     freed: bool = False
@@ -71,7 +71,7 @@ class Run(msgspec.Struct, kw_only=True, omit_defaults=True):
     """Whether people are being asked if the run may continue."""
 
 
-class Act(msgspec.Struct, frozen=True):
+class SubmitAction(msgspec.Struct, frozen=True):
     """Submit the intent of an action. With ``approval``, its request also asks for that step."""
 
     step: str
@@ -79,7 +79,7 @@ class Act(msgspec.Struct, frozen=True):
     approval: str | None = None
 
 
-class AskPeople(msgspec.Struct, frozen=True):
+class OpenRequest(msgspec.Struct, frozen=True):
     """Open a request. With ``choices``, whoever approves must choose one."""
 
     step: str
@@ -96,17 +96,17 @@ class Withdraw(msgspec.Struct, frozen=True):
     asked: bool = False
 
 
-class Wake(msgspec.Struct, frozen=True):
+class StartTimer(msgspec.Struct, frozen=True):
     """Start a timer."""
 
     step: str
     attempt: int
-    what: TimerWord
+    what: TimerKind
     sec: float
 
 
-class Said(msgspec.Struct, frozen=True):
-    """What happened to a step."""
+class StepEvent(msgspec.Struct, frozen=True):
+    """Record what happened to a step."""
 
     step: str
     word: StepWord
@@ -115,27 +115,27 @@ class Said(msgspec.Struct, frozen=True):
     branch: str | None = None
 
 
-class Ended(msgspec.Struct, frozen=True):
-    """The run has ended."""
+class EndRun(msgspec.Struct, frozen=True):
+    """Record that the run has ended."""
 
     outcome: RunOutcome
     reason: str
 
 
-Effect = Act | AskPeople | Withdraw | Wake | Said | Ended
+Effect = SubmitAction | OpenRequest | Withdraw | StartTimer | StepEvent | EndRun
 
 
 def new_run(definition: Definition) -> Run:
-    """A new run."""
+    """Return a run in which every step is waiting."""
     return Run(steps={name: StepState() for name in definition.steps})
 
 
-def word_of(outcome: StepOutcome) -> StepWord:
-    """The word for a step that did not succeed."""
-    words: dict[str, StepWord] = {"denied": "denied", "expired": "timed_out", "withdrawn": "withdrawn"}
-    return words.get(outcome, "failed")
+def to_step_event(outcome: StepOutcome) -> StepWord:
+    """Return the kind of event that reports a step which did not succeed."""
+    events: dict[str, StepWord] = {"denied": "denied", "expired": "timed_out", "withdrawn": "withdrawn"}
+    return events.get(outcome, "failed")
 
 
-def run_outcome(outcome: StepOutcome | None) -> Literal["denied", "expired", "failed"]:
-    """The outcome of a run that ends with a step."""
+def to_run_outcome(outcome: StepOutcome | None) -> Literal["denied", "expired", "failed"]:
+    """Return the outcome of a run that is ended by a step with this outcome."""
     return "denied" if outcome == "denied" else "expired" if outcome == "expired" else "failed"

@@ -1,6 +1,6 @@
 """Simulate a workflow without Kafka: a script answers for each step, and the clock moves only as the script says. Pure.
 
-The steps follow each other as in the engine (`course`). Time is in seconds from 0. Events in the same second are in the
+The engine's `state_machine` orders the steps. Time is in seconds from 0. Events in the same second are in the
 order of their causes, and a timeout comes before an answer in the same second, as in the desk.
 """
 
@@ -18,25 +18,35 @@ import msgspec
 from pydantic import Field, model_validator
 
 from sluicegate.policies.documents.definition import (
-    RUN,
-    Absent,
+    WHOLE_RUN,
     Definition,
     Expression,
-    Lost,
+    ExpressionError,
     Step,
     StepTimeout,
-    Unclear,
+    ValueAbsentError,
+    ValueLostError,
 )
 from sluicegate.policies.parsing.faults import PolicyFaults
-from sluicegate.policies.workflows.course import Course
-from sluicegate.policies.workflows.results import Values
-from sluicegate.policies.workflows.run import Act, AskPeople, Effect, Phase, Said, StepOutcome, Wake, Withdraw, new_run
-from sluicegate.policies.workflows.steps import ACTS
+from sluicegate.policies.workflows.results import RunValues
+from sluicegate.policies.workflows.run import (
+    Effect,
+    OpenRequest,
+    Phase,
+    StartTimer,
+    StepEvent,
+    StepOutcome,
+    SubmitAction,
+    Withdraw,
+    new_run,
+)
+from sluicegate.policies.workflows.state_machine import RunStateMachine
+from sluicegate.policies.workflows.steps import ACTION_TYPES
 from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.models import Refused, Strict, validated_part
+from sluicegate.schemas.files.models import InvalidValue, StrictModel, validate_part
 from sluicegate.schemas.files.reading import read_source
 
-SHOWN: Final = (
+REPORTED_EVENTS: Final = (
     "started",
     "completed",
     "failed",
@@ -46,7 +56,7 @@ SHOWN: Final = (
     "escalated",
     "timed_out",
 )
-"""The words for simulated events."""
+"""The kinds of step events that a simulation reports."""
 ANSWERS: Final = ("result", "verdict", "fails", "silent")
 
 
@@ -54,7 +64,7 @@ class ScriptFault(ValueError):
     """The script does not fit the workflow. The message says where, and what to do."""
 
 
-class Answer(Strict):
+class Answer(StrictModel):
     """The answer to one attempt of a step, after ``after_sec``. ``then`` is the answer after an escalation."""
 
     result: Any = None
@@ -66,13 +76,13 @@ class Answer(Strict):
     then: Answer | None = None
 
     @model_validator(mode="after")
-    def _one_answer(self) -> Self:
-        given = [name for name in ANSWERS if name in self.model_fields_set]
-        if len(given) != 1:
-            said = "no answer" if not given else " and ".join(f"`{name}`" for name in given)
-            raise Refused(said, "give one of `result`, `verdict`, `fails` and `silent`")
+    def _check_one_answer(self) -> Self:
+        answers = [name for name in ANSWERS if name in self.model_fields_set]
+        if len(answers) != 1:
+            problem = "no answer" if not answers else " and ".join(f"`{name}`" for name in answers)
+            raise InvalidValue(problem, "give one of `result`, `verdict`, `fails` and `silent`")
         if self.then is not None and self.then.verdict is None and self.then.silent is None:
-            raise Refused("`then` is answered by people, who do no work", "give `verdict`, or `silent`")
+            raise InvalidValue("`then` is answered by people, who do no work", "give `verdict`, or `silent`")
         return self
 
 
@@ -81,22 +91,22 @@ Script = Mapping[str, Answer | list[Answer]]
 
 
 def read_script(file: str, text: str) -> Script:
-    """The script in a file's text. Raises PolicyFaults, with lines."""
+    """Parse a script from a file's text. Raises PolicyFaults, with line numbers."""
     source = read_source(file, text)
     script: dict[str, Answer | list[Answer]] = {}
-    plain = {} if source.root is None else source.root.plain()
-    for name, given in plain.items() if isinstance(plain, dict) else ():
-        if isinstance(given, list):
-            each = [validated_part(source, Answer, (name, at), value) for at, value in enumerate(given)]
-            script[name] = [answer for answer in each if answer is not None]
-        elif (answer := validated_part(source, Answer, (name,), given)) is not None:
+    document = {} if source.root is None else source.root.to_plain()
+    for name, entry in document.items() if isinstance(document, dict) else ():
+        if isinstance(entry, list):
+            attempts = [validate_part(source, Answer, (name, at), value) for at, value in enumerate(entry)]
+            script[name] = [answer for answer in attempts if answer is not None]
+        elif (answer := validate_part(source, Answer, (name,), entry)) is not None:
             script[name] = answer
     if source.faults:
         raise PolicyFaults(source.faults)
     return script
 
 
-class Happened(msgspec.Struct, frozen=True):
+class SimulatedEvent(msgspec.Struct, frozen=True):
     """An event of a simulated step, in seconds after the start."""
 
     step: str
@@ -104,32 +114,32 @@ class Happened(msgspec.Struct, frozen=True):
     at_sec: float
 
 
-class Simulated(msgspec.Struct, frozen=True):
+class SimulationResult(msgspec.Struct, frozen=True):
     """The outcome of a simulated run, or what it waits for, and all events."""
 
     outcome: str
-    steps: list[Happened]
+    steps: list[SimulatedEvent]
 
 
-def simulate(definition: Definition, script: Script, payload: Mapping[str, Any] | None = None) -> Simulated:
+def simulate(definition: Definition, script: Script, payload: Mapping[str, Any] | None = None) -> SimulationResult:
     """Run a workflow with a script. ``payload`` is the trigger payload; None if it is not given. Raises ScriptFault."""
-    steps = (*definition.steps, _run_name(definition))
+    steps = (*definition.steps, _get_run_name(definition))
     unknown = next((name for name in script if name not in steps), None)
     if unknown is not None:
         raise ScriptFault(f"there is no step `{unknown}` in `{definition.name}`; {suggest(unknown, steps)}")
-    return _Simulation(definition, script, payload).go()
+    return _Simulation(definition, script, payload).run()
 
 
-def _run_name(definition: Definition) -> str:
-    """The name of the run as a whole in the list of steps; another one when a step has the name of the workflow."""
+def _get_run_name(definition: Definition) -> str:
+    """Return the name under which the run itself is listed; it is prefixed if a step has the workflow's name."""
     return definition.name if definition.name not in definition.steps else f"workflow.{definition.name}"
 
 
-class _Unsaid(Mapping[str, Any]):
+class _UnspecifiedPayload(Mapping[str, Any]):
     """A trigger payload that was not given: every value may exist."""
 
     def __getitem__(self, name: str) -> Any:
-        raise _Untold(f"the script does not give `{name}` of `trigger`")
+        raise _UnspecifiedValue(f"the script does not give `{name}` of `trigger`")
 
     def __iter__(self) -> Iterator[str]:
         return iter(())
@@ -138,154 +148,163 @@ class _Unsaid(Mapping[str, Any]):
         return 0
 
 
-class _Untold(Lost):
+class _UnspecifiedValue(ValueLostError):
     """The run needs a value that the simulation was not given."""
 
 
 class _Simulation:
     def __init__(self, definition: Definition, script: Script, payload: Mapping[str, Any] | None) -> None:
         self._definition, self._script = definition, script
-        self._payload, self._assumes = payload, False
+        self._payload, self._is_probing_input = payload, False
         self._results: dict[str, Any] = {}
-        self._asked: Counter[str] = Counter()
-        self._last: dict[str, Answer] = {}
-        self._happened: list[Happened] = []
-        self._due: list[tuple[float, int, Callable[[], None], bool]] = []
+        self._answer_counts: Counter[str] = Counter()
+        self._last_answers: dict[str, Answer] = {}
+        self._events: list[SimulatedEvent] = []
+        self._scheduled: list[tuple[float, int, Callable[[], None], bool]] = []
         """Future events: the time, the order, what happens, and whether it only extends the time of the run."""
-        self._numbers = itertools.count()
+        self._sequence = itertools.count()
         self._now = 0.0
-        values = Values(definition, self._trigger, self._result)
+        values = RunValues(definition, self._get_trigger, self._get_result)
         self._values = values
-        self._course = Course(definition, new_run(definition), values.names)
+        self._machine = RunStateMachine(definition, new_run(definition), values.build_names)
 
-    def go(self) -> Simulated:
-        self._course.begin()
-        self._follow()
-        while self._due and self._course.run.outcome is None and not self._is_idle():
-            self._now, _, happen, _ = heapq.heappop(self._due)
-            happen()
-            self._follow()
-        return Simulated(self._course.run.outcome or "waiting", self._happened)
+    def run(self) -> SimulationResult:
+        self._machine.begin()
+        self._apply_effects()
+        while self._scheduled and self._machine.run.outcome is None and not self._is_idle():
+            self._now, _, callback, _ = heapq.heappop(self._scheduled)
+            callback()
+            self._apply_effects()
+        return SimulationResult(self._machine.run.outcome or "waiting", self._events)
 
     def _is_idle(self) -> bool:
         """Whether nothing can happen any more, except that people extend the time of the run again and again."""
-        name = _run_name(self._definition)
-        return self._asked[name] > 0 and not isinstance(self._script[name], list) and all(each[3] for each in self._due)
+        name = _get_run_name(self._definition)
+        return (
+            self._answer_counts[name] > 0
+            and not isinstance(self._script[name], list)
+            and all(entry[3] for entry in self._scheduled)
+        )
 
-    def _trigger(self) -> Any:
-        return _Unsaid() if self._assumes and self._payload is None else dict(self._payload or {})
+    def _get_trigger(self) -> Any:
+        return _UnspecifiedPayload() if self._is_probing_input and self._payload is None else dict(self._payload or {})
 
-    def _result(self, name: str) -> Any:
+    def _get_result(self, name: str) -> Any:
         if name not in self._results:
-            raise Absent(f"`{name}` has no result")
+            raise ValueAbsentError(f"`{name}` has no result")
         return self._results[name]
 
-    def _after(self, sec: float, happen: Callable[[], object], *, of_run: bool = False) -> None:
-        heapq.heappush(self._due, (self._now + sec, next(self._numbers), lambda: (happen(), None)[1], of_run))
+    def _schedule(self, sec: float, callback: Callable[[], object], *, of_run: bool = False) -> None:
+        heapq.heappush(self._scheduled, (self._now + sec, next(self._sequence), lambda: (callback(), None)[1], of_run))
 
-    def _follow(self) -> None:
+    def _apply_effects(self) -> None:
         """Carry out the effects of a run. The direct results of each effect come before the next effect."""
-        effects, self._course.effects = self._course.effects, []
+        effects, self._machine.effects = self._machine.effects, []
         for effect in effects:
-            self._do(effect)
-            self._follow()
+            self._apply_effect(effect)
+            self._apply_effects()
 
-    def _do(self, effect: Effect) -> None:
-        course = self._course
-        if isinstance(effect, Said):
-            if effect.word in SHOWN:
-                self._say(effect.step, effect.word)
-        elif isinstance(effect, Wake):
-            fired = partial(course.fired, effect.step, effect.attempt, effect.what)
-            self._after(effect.sec, fired, of_run=effect.step == RUN)
+    def _apply_effect(self, effect: Effect) -> None:
+        machine = self._machine
+        if isinstance(effect, StepEvent):
+            if effect.word in REPORTED_EVENTS:
+                self._record(effect.step, effect.word)
+        elif isinstance(effect, StartTimer):
+            fired = partial(machine.fired, effect.step, effect.attempt, effect.what)
+            self._schedule(effect.sec, fired, of_run=effect.step == WHOLE_RUN)
         elif isinstance(effect, Withdraw) and not effect.asked:
-            self._after(0, lambda: course.failed(effect.step, effect.attempt, "withdrawn", ""))
-        elif isinstance(effect, Act):
-            self._act(effect)
-        elif isinstance(effect, AskPeople):
-            self._ask(effect)
+            self._schedule(0, lambda: machine.failed(effect.step, effect.attempt, "withdrawn", ""))
+        elif isinstance(effect, SubmitAction):
+            self._submit_action(effect)
+        elif isinstance(effect, OpenRequest):
+            self._open_request(effect)
 
-    def _say(self, step: str, word: str) -> None:
-        self._happened.append(Happened(step or _run_name(self._definition), word, _whole(self._now)))
+    def _record(self, step: str, event: str) -> None:
+        self._events.append(SimulatedEvent(step or _get_run_name(self._definition), event, _round_seconds(self._now)))
 
-    def _act(self, act: Act) -> None:
-        reason = self._lacking(self._definition.steps[act.step])
+    def _submit_action(self, action: SubmitAction) -> None:
+        reason = self._find_input_problem(self._definition.steps[action.step])
         if reason is not None:
-            self._after(0, lambda: self._course.unmade(act.step, act.attempt, reason))
+            self._schedule(0, lambda: self._machine.unmade(action.step, action.attempt, reason))
             return
-        if act.approval is None:
-            self._work(act)
+        if action.approval is None:
+            self._run_action(action)
             return
 
         def refuse(outcome: StepOutcome) -> None:
-            self._course.failed(act.step, act.attempt, outcome, "")
+            self._machine.failed(action.step, action.attempt, outcome, "")
 
-        approval = self._definition.steps[act.approval]
-        self._people(act, approval, self._answer(approval.name, "verdict"), lambda _: self._work(act), refuse)
+        approval = self._definition.steps[action.approval]
+        self._schedule_verdict(
+            action, approval, self._next_answer(approval.name, "verdict"), lambda _: self._run_action(action), refuse
+        )
 
-    def _lacking(self, step: Step) -> str | None:
-        """Why the input of an action cannot be computed. A missing trigger payload is not a reason."""
-        given: list[Mapping[str, Expression] | None] = [{name: each} for name, each in (step.input or {}).items()]
-        self._assumes = True
+    def _find_input_problem(self, step: Step) -> str | None:
+        """Return why an action's input cannot be computed, or None. A missing trigger payload is not a reason."""
+        inputs: list[Mapping[str, Expression] | None] = [
+            {name: expression} for name, expression in (step.input or {}).items()
+        ]
+        self._is_probing_input = True
         try:
-            for each in given or [step.input]:
-                with suppress(_Untold):
-                    self._values.payload(self._course.run, msgspec.structs.replace(step, input=each))
-        except Unclear as problem:
+            for single_input in inputs or [step.input]:
+                with suppress(_UnspecifiedValue):
+                    self._values.build_payload(self._machine.run, msgspec.structs.replace(step, input=single_input))
+        except ExpressionError as problem:
             return str(problem)
         finally:
-            self._assumes = False
+            self._is_probing_input = False
         return None
 
-    def _work(self, act: Act) -> None:
-        """An action was allowed, and a worker runs it."""
-        self._course.granted(act.step, act.attempt)
-        if not self._is_at(act.step, act.attempt, "running"):
+    def _run_action(self, action: SubmitAction) -> None:
+        """Simulate the grant of an action and the worker that runs it."""
+        self._machine.granted(action.step, action.attempt)
+        if not self._is_at(action.step, action.attempt, "running"):
             return
-        answer, limit = self._answer(act.step, "result"), self._definition.steps[act.step].timeout_sec
+        answer, limit = self._next_answer(action.step, "result"), self._definition.steps[action.step].timeout_sec
         if limit is not None and answer.after_sec >= limit:
             return  # its timeout comes first
 
         def finish() -> None:
-            self._results[act.step] = answer.result
-            if not self._course.completed(act.step, act.attempt):
-                self._results.pop(act.step, None)
+            self._results[action.step] = answer.result
+            if not self._machine.completed(action.step, action.attempt):
+                self._results.pop(action.step, None)
 
         if answer.fails:
-            self._after(
-                answer.after_sec, lambda: self._course.failed(act.step, act.attempt, "failed", "failed", again=True)
+            self._schedule(
+                answer.after_sec,
+                lambda: self._machine.failed(action.step, action.attempt, "failed", "failed", again=True),
             )
         elif not answer.silent:
-            self._after(answer.after_sec, finish)
+            self._schedule(answer.after_sec, finish)
 
-    def _ask(self, ask: AskPeople) -> None:
-        """A request of the run itself. The `then` of an action answers what is asked after its timeout."""
-        step = self._definition.steps.get(ask.step)
-        name = _run_name(self._definition) if ask.step == RUN else ask.step
+    def _open_request(self, request: OpenRequest) -> None:
+        """Answer a request that the run opened itself. An action's `then` answers the request after its timeout."""
+        step = self._definition.steps.get(request.step)
+        name = _get_run_name(self._definition) if request.step == WHOLE_RUN else request.step
 
         def approve(choice: str | None) -> None:
-            if ask.choices and choice not in ask.choices:
-                ways = ", ".join(f"`{each}`" for each in ask.choices)
-                raise ScriptFault(f"`{name}` asks which way to go; give its approval a `choice`: {ways}")
-            self._course.resolved(ask.step, ask.attempt, "done", choice=choice)
+            if request.choices and choice not in request.choices:
+                options = ", ".join(f"`{option}`" for option in request.choices)
+                raise ScriptFault(f"`{name}` asks which way to go; give its approval a `choice`: {options}")
+            self._machine.resolved(request.step, request.attempt, "done", choice=choice)
 
         def refuse(outcome: StepOutcome) -> None:
-            self._course.resolved(ask.step, ask.attempt, outcome)
+            self._machine.resolved(request.step, request.attempt, outcome)
 
         if step is not None and step.type in ("approval", "condition"):
-            self._people(ask, step, self._answer(name, "verdict"), approve, refuse)
+            self._schedule_verdict(request, step, self._next_answer(name, "verdict"), approve, refuse)
             return
-        if step is not None and step.type in ACTS:
-            answer = self._last[name].then
+        if step is not None and step.type in ACTION_TYPES:
+            answer = self._last_answers[name].then
         else:  # a step that contains others answers only here, either directly or like an action
-            found = self._answer(name, "verdict") if name in self._script else None
-            answer = found.then if found is not None and found.silent else found
+            scripted = self._next_answer(name, "verdict") if name in self._script else None
+            answer = scripted.then if scripted is not None and scripted.silent else scripted
         if answer is not None:
-            self._people(ask, None, answer, approve, refuse)
+            self._schedule_verdict(request, None, answer, approve, refuse)
 
-    def _people(
+    def _schedule_verdict(
         self,
-        asked: Act | AskPeople,
+        request: SubmitAction | OpenRequest,
         step: Step | None,
         answer: Answer,
         approve: Callable[[str | None], None],
@@ -293,61 +312,61 @@ class _Simulation:
         *,
         above: bool = False,
     ) -> None:
-        """People answer in time, or the request is escalated or ends.
+        """Schedule the reviewers' answer, or else the escalation or expiry of the request.
 
-        People ``above`` have as long as they need, unless the script says who answers after them.
+        After an escalation (``above``) there is no time limit, unless the script says who answers next.
         """
         limit = None if step is None or (above and not answer.then) else step.timeout_sec
         if limit is not None and (answer.silent or answer.after_sec >= limit):
-            word: StepTimeout | None = None if step is None else step.on_timeout
-            if step is not None and word == "escalate":
-                self._after(limit, lambda: self._climb(asked, step, answer.then, approve, refuse))
+            on_timeout: StepTimeout | None = None if step is None else step.on_timeout
+            if step is not None and on_timeout == "escalate":
+                self._schedule(limit, lambda: self._escalate(request, step, answer.then, approve, refuse))
             else:
-                self._after(limit, lambda: refuse("expired"))
+                self._schedule(limit, lambda: refuse("expired"))
         elif answer.verdict == "approve":
-            self._after(answer.after_sec, lambda: approve(answer.choice))
+            self._schedule(answer.after_sec, lambda: approve(answer.choice))
         elif answer.verdict == "deny":
-            self._after(answer.after_sec, lambda: refuse("denied"))
+            self._schedule(answer.after_sec, lambda: refuse("denied"))
 
-    def _climb(
+    def _escalate(
         self,
-        asked: Act | AskPeople,
+        request: SubmitAction | OpenRequest,
         step: Step,
         answer: Answer | None,
         approve: Callable[[str | None], None],
         refuse: Callable[[StepOutcome], None],
     ) -> None:
-        if not self._is_at(asked.step, asked.attempt, "asked"):
+        if not self._is_at(request.step, request.attempt, "asked"):
             return
-        self._say(step.name, "timed_out")
-        self._say(step.name, "escalated")
+        self._record(step.name, "timed_out")
+        self._record(step.name, "escalated")
         if answer is not None:
-            self._people(asked, step, answer, approve, refuse, above=True)
+            self._schedule_verdict(request, step, answer, approve, refuse, above=True)
 
     def _is_at(self, name: str, attempt: int, phase: Phase) -> bool:
-        state = self._course.run.steps[name]
+        state = self._machine.run.steps[name]
         return (state.attempt, state.phase) == (attempt, phase)
 
-    def _answer(self, name: str, kind: Literal["result", "verdict"]) -> Answer:
-        """The answer in the script for the next attempt of a step."""
-        found = self._script.get(name)
-        self._asked[name] += 1
-        number = self._asked[name]
-        if isinstance(found, list):
-            found = found[number - 1] if number <= len(found) else None
-        if found is None:
-            wanted = "`result: {...}`" if kind == "result" else "`verdict: approve`"
-            what = f"step `{name}`" if number == 1 else f"attempt {number} of step `{name}`"
-            raise ScriptFault(f"{what} is reached, but the script has no answer for it; give it {wanted}")
-        if (kind == "result" and found.verdict) or (kind == "verdict" and not (found.verdict or found.silent)):
-            wanted = "does something; give it `result`, `fails` or `silent`"
-            asks = "asks people; give it `verdict` or `silent`"
-            raise ScriptFault(f"step `{name}` {wanted if kind == 'result' else asks}")
-        self._last[name] = found
-        return found
+    def _next_answer(self, name: str, kind: Literal["result", "verdict"]) -> Answer:
+        """Return the script's answer for the next attempt of a step. Raises ScriptFault."""
+        answer = self._script.get(name)
+        self._answer_counts[name] += 1
+        number = self._answer_counts[name]
+        if isinstance(answer, list):
+            answer = answer[number - 1] if number <= len(answer) else None
+        if answer is None:
+            hint = "`result: {...}`" if kind == "result" else "`verdict: approve`"
+            subject = f"step `{name}`" if number == 1 else f"attempt {number} of step `{name}`"
+            raise ScriptFault(f"{subject} is reached, but the script has no answer for it; give it {hint}")
+        if (kind == "result" and answer.verdict) or (kind == "verdict" and not (answer.verdict or answer.silent)):
+            hint = "does something; give it `result`, `fails` or `silent`"
+            verdict_hint = "asks people; give it `verdict` or `silent`"
+            raise ScriptFault(f"step `{name}` {hint if kind == 'result' else verdict_hint}")
+        self._last_answers[name] = answer
+        return answer
 
 
-def _whole(sec: float) -> float:
-    """Seconds rounded for display: 0.1 + 0.2 is 0.3."""
+def _round_seconds(sec: float) -> float:
+    """Round seconds for display: 0.1 + 0.2 is 0.3."""
     sec = round(sec, 6)
     return int(sec) if sec == int(sec) else sec

@@ -17,143 +17,145 @@ import copy
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from sluicegate.policies.documents.definition import RUN, Branch, Definition, Step, StepTimeout, Unclear
-from sluicegate.policies.workflows.graph import in_control, returns_to
+from sluicegate.policies.documents.definition import WHOLE_RUN, Branch, Definition, ExpressionError, Step, StepTimeout
+from sluicegate.policies.workflows.graph import find_approval_chain, find_return_targets
+from sluicegate.policies.workflows.queries import ASKING_TYPES, FAILURES_WORST_FIRST, RunQueries, is_container_of
 from sluicegate.policies.workflows.run import (
-    LIVE,
-    Act,
-    AskPeople,
+    ACTIVE_PHASES,
     Effect,
-    Ended,
+    EndRun,
+    OpenRequest,
     Run,
-    Said,
+    StartTimer,
+    StepEvent,
     StepOutcome,
     StepState,
-    Wake,
+    SubmitAction,
     Withdraw,
-    run_outcome,
-    word_of,
+    to_run_outcome,
+    to_step_event,
 )
-from sluicegate.policies.workflows.standing import ASKS, WORST, Standing, holds
 from sluicegate.schemas.records import RunOutcome, StepWord
 
-Names = Callable[[Run, Step], Mapping[str, Any]]
-"""The names that the expressions of a step may use."""
-ACTS: Final = ("action", "compensate")
+NameResolver = Callable[[Run, Step], Mapping[str, Any]]
+"""Returns the names that the expressions of a step may use."""
+ACTION_TYPES: Final = ("action", "compensate")
 
 
-class Steps(Standing):
-    """The steps of one run. ``effects`` must be carried out in order; ``run`` is changed in place."""
+class StepScheduler(RunQueries):
+    """Advances the steps of one run. ``effects`` must be carried out in order; ``run`` is changed in place."""
 
-    def __init__(self, definition: Definition, run: Run, names: Names, *, trial: bool = False) -> None:
+    def __init__(self, definition: Definition, run: Run, names: NameResolver, *, trial: bool = False) -> None:
         super().__init__(definition, run)
         self.effects: list[Effect] = []
-        self._names = names
-        self._trial = trial
+        self._resolve_names = names
+        self._is_dry_run = trial
 
     # --- the end of the run
 
-    def _end(self, outcome: RunOutcome, reason: str) -> None:
+    def _end_run(self, outcome: RunOutcome, reason: str) -> None:
         """Start nothing more, withdraw what is waiting, and undo what has finished."""
         self.run.ending, self.run.reason = outcome, reason
         for step in self.definition.steps.values():
             if step.type != "compensate":
-                self._drop(step.name)
-        self._close()
-        self._undo()
+                self._withdraw_step(step.name)
+        self._withdraw_run_request()
+        self._compensate_next()
 
-    def _close(self) -> None:
-        """Nobody needs to decide any more whether the run may take longer."""
+    def _withdraw_run_request(self) -> None:
+        """Withdraw the request that asks whether the run may take longer, if one is open."""
         if self.run.asked:
             self.run.asked = False
-            self.effects.append(Withdraw(RUN, self.run.clock, asked=True))
+            self.effects.append(Withdraw(WHOLE_RUN, self.run.clock, asked=True))
 
-    def _undo(self) -> None:
+    def _compensate_next(self) -> None:
         """Start the next `compensate` step, once nothing that may need one is running. After the last, the run ends."""
         run = self.run
-        if self._awaits():
+        if self._is_waiting():
             return
-        if any(self._undone(name) for name in reversed(run.finished)):
+        if any(self._start_compensation(name) for name in reversed(run.finished)):
             return
         run.outcome = run.ending
-        self.effects.append(Ended(run.ending or "failed", run.reason))
+        self.effects.append(EndRun(run.ending or "failed", run.reason))
 
-    def _undone(self, name: str) -> bool:
+    def _start_compensation(self, name: str) -> bool:
         """Start the step that undoes a finished action. Returns False when there is none, or when it has run."""
-        undoing = self._undoing(name)
-        if undoing is None or name in self.run.undone:
+        compensation = self._find_compensation(name)
+        if compensation is None or name in self.run.undone:
             return False
         self.run.undone.append(name)
-        self._submit(undoing, self.run.steps[undoing.name])
+        self._submit(compensation, self.run.steps[compensation.name])
         return True
 
-    def _left(self, step: Step, state: StepState, outcome: StepOutcome) -> None:
-        """A `compensate` step or a withdrawn step has ended. If a `compensate` step fails, the run has failed."""
+    def _on_cleanup_ended(self, step: Step, state: StepState, outcome: StepOutcome) -> None:
+        """Handle the end of a `compensate` step or withdrawn step. If a `compensate` step fails, the run has failed."""
         if step.type == "compensate":
-            self._say(step.name, "completed" if outcome == "done" else "failed")
+            self._record(step.name, "completed" if outcome == "done" else "failed")
             if outcome != "done":
-                self.run.ending, self.run.reason = "failed", _not_undone(step)
+                self.run.ending, self.run.reason = "failed", _format_failed_compensation(step)
         state.phase, state.outcome = "over", outcome
-        self._undo()
+        self._compensate_next()
 
-    # --- what begins
+    # --- starting steps
 
-    def settle(self) -> None:
+    def advance(self) -> None:
         """Start and skip steps until nothing changes, and end the run if it has finished."""
-        run, moved = self.run, True
-        while moved:
-            moved = False
+        run, changed = self.run, True
+        while changed:
+            changed = False
             for step in self.definition.steps.values():
                 if run.ending is not None or run.outcome is not None:
                     return
                 state = run.steps[step.name]
                 if state.phase == "waiting" and step.type != "compensate":
-                    word = self._ready(step, state)
-                    if word == "begin" and run.paused and not self._has_begun(step):
-                        word = "wait"
-                    moved = moved or word != "wait"
-                    if word == "skip":
+                    readiness = self._get_readiness(step, state)
+                    if readiness == "begin" and run.paused and not self._has_begun(step):
+                        readiness = "wait"
+                    changed = changed or readiness != "wait"
+                    if readiness == "skip":
                         state.phase, state.outcome = "over", "skipped"
-                        for each in self._release(step.name):
-                            self._weigh(self._parallel(each), _unasked(step.name))
-                        self._weigh(self._parallel(step))
-                    elif word == "begin":
-                        self._begin(step, state)
-                elif step.type == "subworkflow" and state.phase == "running" and self._is_over(step.name):
-                    self._say(step.name, "completed")
-                    self._done(step)
-                    moved = True
-        if self._is_over(None) and not self._awaits(to_undo=False):
+                        for condition in self._release_conditions(step.name):
+                            self._evaluate_parallel(self._find_parallel(condition), _format_skipped_approval(step.name))
+                        self._evaluate_parallel(self._find_parallel(step))
+                    elif readiness == "begin":
+                        self._start_step(step, state)
+                elif step.type == "subworkflow" and state.phase == "running" and self._is_finished(step.name):
+                    self._record(step.name, "completed")
+                    self._complete_step(step)
+                    changed = True
+        if self._is_finished(None) and not self._is_waiting(to_undo=False):
             run.outcome = "completed"
-            self._close()
-            self.effects.append(Ended("completed", ""))
+            self._withdraw_run_request()
+            self.effects.append(EndRun("completed", ""))
 
-    def _begin(self, step: Step, state: StepState) -> None:
-        if step.type in ACTS:
+    def _start_step(self, step: Step, state: StepState) -> None:
+        if step.type in ACTION_TYPES:
             self._submit(step, state)
         elif step.type == "condition":
-            self._decide(step, state)
+            self._evaluate_condition(step, state)
         elif step.type == "approval":
-            self._ask(step, state)
+            self._request_approval(step, state)
         else:
             state.phase, state.attempt = "running", state.attempt + 1
-            self._say(step.name, "started")
+            self._record(step.name, "started")
             if step.type == "wait":
-                self.effects.append(Wake(step.name, state.attempt, "wait", step.wait_sec))
+                self.effects.append(StartTimer(step.name, state.attempt, "wait", step.wait_sec))
             elif step.timeout_sec is not None:
-                self.effects.append(Wake(step.name, state.attempt, "timeout", step.timeout_sec))
+                self.effects.append(StartTimer(step.name, state.attempt, "timeout", step.timeout_sec))
             for name in step.steps:
-                self._lead(step, name)
+                self._lead_to(step, name)
             if step.type == "parallel":
-                self._weigh(step)  # another step may have led to the steps inside it, and these may have finished
+                self._evaluate_parallel(
+                    step
+                )  # another step may have led to the steps inside it, and these may have finished
 
-    def _again(self, step: Step, state: StepState) -> None:
+    def _retry_action(self, step: Step, state: StepState) -> None:
         """Retry an action. While the run is paused, the retry waits too."""
         if not self.run.paused or self.run.ending is not None or step.type == "compensate":
             self._submit(step, state)
             return
         if state.approval is not None:
-            self._uncarried(state.approval)
+            self._reset_approval(state.approval)
         state.phase = "waiting"
 
     def _submit(self, step: Step, state: StepState) -> None:
@@ -162,15 +164,15 @@ class Steps(Standing):
         approval = None if state.agreed else state.approval
         if approval is None:
             state.phase = "running"
-            self._say(step.name, "started")
+            self._record(step.name, "started")
         else:
-            state.phase, asked = "asked", self.run.steps[approval]
-            asked.attempt, asked.carrier = asked.attempt + 1, step.name
-            self._say(approval, "requested", self.definition.steps[approval].reason)
-        self.effects.append(Act(step.name, state.attempt, approval))
+            state.phase, approval_state = "asked", self.run.steps[approval]
+            approval_state.attempt, approval_state.carrier = approval_state.attempt + 1, step.name
+            self._record(approval, "requested", self.definition.steps[approval].reason)
+        self.effects.append(SubmitAction(step.name, state.attempt, approval))
 
-    def _uncarried(self, approval: str) -> None:
-        """The action whose intent asks for an approval is not submitted, so the approval starts again."""
+    def _reset_approval(self, approval: str) -> None:
+        """Make an approval start again, because the action whose intent carries it is not submitted."""
         state = self.run.steps[approval]
         if state.phase == "asked" and state.carrier is not None:
             self.run.steps[state.carrier].approval = None
@@ -178,248 +180,250 @@ class Steps(Standing):
 
     # --- conditions and approvals
 
-    def _decide(self, step: Step, state: StepState) -> None:
+    def _evaluate_condition(self, step: Step, state: StepState) -> None:
         state.phase, state.attempt = "running", state.attempt + 1
-        self._say(step.name, "started")
-        branch = None if self._trial else self.holding(step)
+        self._record(step.name, "started")
+        branch = None if self._is_dry_run else self.select_branch(step)
         if branch is not None:
-            self._take(step, state, branch)
+            self._take_branch(step, state, branch)
             return
         state.phase = "asked"
-        choices = self._choices(step)
+        choices = self._list_choices(step)
         reason = step.reason or "no branch clearly matches"
-        self._say(step.name, "requested", reason)
-        self.effects.append(AskPeople(step.name, state.attempt, reason, choices))
+        self._record(step.name, "requested", reason)
+        self.effects.append(OpenRequest(step.name, state.attempt, reason, choices))
 
-    def _choices(self, step: Step) -> tuple[str, ...]:
-        """The branches of which people choose one; none when the approval alone decides what follows."""
-        asking = tuple(branch.name for branch in step.branches if self._is_asking(branch))
-        if asking:
-            return asking  # the person who answers here may not be allowed to approve there
-        only_way = len(step.branches) == 1 or len(returns_to(self.definition.steps, step.name)) == 1
-        return () if only_way else tuple(branch.name for branch in step.branches)
+    def _list_choices(self, step: Step) -> tuple[str, ...]:
+        """Return the branches of which people choose one; none when the approval alone decides what follows."""
+        approval_branches = tuple(branch.name for branch in step.branches if self._is_approval_branch(branch))
+        if approval_branches:
+            return approval_branches  # the person who answers here may not be allowed to approve there
+        has_one_option = len(step.branches) == 1 or len(find_return_targets(self.definition.steps, step.name)) == 1
+        return () if has_one_option else tuple(branch.name for branch in step.branches)
 
-    def _is_asking(self, branch: Branch) -> bool:
+    def _is_approval_branch(self, branch: Branch) -> bool:
         return self.definition.steps[branch.next].type == "approval"
 
-    def holding(self, step: Step) -> Branch | None:
-        """The branch to take; None when people must decide."""
-        names = self._names(self.run, step)
-        holding, unclear = [], False
+    def select_branch(self, step: Step) -> Branch | None:
+        """Return the branch to take; None when people must decide."""
+        names = self._resolve_names(self.run, step)
+        matching, unclear = [], False
         for branch in step.branches:
             if branch.when is None:
                 continue
             try:
                 value = branch.when.value(names)
-            except Unclear:
+            except ExpressionError:
                 value = None
             unclear = unclear or not isinstance(value, bool)
             if value is True:
-                holding.append(branch)
-        if not unclear and len(holding) == 1:
-            return holding[0]
-        if not unclear and not holding:
-            holding = [branch for branch in step.branches if branch.when is None]
-            if holding:
-                return holding[0]
-        asking = {branch.next: branch for branch in step.branches if self._is_asking(branch)}
-        return next(iter(asking.values())) if len(asking) == 1 else None
+                matching.append(branch)
+        if not unclear and len(matching) == 1:
+            return matching[0]
+        if not unclear and not matching:
+            matching = [branch for branch in step.branches if branch.when is None]
+            if matching:
+                return matching[0]
+        approval_branches = {branch.next: branch for branch in step.branches if self._is_approval_branch(branch)}
+        return next(iter(approval_branches.values())) if len(approval_branches) == 1 else None
 
-    def _take(self, step: Step, state: StepState, branch: Branch) -> None:
+    def _take_branch(self, step: Step, state: StepState, branch: Branch) -> None:
         """Continue with a branch. An approval without ``next`` has control until it has finished."""
-        self._say(step.name, "completed", branch=branch.name)
+        self._record(step.name, "completed", branch=branch.name)
         following = self.definition.steps[branch.next]
-        self._lead(step, following.name)
-        if in_control(self.definition.steps, following.name):
-            self._hold(step, following.name)
+        self._lead_to(step, following.name)
+        if find_approval_chain(self.definition.steps, following.name):
+            self._await_approval(step, following.name)
         else:
-            self._done(step)
+            self._complete_step(step)
 
-    def _hold(self, condition: Step, approval: str) -> None:
+    def _await_approval(self, condition: Step, approval: str) -> None:
         """Give control to an approval. It returns after the approval was given."""
         state = self.run.steps[condition.name]
-        asked, following = self.run.steps[approval], self.definition.steps[approval].next
-        if asked.phase != "over":
+        approval_state, following = self.run.steps[approval], self.definition.steps[approval].next
+        if approval_state.phase != "over":
             state.phase, state.review = "held", approval
-        elif asked.outcome == "done":  # it was given before another step was retried, and is still valid
+        elif approval_state.outcome == "done":  # it was given before another step was retried, and is still valid
             if following is None:
-                self._return(condition)
+                self._finish_condition(condition)
             else:
-                self._hold(condition, following)
+                self._await_approval(condition, following)
         else:  # it was skipped before anything led to it, so nobody can allow what depends on the condition
             state.phase, state.outcome = "over", "withdrawn"
-            self._weigh(self._parallel(condition), _unasked(approval))
+            self._evaluate_parallel(self._find_parallel(condition), _format_skipped_approval(approval))
 
-    def _ask(self, step: Step, state: StepState) -> None:
-        carrier = None if self._trial else self._carrier(step)
+    def _request_approval(self, step: Step, state: StepState) -> None:
+        carrier = None if self._is_dry_run else self._find_carrier(step)
         if carrier is not None:
             action = self.run.steps[carrier]
             state.phase, action.approval = "asked", step.name
             self._submit(self.definition.steps[carrier], action)
             return
         state.phase, state.attempt = "asked", state.attempt + 1
-        self._say(step.name, "requested", step.reason)
-        self.effects.append(AskPeople(step.name, state.attempt, step.reason))
+        self._record(step.name, "requested", step.reason)
+        self.effects.append(OpenRequest(step.name, state.attempt, step.reason))
 
-    def _carrier(self, step: Step) -> str | None:
-        """The action that starts after an approval, if nothing else does. This is tried on a copy of the run.
+    def _find_carrier(self, step: Step) -> str | None:
+        """Return the one action that alone starts after an approval, or None; found by a dry run on a copy.
 
         If a condition comes between the two, the approval has its own request.
         """
-        trial = type(self)(self.definition, copy.deepcopy(self.run), self._names, trial=True)
+        trial = type(self)(self.definition, copy.deepcopy(self.run), self._resolve_names, trial=True)
         trial.run.steps[step.name].phase = "asked"
-        trial.settle()  # steps that start without the approval do not count
+        trial.advance()  # steps that start without the approval do not count
         trial.effects = []
-        trial.approved(step, None)
-        trial.settle()
-        begun = [effect for effect in trial.effects if not isinstance(effect, Said)]
-        if len(begun) != 1 or not isinstance(begun[0], Act) or begun[0].approval is not None:
+        trial.on_approved(step, None)
+        trial.advance()
+        started = [effect for effect in trial.effects if not isinstance(effect, StepEvent)]
+        if len(started) != 1 or not isinstance(started[0], SubmitAction) or started[0].approval is not None:
             return None
-        name = begun[0].step
+        name = started[0].step
         self.run.steps[name].follows = trial.run.steps[name].follows
         return name
 
-    def approved(self, step: Step, choice: str | None) -> None:
-        """People have approved what a step asked. For a condition, they may have chosen the branch."""
+    def on_approved(self, step: Step, choice: str | None) -> None:
+        """Handle the approval of a step's request. For a condition, people may have chosen the branch."""
         state = self.run.steps[step.name]
-        self._say(step.name, "approved")
-        only_way = len(step.branches) == 1
-        chosen = next((branch for branch in step.branches if only_way or branch.name == choice), None)
+        self._record(step.name, "approved")
+        has_one_option = len(step.branches) == 1
+        chosen = next((branch for branch in step.branches if has_one_option or branch.name == choice), None)
         if chosen is not None:
-            self._take(step, state, chosen)
+            self._take_branch(step, state, chosen)
         elif step.type == "condition":
-            self._say(step.name, "completed")
-            self._return(step)
+            self._record(step.name, "completed")
+            self._finish_condition(step)
         else:
-            self._done(step)
+            self._complete_step(step)
 
-    def _return(self, condition: Step) -> None:
-        """A condition has finished by a decision of people, and the steps after it continue."""
-        for name in returns_to(self.definition.steps, condition.name)[:1]:
-            self._lead(condition, name)
-        self._done(condition)
+    def _finish_condition(self, condition: Step) -> None:
+        """Finish a condition that people have decided, so that the steps after it continue."""
+        for name in find_return_targets(self.definition.steps, condition.name)[:1]:
+            self._lead_to(condition, name)
+        self._complete_step(condition)
 
-    # --- what is over
+    # --- finishing steps
 
-    def _done(self, step: Step) -> None:
+    def _complete_step(self, step: Step) -> None:
         state = self.run.steps[step.name]
         state.phase, state.outcome = "over", "done"
         if step.next is not None:
-            self._lead(step, step.next)
-        for name in self._held_by(step.name):
-            self._hold(self.definition.steps[name], step.name)
-        self._weigh(self._parallel(step))
+            self._lead_to(step, step.next)
+        for name in self._find_waiting_conditions(step.name):
+            self._await_approval(self.definition.steps[name], step.name)
+        self._evaluate_parallel(self._find_parallel(step))
 
-    def _lead(self, leader: Step, name: str) -> None:
+    def _lead_to(self, leader: Step, name: str) -> None:
         state = self.run.steps[name]
         if state.phase in ("waiting", "asked") and state.led_by is None:
             state.led_by = state.follows = leader.name
 
-    def _overdue(self, step: Step, word: StepTimeout | None, reason: str, *, asked: bool) -> None:
-        """A step had its timeout, or with ``asked`` its request had, after everyone who could answer was asked."""
-        if word == "continue":
-            self._done(step)
+    def _on_timeout(self, step: Step, on_timeout: StepTimeout | None, reason: str, *, asked: bool) -> None:
+        """Handle a step's timeout or, with ``asked``, the expiry of its request after all escalations."""
+        if on_timeout == "continue":
+            self._complete_step(step)
         elif asked:
-            self._fall(step, "failed" if word == "fail" else "expired", reason)
-        elif word == "escalate":
+            self._fail_step(step, "failed" if on_timeout == "fail" else "expired", reason)
+        elif on_timeout == "escalate":
             state = self.run.steps[step.name]
             state.phase, state.approval = (
                 "asked",
                 None,
             )  # its intent is withdrawn, so only the answer of people counts now
-            self._say(step.name, "escalated")
+            self._record(step.name, "escalated")
             self.effects.append(
-                AskPeople(step.name, state.attempt, f"`{step.name}` {reason}; continue the run without it?")
+                OpenRequest(step.name, state.attempt, f"`{step.name}` {reason}; continue the run without it?")
             )
         else:
-            self._fall(step, "denied" if word == "deny" else "failed", reason)
+            self._fail_step(step, "denied" if on_timeout == "deny" else "failed", reason)
 
-    def _fall(self, step: Step, outcome: StepOutcome, reason: str) -> None:
-        """A step did not succeed. A parallel step around it may still succeed; otherwise the container fails too."""
+    def _fail_step(self, step: Step, outcome: StepOutcome, reason: str) -> None:
+        """Fail a step. An enclosing parallel step may still succeed; otherwise the container fails too."""
         state = self.run.steps[step.name]
         state.phase, state.outcome = "over", outcome
-        parallel = self._parallel(step)
-        held = self._held_by(step.name)
+        parallel = self._find_parallel(step)
+        conditions = self._find_waiting_conditions(step.name)
         if step.type == "compensate":
-            self._end("failed", _not_undone(step))
-        elif held:
-            self._fall(self.definition.steps[held[0]], outcome, reason)  # it had given control to this step
+            self._end_run("failed", _format_failed_compensation(step))
+        elif conditions:
+            self._fail_step(self.definition.steps[conditions[0]], outcome, reason)  # it had given control to this step
         elif parallel is not None:
-            self._weigh(parallel, reason)
+            self._evaluate_parallel(parallel, reason)
         elif step.parent is not None:
-            around = self.definition.steps[step.parent]
-            self._drop_inner(around)
-            self._say(around.name, word_of(outcome), reason)
-            self._fall(around, outcome, reason)
+            container = self.definition.steps[step.parent]
+            self._withdraw_children(container)
+            self._record(container.name, to_step_event(outcome), reason)
+            self._fail_step(container, outcome, reason)
         else:
-            self._end(run_outcome(outcome), reason)
+            self._end_run(to_run_outcome(outcome), reason)
 
-    def _weigh(self, parallel: Step | None, reason: str = "") -> None:
+    def _evaluate_parallel(self, parallel: Step | None, reason: str = "") -> None:
         """Check whether enough steps of a parallel step have succeeded, or too many have failed."""
         if parallel is None:
             return
         inner = [self.run.steps[name] for name in parallel.steps]
         states = [state for state in inner if state.outcome != "skipped"]  # skipped steps are not needed
-        through, needed = sum(state.outcome == "done" for state in states), min(parallel.wait_for, len(states))
-        if through >= needed:
-            self._drop_inner(parallel)
-            self._say(parallel.name, "completed")
-            self._done(parallel)
-        elif through + sum(state.phase != "over" for state in states) < needed:
-            self._drop_inner(parallel)
-            if not any(self._is_lost(name) for name in parallel.steps):  # like a condition without a parallel step
+        succeeded, needed = sum(state.outcome == "done" for state in states), min(parallel.wait_for, len(states))
+        if succeeded >= needed:
+            self._withdraw_children(parallel)
+            self._record(parallel.name, "completed")
+            self._complete_step(parallel)
+        elif succeeded + sum(state.phase != "over" for state in states) < needed:
+            self._withdraw_children(parallel)
+            if not any(self._has_failed(name) for name in parallel.steps):  # like a condition without a parallel step
                 state = self.run.steps[parallel.name]
                 state.phase, state.outcome = "over", "withdrawn"
-                self._say(parallel.name, "withdrawn", reason)
-                self._weigh(self._parallel(parallel), reason)
+                self._record(parallel.name, "withdrawn", reason)
+                self._evaluate_parallel(self._find_parallel(parallel), reason)
                 return
-            outcomes = {run_outcome(state.outcome) for state in states if state.outcome not in (None, "done")}
-            worst = next(each for each in WORST if each in outcomes)
-            self._say(parallel.name, word_of(worst), reason)
-            self._fall(parallel, worst, reason)
+            outcomes = {to_run_outcome(state.outcome) for state in states if state.outcome not in (None, "done")}
+            worst = next(outcome for outcome in FAILURES_WORST_FIRST if outcome in outcomes)
+            self._record(parallel.name, to_step_event(worst), reason)
+            self._fail_step(parallel, worst, reason)
 
-    def _drop_inner(self, around: Step) -> None:
+    def _withdraw_children(self, container: Step) -> None:
         """Withdraw what is still open inside a parallel step or a subworkflow."""
         for step in self.definition.steps.values():
-            if holds(around, step):
-                self._drop_inner(step)
-                self._drop(step.name)
+            if is_container_of(container, step):
+                self._withdraw_children(step)
+                self._withdraw_step(step.name)
                 state = self.run.steps[step.name]
                 if state.review is not None:
-                    self._drop(state.review)
+                    self._withdraw_step(state.review)
                 if state.phase in ("waiting", "held"):
-                    state.phase, state.outcome = "over", "withdrawn" if step.type in ASKS else "skipped"
+                    state.phase, state.outcome = "over", "withdrawn" if step.type in ASKING_TYPES else "skipped"
 
-    def _drop(self, name: str) -> None:
+    def _withdraw_step(self, name: str) -> None:
         """Withdraw what a step waits for. If it may still take effect and can be undone, the run waits for its end."""
         state, step = self.run.steps[name], self.definition.steps[name]
-        if state.phase not in LIVE:
+        if state.phase not in ACTIVE_PHASES:
             return
-        if state.phase == "leaving" and self._undoing(name) is not None:
+        if state.phase == "leaving" and self._find_compensation(name) is not None:
             state.freed = False
             return
-        submitted = step.type in ACTS and (state.phase == "running" or state.approval is not None)
+        submitted = step.type in ACTION_TYPES and (state.phase == "running" or state.approval is not None)
         if submitted and state.phase != "again":
             self.effects.append(Withdraw(name, state.attempt))
         elif state.phase == "asked" and state.carrier is None:
             self.effects.append(Withdraw(name, state.attempt, asked=True))
         elif state.phase == "asked" and state.carrier is not None:
-            self._free(state.carrier)
+            self._withdraw_carrier(state.carrier)
         if state.phase != "running" and state.approval is not None:
-            self._uncarried(state.approval)
-        leaves = submitted and state.phase == "running" and self._undoing(name) is not None
-        state.phase, state.outcome = ("leaving", None) if leaves else ("over", "withdrawn")
-        self._say(name, "withdrawn", "it may still be running, and is undone if it finishes" if leaves else None)
-        self._release(name)
+            self._reset_approval(state.approval)
+        may_take_effect = submitted and state.phase == "running" and self._find_compensation(name) is not None
+        state.phase, state.outcome = ("leaving", None) if may_take_effect else ("over", "withdrawn")
+        self._record(
+            name, "withdrawn", "it may still be running, and is undone if it finishes" if may_take_effect else None
+        )
+        self._release_conditions(name)
 
-    def _release(self, approval: str) -> list[Step]:
-        """Nobody will be asked, so the conditions that gave control to an approval have finished and allow nothing."""
-        held = self._held_by(approval)
-        for state in map(self.run.steps.__getitem__, held):
+    def _release_conditions(self, approval: str) -> list[Step]:
+        """Withdraw and return the conditions that wait for an approval which will never be requested."""
+        conditions = self._find_waiting_conditions(approval)
+        for state in map(self.run.steps.__getitem__, conditions):
             state.phase, state.outcome = "over", "withdrawn"
-        return [self.definition.steps[name] for name in held]
+        return [self.definition.steps[name] for name in conditions]
 
-    def _free(self, carrier: str) -> None:
+    def _withdraw_carrier(self, carrier: str) -> None:
         """Withdraw an intent that asks for an approval which is no longer needed."""
         state = self.run.steps[carrier]
         if (
@@ -429,16 +433,16 @@ class Steps(Standing):
         state.freed = state.phase == "asked"
         state.phase, state.approval = "leaving" if state.freed else "waiting", None
 
-    # --- looking things up
+    # --- recording events
 
-    def _say(self, name: str, word: StepWord, reason: str | None = None, branch: str | None = None) -> None:
-        attempt = self.run.clock if name == RUN else self.run.steps[name].attempt
-        self.effects.append(Said(name, word, attempt, reason or None, branch))
+    def _record(self, name: str, event: StepWord, reason: str | None = None, branch: str | None = None) -> None:
+        attempt = self.run.clock if name == WHOLE_RUN else self.run.steps[name].attempt
+        self.effects.append(StepEvent(name, event, attempt, reason or None, branch))
 
 
-def _unasked(approval: str) -> str:
+def _format_skipped_approval(approval: str) -> str:
     return f"it was not approved: `{approval}` was skipped"
 
 
-def _not_undone(step: Step) -> str:
+def _format_failed_compensation(step: Step) -> str:
     return f"`{step.name}` failed: `{step.undoes}` is not undone"

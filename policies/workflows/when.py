@@ -1,9 +1,9 @@
 """The expressions of workflows: ``result.amount < 100 AND result.prior_refunds < 3``.
 
 They always end: the only function is `has`, there are no loops, and length, depth and digits are limited. A missing
-value or a value of a wrong type raises `Unclear` and is never false. AND is false when one side is false, and OR is
-true when one side is true, even if the other side is unclear. So `has(x) AND x > 3` works, and the order of the sides
-does not matter.
+value or a value of a wrong type raises `ExpressionError` and is never false. AND is false when one side is false, and
+OR is true when one side is true, even if the other side is unclear. So `has(x) AND x > 3` works, and the order of the
+sides does not matter.
 """
 
 from __future__ import annotations
@@ -20,8 +20,15 @@ from lark.exceptions import VisitError
 from lark.tree import Meta
 from lark.visitors import Transformer_NonRecursive
 
-from sluicegate.policies.documents.definition import Unclear
-from sluicegate.policies.workflows.values import COMPARISONS, DIGITS_MAX, among, compute, kind_of_value, known
+from sluicegate.policies.documents.definition import ExpressionError
+from sluicegate.policies.workflows.operators import (
+    COMPARISONS,
+    DIGITS_MAX,
+    compute,
+    describe_type,
+    is_contained,
+    to_operand,
+)
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.files.faults import suggest
 from sluicegate.schemas.paths import MISSING, read_path
@@ -36,7 +43,7 @@ ROOTS: Final = ("result", "steps", "trigger")
 """What a path may begin with."""
 
 Path = tuple[str | int, ...]
-Look = Callable[[Path], Any]
+PathLookup = Callable[[Path], Any]
 """Gives the value at a path, or `MISSING`."""
 
 GRAMMAR: Final = r"""
@@ -124,19 +131,19 @@ class When:
     def __init__(self, text: str, term: Term) -> None:
         self.text = text
         self.term = term
-        self.paths: tuple[Path, ...] = tuple(dict.fromkeys(_paths_of(term)))
+        self.paths: tuple[Path, ...] = tuple(dict.fromkeys(_collect_paths(term)))
         """The paths that it reads, in order: ``("result", "items", 0, "price")``."""
 
     def value(self, names: Mapping[str, Any]) -> Any:
-        """Its value for these `result`, `steps` and `trigger`.
+        """Evaluate the expression with these `result`, `steps` and `trigger`.
 
-        Lists and mappings are returned as they are. Raises Unclear.
+        Lists and mappings are returned as they are. Raises ExpressionError.
         """
-        return self.seen(lambda path: _found(names, path))
+        return self.evaluate_with(lambda path: _look_up(names, path))
 
-    def seen(self, look: Look) -> Any:
-        """Its value, where ``look`` gives the value at each path. Raises Unclear."""
-        return _value(self.term, self.text, look)
+    def evaluate_with(self, lookup: PathLookup) -> Any:
+        """Evaluate the expression, where ``lookup`` returns the value at each path. Raises ExpressionError."""
+        return _evaluate(self.term, self.text, lookup)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, When) and other.text == self.text
@@ -153,9 +160,9 @@ def parse(text: str) -> When:
     if len(text) > CHARS_MAX:
         raise WhenError(f"the expression has more than {CHARS_MAX} characters", CHARS_MAX + 1, "shorten it")
     try:
-        term = _Terms().transform(_parser().parse(text))
+        term = _TermBuilder().transform(_build_parser().parse(text))
     except UnexpectedInput as problem:
-        raise _said(text, problem) from None
+        raise _to_when_error(text, problem) from None
     except VisitError as problem:
         if isinstance(problem.orig_exc, WhenError):
             raise problem.orig_exc from None
@@ -164,48 +171,48 @@ def parse(text: str) -> When:
     return When(text, term)
 
 
-def path_text(path: Path) -> str:
-    """A path as text."""
+def format_path(path: Path) -> str:
+    """Format a path as it is written in an expression."""
     text = ""
     for step in path:
-        plain = isinstance(step, str) and re.fullmatch(r"\w+(-+\w+)*|#", step)
-        text += f".{step}" if plain else f"[{step}]" if isinstance(step, int) else f"['{step}']"
+        is_identifier = isinstance(step, str) and re.fullmatch(r"\w+(-+\w+)*|#", step)
+        text += f".{step}" if is_identifier else f"[{step}]" if isinstance(step, int) else f"['{step}']"
     return text[1:]
 
 
 @cache
-def _parser() -> Lark:
+def _build_parser() -> Lark:
     return Lark(GRAMMAR, parser="lalr", propagate_positions=True, maybe_placeholders=False)
 
 
-def _said(text: str, problem: UnexpectedInput) -> WhenError:
-    """An error from lark, in words for the author of the expression."""
+def _to_when_error(text: str, problem: UnexpectedInput) -> WhenError:
+    """Convert an error from lark into one for the author of the expression."""
     at: int = getattr(problem, "pos_in_stream", None) or 0
     rest = text[at:]
-    if not rest.strip() or (not isinstance(problem, UnexpectedCharacters) and _ends(problem)):
+    if not rest.strip() or (not isinstance(problem, UnexpectedCharacters) and _is_end_of_input(problem)):
         message = "the expression ends too early" if text.strip() else "the expression is empty"
         fix = "write a comparison like `result.amount < 100`"
         return WhenError(message, len(text.rstrip()) + 1, fix + (", and close each bracket" if "(" in text else ""))
     for pattern, message, fix in _MISTAKES:
         if re.compile(pattern).match(text, at):
             return WhenError(message, at + 1, fix)
-    word = re.match(r"[\w.-]+|.", rest)
-    found = word.group() if word else rest[:1]
-    return WhenError(f"`{found[:40]}` is not allowed here", at + 1, "join comparisons with `AND` or `OR`")
+    match = re.match(r"[\w.-]+|.", rest)
+    unexpected = match.group() if match else rest[:1]
+    return WhenError(f"`{unexpected[:40]}` is not allowed here", at + 1, "join comparisons with `AND` or `OR`")
 
 
-def _ends(problem: UnexpectedInput) -> bool:
+def _is_end_of_input(problem: UnexpectedInput) -> bool:
     token = getattr(problem, "token", None)
     return isinstance(token, Token) and token.type == "$END"
 
 
-def _path(token: Token) -> Path:
-    """The steps of a path. Raises WhenError when it begins with an unknown name."""
+def _parse_path(token: Token) -> Path:
+    """Split a path token into its keys and indices. Raises WhenError when it begins with an unknown name."""
     column = (token.start_pos or 0) + 1
     steps: list[str | int] = []
-    for found in _STEP.finditer(token):
-        index = found["index"]
-        steps.append(int(index) if index is not None else found["one"] or found["two"] or found["key"])
+    for match in _STEP.finditer(token):
+        index = match["index"]
+        steps.append(int(index) if index is not None else match["one"] or match["two"] or match["key"])
     if steps[0] not in ROOTS:
         fix = suggest(str(steps[0]), ROOTS) if len(steps) > 1 else f"write `result.{token[:40]}`, or text in quotes"
         raise WhenError(f"unknown name `{steps[0]}`", column, fix)
@@ -215,10 +222,10 @@ def _path(token: Token) -> Path:
 
 
 @v_args(meta=True)
-class _Terms(Transformer_NonRecursive[Token, Term]):
+class _TermBuilder(Transformer_NonRecursive[Token, Term]):
     """Converts the tree from lark to terms without recursion, so that nesting cannot exhaust the stack."""
 
-    def _term(self, kind: str, meta: Meta, parts: Sequence[Any] = (), value: Any = None) -> Term:
+    def _build_term(self, kind: str, meta: Meta, parts: Sequence[Any] = (), value: Any = None) -> Term:
         span = (0, 0) if meta.empty else (meta.start_pos, meta.end_pos)
         depth = 1 + max((part.depth for part in parts), default=0)
         if depth > DEPTH_MAX:
@@ -226,122 +233,122 @@ class _Terms(Transformer_NonRecursive[Token, Term]):
         return Term(kind, tuple(parts), value, depth, span)
 
     def negated(self, meta: Meta, parts: list[Term]) -> Term:
-        return self._term("negated", meta, parts)
+        return self._build_term("negated", meta, parts)
 
     def compared(self, meta: Meta, parts: list[Any]) -> Term:
-        return self._term("compared", meta, (parts[0], parts[2]), str(parts[1]))
+        return self._build_term("compared", meta, (parts[0], parts[2]), str(parts[1]))
 
     def left_out(self, meta: Meta, parts: list[Term]) -> Term:
-        return self._term("negated", meta, [self._term("contained", meta, parts)])
+        return self._build_term("negated", meta, [self._build_term("contained", meta, parts)])
 
     def bracketed(self, meta: Meta, parts: list[Term]) -> Term:
         (inner,) = parts
-        deeper = self._term(inner.kind, meta, parts, inner.value)
+        deeper = self._build_term(inner.kind, meta, parts, inner.value)
         return msgspec.structs.replace(inner, depth=deeper.depth)
 
     def computed(self, meta: Meta, parts: list[Any]) -> Term:
         if len(parts) == 1:
             return parts[0]  # type: ignore[no-any-return]
-        return self._term("computed", meta, parts[::2], tuple(str(sign) for sign in parts[1::2]))
+        return self._build_term("computed", meta, parts[::2], tuple(str(operator) for operator in parts[1::2]))
 
     def signed(self, meta: Meta, parts: list[Any]) -> Term:
-        zero = self._term("constant", meta, value=Decimal(0))
-        return self._term("computed", meta, (zero, parts[1]), (str(parts[0]),))
+        zero = self._build_term("constant", meta, value=Decimal(0))
+        return self._build_term("computed", meta, (zero, parts[1]), (str(parts[0]),))
 
     def number(self, meta: Meta, parts: list[Token]) -> Term:
         if len(parts[0].replace(".", "")) > DIGITS_MAX:
             raise WhenError(f"the number has more than {DIGITS_MAX} digits", meta.start_pos + 1, "round it")
-        return self._term("constant", meta, value=Decimal(str(parts[0])))
+        return self._build_term("constant", meta, value=Decimal(str(parts[0])))
 
     def text(self, meta: Meta, parts: list[Token]) -> Term:
-        return self._term("constant", meta, value=str(parts[0][1:-1]))
+        return self._build_term("constant", meta, value=str(parts[0][1:-1]))
 
     def true(self, meta: Meta, parts: list[Token]) -> Term:
-        return self._term("constant", meta, value=True)
+        return self._build_term("constant", meta, value=True)
 
     def false(self, meta: Meta, parts: list[Token]) -> Term:
-        return self._term("constant", meta, value=False)
+        return self._build_term("constant", meta, value=False)
 
     def null(self, meta: Meta, parts: list[Token]) -> Term:
-        return self._term("constant", meta)
+        return self._build_term("constant", meta)
 
     def path(self, meta: Meta, parts: list[Token]) -> Term:
-        return self._term("path", meta, value=_path(parts[0]))
+        return self._build_term("path", meta, value=_parse_path(parts[0]))
 
     def has(self, meta: Meta, parts: list[Token]) -> Term:
-        return self._term("has", meta, value=_path(parts[0]))
+        return self._build_term("has", meta, value=_parse_path(parts[0]))
 
     def __default__(self, data: str, children: list[Term], meta: Meta) -> Term:
-        return self._term(str(data), meta, children)
+        return self._build_term(str(data), meta, children)
 
 
-def _found(names: Mapping[str, Any], path: Path) -> Any:
-    """The value at a path. Each name of a run is asked for once, because its value is computed then."""
-    here: Any = names
+def _look_up(names: Mapping[str, Any], path: Path) -> Any:
+    """Return the value at a path, or `MISSING`. Each name is read only once, because reading computes its value."""
+    node: Any = names
     for at, step in enumerate(path):
-        if not isinstance(here, Mapping):
-            return read_path(here, path[at:])
+        if not isinstance(node, Mapping):
+            return read_path(node, path[at:])
         try:
-            here = here[step]
+            node = node[step]
         except KeyError:
             return MISSING
-    return here
+    return node
 
 
-def _paths_of(term: Term) -> list[Path]:
-    own = [term.value] if term.kind in ("path", "has") else []
-    return own + [path for part in term.parts for path in _paths_of(part)]
+def _collect_paths(term: Term) -> list[Path]:
+    paths = [term.value] if term.kind in ("path", "has") else []
+    return paths + [path for part in term.parts for path in _collect_paths(part)]
 
 
-def _truth(term: Term, text: str, look: Look) -> bool:
-    value = _value(term, text, look)
+def _evaluate_boolean(term: Term, text: str, lookup: PathLookup) -> bool:
+    value = _evaluate(term, text, lookup)
     if isinstance(value, bool):
         return value
-    raise Unclear(f"`{text[slice(*term.span)]}` is {kind_of_value(value)}, but must be true or false")
+    raise ExpressionError(f"`{text[slice(*term.span)]}` is {describe_type(value)}, but must be true or false")
 
 
-def _value(term: Term, text: str, look: Look) -> Any:
-    """The value of a part of the expression ``text``. Raises Unclear."""
-    said = text[slice(*term.span)]
+def _evaluate(term: Term, text: str, lookup: PathLookup) -> Any:
+    """Evaluate a part of the expression ``text``. Raises ExpressionError."""
+    source = text[slice(*term.span)]
     if term.kind == "constant":
         return term.value
     if term.kind == "has":
-        return look(term.value) is not MISSING
+        return lookup(term.value) is not MISSING
     if term.kind == "path":
-        found = look(term.value)
-        if found is MISSING:
-            raise Unclear(f"`{said}` is missing")
-        return known(found)
+        value = lookup(term.value)
+        if value is MISSING:
+            raise ExpressionError(f"`{source}` is missing")
+        return to_operand(value)
     if term.kind in ("either", "both"):
-        return _joined(term, text, look)
+        return _evaluate_and_or(term, text, lookup)
     if term.kind == "negated":
-        return not _truth(term.parts[0], text, look)
-    values = [_value(part, text, look) for part in term.parts]
+        return not _evaluate_boolean(term.parts[0], text, lookup)
+    values = [_evaluate(part, text, lookup) for part in term.parts]
     try:
         if term.kind == "listed":
             return values
         if term.kind == "contained":
-            return among(*values)
+            return is_contained(*values)
         if term.kind == "compared":
             return COMPARISONS[term.value](*values)
         total, *others = values
-        for sign, other in zip(term.value, others, strict=True):
-            total = compute(sign, total, other)
-    except Unclear as unclear:
-        raise Unclear(f"`{said}`: {unclear}") from None
+        for operator, other in zip(term.value, others, strict=True):
+            total = compute(operator, total, other)
+    except ExpressionError as unclear:
+        raise ExpressionError(f"`{source}`: {unclear}") from None
     return total
 
 
-def _joined(term: Term, text: str, look: Look) -> bool:
-    """OR is true when one part is, AND is false when one is; otherwise one unclear part makes the whole unclear."""
-    ends_with = term.kind == "either"
-    doubt: Unclear | None = None
+def _evaluate_and_or(term: Term, text: str, lookup: PathLookup) -> bool:
+    """Evaluate OR (true if one part is) or AND (false if one is); otherwise one unclear part makes it unclear."""
+    decisive = term.kind == "either"
+    first_error: ExpressionError | None = None
     for part in term.parts:
         try:
-            if _truth(part, text, look) is ends_with:
-                return ends_with
-        except Unclear as unclear:
-            doubt = doubt or unclear
-    if doubt is not None:
-        raise doubt
-    return not ends_with
+            if _evaluate_boolean(part, text, lookup) is decisive:
+                return decisive
+        except ExpressionError as unclear:
+            first_error = first_error or unclear
+    if first_error is not None:
+        raise first_error
+    return not decisive

@@ -19,7 +19,7 @@ from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.streams.log.clickhouse import READ_SETTINGS
 
 if TYPE_CHECKING:
-    from sluicegate.processors.clickhouse.service import Audit
+    from sluicegate.processors.clickhouse.service import AuditQueries
 
 PATHS: Final = ("/", "/ping")
 AUTHENTICATION_FAILED: Final = "516"
@@ -37,10 +37,10 @@ FORMATS: Final = {
     "TabSeparatedWithNames": "text/tab-separated-values; charset=UTF-8",
 }
 """The supported formats and their content types. None of them reads a schema or a template."""
-_WITHOUT_EFFECT: Final = frozenset(("client_protocol_version", "query_id", "session_id", "wait_end_of_query"))
+_IGNORED_PARAMETERS: Final = frozenset(("client_protocol_version", "query_id", "session_id", "wait_end_of_query"))
 """Parameters that clickhouse-connect always sends, and that are ignored."""
-_READ_HEADERS: Final = frozenset(f"x-clickhouse-{name}" for name in ("database", "format", "key", "user"))
-_SETUP: Final = {
+_ALLOWED_HEADERS: Final = frozenset(f"x-clickhouse-{name}" for name in ("database", "format", "key", "user"))
+_HANDSHAKE_QUERIES: Final = {
     "SELECT version(), timezone()": "SELECT version(), timezone()",
     "SELECT name, value, readonly FROM system.settings LIMIT 10000": (
         "SELECT name, value, readonly FROM system.settings "
@@ -60,64 +60,68 @@ class Request(msgspec.Struct, frozen=True):
 
 
 class Reply(msgspec.Struct, frozen=True):
-    """The answer."""
+    """An HTTP response."""
 
     status: HTTPStatus
     content: bytes
     headers: dict[str, str]
 
 
-def refusal(status: HTTPStatus, message: str, **headers: str) -> Reply:
-    """An error as ClickHouse's clients expect it: plain text."""
-    named = {name.replace("_", "-"): value for name, value in headers.items()}
-    return Reply(status, f"{message}\n".encode(), {"Content-Type": "text/plain; charset=UTF-8", **named})
+def build_error_reply(status: HTTPStatus, message: str, **headers: str) -> Reply:
+    """Build an error response in plain text, as ClickHouse's clients expect."""
+    http_headers = {name.replace("_", "-"): value for name, value in headers.items()}
+    return Reply(status, f"{message}\n".encode(), {"Content-Type": "text/plain; charset=UTF-8", **http_headers})
 
 
-def respond(audit: Audit, request: Request) -> Reply:
+def respond(audit: AuditQueries, request: Request) -> Reply:
     """Answer one query, or return the error."""
     path, _, query = request.target.partition("?")
     if path == "/ping":
         return Reply(HTTPStatus.OK, b"Ok.\n", {"Content-Type": "text/plain; charset=UTF-8"})
     try:
-        asked = _parameters(query)
-        _check(asked, request.headers, audit.database)
-        sql, format_name = _parted(_sql(asked, request), asked, request.headers)
-        fresh = audit.freshness()
-        content = audit.own(_SETUP[sql], format_name) if sql in _SETUP else audit.query_as(format_name, sql)
+        parameters = _parse_parameters(query)
+        _check_request(parameters, request.headers, audit.database)
+        sql, format_name = _split_format(_read_sql(parameters, request), parameters, request.headers)
+        freshness = audit.get_freshness()
+        content = (
+            audit.run_trusted(_HANDSHAKE_QUERIES[sql], format_name)
+            if sql in _HANDSHAKE_QUERIES
+            else audit.query_as(format_name, sql)
+        )
     except BadInput as error:
-        return refusal(HTTPStatus.BAD_REQUEST, str(error))
+        return build_error_reply(HTTPStatus.BAD_REQUEST, str(error))
     except SluicegateError as error:
-        return refusal(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
-    told = {name: str(value) for name, value in fresh.items() if value is not None}
-    headers = {f"X-Sluicegate-{name.replace('_', '-').title()}": value for name, value in told.items()}
-    headers |= {"X-ClickHouse-Summary": json.dumps(told), "X-ClickHouse-Format": format_name}
+        return build_error_reply(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
+    summary = {name: str(value) for name, value in freshness.items() if value is not None}
+    headers = {f"X-Sluicegate-{name.replace('_', '-').title()}": value for name, value in summary.items()}
+    headers |= {"X-ClickHouse-Summary": json.dumps(summary), "X-ClickHouse-Format": format_name}
     return Reply(HTTPStatus.OK, content, {"Content-Type": FORMATS[format_name], **headers})
 
 
-def _parameters(query: str) -> dict[str, str]:
-    found: dict[str, str] = {}
+def _parse_parameters(query: str) -> dict[str, str]:
+    parameters: dict[str, str] = {}
     for name, value in parse_qsl(query, keep_blank_values=True):
-        if name in found:
+        if name in parameters:
             raise BadInput(f"the address has `{name[:40]}` twice; give it once")
-        found[name] = value
-    return found
+        parameters[name] = value
+    return parameters
 
 
-def _check(asked: dict[str, str], headers: Message, database: str) -> None:
-    """Raises BadInput for anything with a meaning for ClickHouse that is not allowed here."""
-    for name in asked:
+def _check_request(parameters: dict[str, str], headers: Message, database: str) -> None:
+    """Raise BadInput for any parameter or header that ClickHouse would act on and that is not allowed here."""
+    for name in parameters:
         if name.startswith("param_"):
             raise BadInput(f"query parameters such as `{name[:40]}` are not supported; write the value into the query")
         if name in ("user", "password"):
             raise BadInput(f"`{name}` in the address would appear in logs; send the token as the password in a header")
-        if name not in ("query", "default_format", "database") and name not in _WITHOUT_EFFECT:
+        if name not in ("query", "default_format", "database") and name not in _IGNORED_PARAMETERS:
             raise BadInput(f"settings such as `{name[:40]}` cannot be changed; remove it")
     for name in headers:
-        if name.lower().startswith("x-clickhouse-") and name.lower() not in _READ_HEADERS:
+        if name.lower().startswith("x-clickhouse-") and name.lower() not in _ALLOWED_HEADERS:
             raise BadInput(f"header `{name[:40]}` is not supported; remove it")
-    for named in (asked.get("database", ""), *headers.get_all("X-ClickHouse-Database", [])):
-        if named not in ("", database):
-            raise BadInput(f"only database `{database}` can be read, not `{named[:40]}`")
+    for requested_database in (parameters.get("database", ""), *headers.get_all("X-ClickHouse-Database", [])):
+        if requested_database not in ("", database):
+            raise BadInput(f"only database `{database}` can be read, not `{requested_database[:40]}`")
     if headers.get("Transfer-Encoding") is not None:
         raise BadInput("chunked requests are not supported; send the query with a `Content-Length`")
     if headers.get("Content-Encoding", "identity").lower() != "identity":
@@ -126,21 +130,21 @@ def _check(asked: dict[str, str], headers: Message, database: str) -> None:
         raise BadInput("multipart forms are not supported; send the query as plain text")
 
 
-def _sql(asked: dict[str, str], request: Request) -> str:
-    """The query, from the address or from the body."""
+def _read_sql(parameters: dict[str, str], request: Request) -> str:
+    """Return the query from the URL or from the body."""
     has_body = request.method == "POST" and request.headers.get("Content-Length", "0").strip() != "0"
     body = request.body() if has_body else ""
-    if asked.get("query") and body.strip():
+    if parameters.get("query") and body.strip():
         raise BadInput("there is a query in the address and a text in the body; send only one of them")
-    return asked.get("query") or body
+    return parameters.get("query") or body
 
 
-def _parted(sql: str, asked: dict[str, str], headers: Message) -> tuple[str, str]:
-    """The query without its FORMAT, and the requested format."""
-    bare = sql.strip().removesuffix(";").rstrip()
-    words = bare.rsplit(maxsplit=2)
-    named = words[2] if len(words) == 3 and words[1].lower() == "format" and words[2].isalnum() else ""
-    name = named or asked.get("default_format") or headers.get("X-ClickHouse-Format") or "TabSeparated"
+def _split_format(sql: str, parameters: dict[str, str], headers: Message) -> tuple[str, str]:
+    """Return the query without its FORMAT, and the requested format."""
+    statement = sql.strip().removesuffix(";").rstrip()
+    tokens = statement.rsplit(maxsplit=2)
+    inline_format = tokens[2] if len(tokens) == 3 and tokens[1].lower() == "format" and tokens[2].isalnum() else ""
+    name = inline_format or parameters.get("default_format") or headers.get("X-ClickHouse-Format") or "TabSeparated"
     if name not in FORMATS:
         raise BadInput(f"format `{name[:40]}` is not supported; use one of {', '.join(FORMATS)}")
-    return (words[0] if named else bare), name
+    return (tokens[0] if inline_format else statement), name

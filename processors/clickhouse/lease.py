@@ -17,9 +17,9 @@ from typing import Final
 from confluent_kafka import OFFSET_END, Consumer, KafkaException, TopicPartition
 
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.streams.contract.topics import SNAPSHOTS, physical
-from sluicegate.streams.kafka.client import BrokerErrors, error_for
-from sluicegate.streams.kafka.connection import LOGGER, session_timeout_ms
+from sluicegate.streams.contract.topics import SNAPSHOTS, to_kafka_name
+from sluicegate.streams.kafka.client import BrokerErrors, translate_error
+from sluicegate.streams.kafka.connection import LOGGER, choose_session_timeout_ms
 
 log = logging.getLogger(__name__)
 
@@ -41,14 +41,14 @@ class Lease:
     """
 
     def __init__(self, connection: Mapping[str, str], tenant: str, store_id: str) -> None:
-        timeout_ms = session_timeout_ms(connection)
+        timeout_ms = choose_session_timeout_ms(connection)
         self._renew_sec_max = 2 * timeout_ms / 1000
         self._errors = BrokerErrors(USER)
-        self._topic = physical(tenant, SNAPSHOTS)
+        self._topic = to_kafka_name(tenant, SNAPSHOTS)
         self._consumer = Consumer(
             {
                 **connection,
-                "group.id": physical(tenant, f"{USER}.lease.{store_id}"),
+                "group.id": to_kafka_name(tenant, f"{USER}.lease.{store_id}"),
                 "partition.assignment.strategy": "cooperative-sticky",  # a newcomer takes nothing from the holder
                 "session.timeout.ms": timeout_ms,
                 "heartbeat.interval.ms": 1_000,
@@ -64,7 +64,7 @@ class Lease:
         message = self._consumer.poll(timeout_sec)
         self._errors.check()
         if message is not None and (error := message.error()) is not None:
-            log.warning("%s", error_for(error, USER, "take the lease"))
+            log.warning("%s", translate_error(error, USER, "take the lease"))
         return bool(self._consumer.assignment())
 
     def acquire(self, stop: threading.Event) -> bool:

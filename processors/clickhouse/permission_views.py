@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Final
 
-# A refusal names the place of the start that it answers. One that had waited for its grant is answered at another
-# place: of it only grant and worker are known. Who never said that it started is looked for among what outputs refused,
-# which is little, so the answer comes over millions of jobs, too. A slow worker's late output had its start in time.
+# A refusal names the offset of the start that it answers, unless that start had waited for its grant: then only grant
+# and worker are known. Workers that never reported a start are searched only among the refusals of outputs. Those are
+# few, so the query scales to millions of jobs. A slow worker's late output does not count: its start was in time.
 EXECUTIONS_WITHOUT_GRANT: Final = """
 WITH refusals AS (
     SELECT
@@ -55,7 +55,7 @@ SELECT * FROM (
 )
 ORDER BY log_timestamp, log_topic, log_partition, log_offset"""
 
-# A door hands out no permission for a start that outputs refuses as `taken`, so nothing ran under it.
+# An agent API hands out no permission for a start that outputs refuses as `taken`, so nothing ran under it.
 STARTS_THAT_RAN: Final = """(
     SELECT * FROM {db}.started WHERE (log_partition, log_offset) NOT IN (
         SELECT cause_partition, cause_offset FROM {db}.refused
@@ -63,7 +63,7 @@ STARTS_THAT_RAN: Final = """(
     )
 )"""
 
-# What became of the job stands in the gate's journal; a denial by policy alone closes it without an event of its own.
+# The job's outcome is in the gate's journal; a denial by policy alone closes it without an event of its own.
 # Only a start under a grant of the gate says that it ran: one with a made-up grant would hide it here.
 APPROVED_NEVER_RUN: Final = f"""
 WITH approvals AS (
@@ -102,8 +102,8 @@ WHERE (a.agent_id, a.job_id) NOT IN (
 )
 ORDER BY approved_at, job_id"""
 
-# A job whose further attempt was denied had run before, with permission, and is no denied job. `seq` tells: the
-# gate's journal numbers an agent's grants and denials in one row, and no one else can write there.
+# A job whose further attempt was denied had run before, with permission, and is not listed. `seq` shows this: the
+# gate's journal numbers an agent's grants and denials in one sequence, and no one else can write there.
 DENIED_NEVER_RUN: Final = """
 WITH denials AS (
     SELECT agent_id, job_id, log_timestamp AS at, seq, 'policy' AS by, reason AS said

@@ -32,13 +32,13 @@ _TOKEN: Final = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-_PAIRS: Final = {")": "(", "]": "[", "}": "{"}
+_BRACKET_PAIRS: Final = {")": "(", "]": "[", "}": "{"}
 _FORBIDDEN_WORDS: Final = {
     "into": "a query cannot write",
     "outfile": "a query cannot write files",
     "infile": "a query cannot read files",
 }
-_NODES: Final = frozenset(
+_ALLOWED_NODES: Final = frozenset(
     """SelectWithUnionQuery SelectIntersectExceptQuery SelectQuery ExpressionList TablesInSelectQuery
     TablesInSelectQueryElement TableExpression TableIdentifier TableJoin ArrayJoin Subquery WithElement Function
     Identifier Literal Asterisk QualifiedAsterisk ColumnsListMatcher ColumnsExceptTransformer OrderByElement
@@ -78,19 +78,19 @@ _CATEGORIES: Final = (
     "URL",
     "UUID",
 )
-_ALSO: Final = frozenset(
+_EXTRA_FUNCTIONS: Final = frozenset(
     """in notin globalin globalnotin nullin notnullin lambda exists casewithexpression caseWithoutExpression tuple array
     toTypeName transform identity materialize formatReadableSize formatReadableQuantity formatReadableTimeDelta bar
     rowNumberInAllBlocks countDigits finalizeAggregation untuple grouping interval""".lower().split()
 )
-_NEVER: Final = frozenset(
+_DENIED_FUNCTIONS: Final = frozenset(
     """chdb formatrow formatrownonewline groupformat servertimezone aggthrow flamegraph isprime isprobableprime
     multifuzzymatchallindices multifuzzymatchany multifuzzymatchanyindex arrayautocorrelation""".split()
 )
-_NEVER_LIKE: Final = re.compile("distance|levenshtein|similarity|naivebayes|random|^kql|^timeseries|shuffle")
-"""Quadratic over one row, which no time limit interrupts; or of no use over a log."""
-_SEARCHES: Final = re.compile("has|indexof|countequal|mapcontains.*")
-"""Look through an array or map where it stands; others copy it for each element of a lambda, which memory bounds."""
+_DENIED_PATTERN: Final = re.compile("distance|levenshtein|similarity|naivebayes|random|^kql|^timeseries|shuffle")
+"""Functions that take quadratic time within one row, which no time limit interrupts, or are useless for a log."""
+_SEARCH_FUNCTIONS: Final = re.compile("has|indexof|countequal|mapcontains.*")
+"""These search an array or map in place. Others copy it per element of a lambda, so the memory limit stops them."""
 
 FUNCTIONS_SQL: Final = (
     "SELECT lower(f.name) AS name, f.is_aggregate OR o.is_aggregate AS is_aggregate FROM system.functions AS f "
@@ -103,50 +103,50 @@ COMBINATORS_SQL: Final = "SELECT lower(name) FROM system.aggregate_function_comb
 DATABASES_SQL: Final = "SELECT name FROM system.databases"
 
 
-def _is_never(name: str) -> bool:
-    return name in _NEVER or _NEVER_LIKE.search(name) is not None
+def _is_denied(name: str) -> bool:
+    return name in _DENIED_FUNCTIONS or _DENIED_PATTERN.search(name) is not None
 
 
-class Vocabulary(msgspec.Struct, frozen=True):
-    """What an engine has: functions allowed by name (lower case), aggregates among them, combinators."""
+class FunctionAllowlist(msgspec.Struct, frozen=True):
+    """The allowed functions of an engine (lower case), the aggregates among them, and its combinators."""
 
     functions: frozenset[str]
     aggregates: frozenset[str]
     combinators: tuple[str, ...]
 
     @classmethod
-    def of(cls, functions: Iterable[tuple[str, bool]], combinators: Iterable[str]) -> Vocabulary:
-        """Made from the rows of the first two statements above."""
-        rows = [(name, is_aggregate) for name, is_aggregate in functions if not _is_never(name)]
+    def from_rows(cls, functions: Iterable[tuple[str, bool]], combinators: Iterable[str]) -> FunctionAllowlist:
+        """Build it from the results of `FUNCTIONS_SQL` and `COMBINATORS_SQL`."""
+        rows = [(name, is_aggregate) for name, is_aggregate in functions if not _is_denied(name)]
         return cls(
-            frozenset(name for name, _ in rows) | _ALSO,
+            frozenset(name for name, _ in rows) | _EXTRA_FUNCTIONS,
             frozenset(name for name, is_aggregate in rows if is_aggregate),
             tuple(combinators),
         )
 
     def allows(self, function: str) -> bool:
-        """Whether a function, or an aggregate with combinators (`countIf`), only computes."""
+        """Check whether a function, or an aggregate with combinators (`countIf`), only computes."""
         name = function.lower()
         if name in self.functions:
             return True
-        waiting = [name]
-        while waiting:
-            name = waiting.pop()
+        candidates = [name]
+        while candidates:
+            name = candidates.pop()
             if name in self.aggregates:
                 return True
-            waiting.extend(
+            candidates.extend(
                 name.removesuffix(suffix) for suffix in self.combinators if name.endswith(suffix) and name != suffix
             )
         return False
 
 
-def wrapped(sql: str, rows_max: int) -> str:
-    """The only form in which a query runs; one row more than the limit tells that there are more."""
+def wrap_query(sql: str, rows_max: int) -> str:
+    """Wrap a query in the only form that is run. One row above the limit shows that the result is truncated."""
     return f"SELECT * FROM (\n{sql}\n) LIMIT {rows_max + 1}"
 
 
 def check_text(sql: str) -> str:
-    """The query without spaces around it and without a final semicolon. Raises BadInput, saying what to change."""
+    """Check a query's text and return it stripped, without a final semicolon. Raises BadInput with advice."""
     sql = sql.strip()
     if sql.endswith(";"):
         sql = sql[:-1].rstrip()
@@ -154,28 +154,28 @@ def check_text(sql: str) -> str:
         raise BadInput("the query is empty; write a SELECT")
     if len(sql) > QUERY_CHARS_MAX:
         raise BadInput(f"the query has {len(sql)} characters, more than {QUERY_CHARS_MAX}; shorten it")
-    first = ""
+    first_keyword = ""
     open_brackets: list[str] = []
     position = 0
     while position < len(sql):
         token = _TOKEN.match(sql, position)
         if token is None:
-            raise BadInput(_unknown_sign(sql[position]))
+            raise BadInput(_describe_bad_char(sql[position]))
         kind, text = str(token.lastgroup), token.group()
         position = token.end()
         if kind == "comment":
             raise BadInput(f"comments (`{text}`) are not allowed in a query; remove them")
         if kind == "word":
-            first = first or text.lower()
+            first_keyword = first_keyword or text.lower()
             if text.lower() in _FORBIDDEN_WORDS:
                 raise BadInput(f"`{text}` is not allowed: {_FORBIDDEN_WORDS[text.lower()]}")
         if kind == "open":
             open_brackets.append(text)
-        elif kind == "close" and (not open_brackets or open_brackets.pop() != _PAIRS[text]):
+        elif kind == "close" and (not open_brackets or open_brackets.pop() != _BRACKET_PAIRS[text]):
             raise BadInput(f"`{text}` has no opening bracket")
     if open_brackets:
         raise BadInput(f"`{open_brackets[-1]}` has no closing bracket")
-    if first not in ("select", "with"):
+    if first_keyword not in ("select", "with"):
         raise BadInput(
             f"a query must start with SELECT or WITH, not `{sql.split()[0][:40]}`; "
             "`SHOW TABLES` and `DESCRIBE <table>` also work"
@@ -183,50 +183,50 @@ def check_text(sql: str) -> str:
     return sql
 
 
-def _unknown_sign(sign: str) -> str:
-    if sign == ";":
+def _describe_bad_char(char: str) -> str:
+    if char == ";":
         return "only one statement is allowed; remove the `;`"
-    if sign in "'\"`":
-        return f"a {sign} is not closed, or a quoted name contains a backslash, bracket or line break"
-    return f"`{sign}` is not allowed outside quotes"
+    if char in "'\"`":
+        return f"a {char} is not closed, or a quoted name contains a backslash, bracket or line break"
+    return f"`{char}` is not allowed outside quotes"
 
 
-def check_tree(tree: Iterable[str], vocabulary: Vocabulary, database: str, databases: Iterable[str]) -> None:
+def check_tree(tree: Iterable[str], allowlist: FunctionAllowlist, database: str, databases: Iterable[str]) -> None:
     """Check each node of the engine's own syntax tree. Raises BadInput, naming what is not allowed.
 
     ``databases`` are all that the engine has now; only ``database`` may be named.
     """
-    others = {name.lower() for name in databases} - {database.lower()}
+    other_databases = {name.lower() for name in databases} - {database.lower()}
     path: list[str] = []
     lines = list(tree)
-    for at, line in enumerate(lines):
+    for index, line in enumerate(lines):
         depth = len(line) - len(line.lstrip(" "))
         node, _, rest = line.strip().partition(" ")
         del path[depth:]
         parent = path[-1] if path else ""
         name = rest.split(" (")[0]
         path.append(_LAMBDA if (node, name) == ("Function", _LAMBDA) else node)
-        if node not in _NODES:
+        if node not in _ALLOWED_NODES:
             reason = _NODE_REASONS.get(node, "use plain SELECTs, joins and functions")
             raise BadInput(f"`{node}` is not allowed in a query: {reason}")
         if node == "TableIdentifier" and "." in name and name.rsplit(".", 1)[0] != database:
             raise BadInput(f"only tables of `{database}` can be read, not `{name}`")
-        if node == "Identifier" and "." in name and name.split(".", 1)[0].lower() in others:
+        if node == "Identifier" and "." in name and name.split(".", 1)[0].lower() in other_databases:
             raise BadInput(f"only tables of `{database}` can be read, not `{name}`")
         if node == "Function" and parent == "TableExpression":
             if name.lower() not in _TABLE_FUNCTIONS:
                 raise BadInput(f"table function `{name}` is not allowed, because it reads other data")
-        elif node == "Function" and not vocabulary.allows(name):
+        elif node == "Function" and not allowlist.allows(name):
             raise BadInput(f"function `{name}` is not allowed")
-        elif node == "Function" and _LAMBDA in path and _searches(name, lines[at + 1 : at + 3]):
+        elif node == "Function" and _LAMBDA in path and _is_unbounded_search(name, lines[index + 1 : index + 3]):
             reason = "would search an array for each element, which can take too long"
             raise BadInput(f"`{name}` within a lambda {reason}; use IN, arrayIntersect or a join")
 
 
-def _searches(function: str, arguments: list[str]) -> bool:
-    """Whether a function looks through what may be long; the second line of ``arguments`` is the first of them.
+def _is_unbounded_search(function: str, arguments: list[str]) -> bool:
+    """Check whether a call searches a possibly long collection; ``arguments[1]`` is its first argument.
 
-    What is written out in the query is as short as that.
+    A literal is bounded by the length of the query.
     """
-    is_written_out = any(line.strip().startswith(("Literal ", "Function array ")) for line in arguments[1:])
-    return _SEARCHES.fullmatch(function.lower()) is not None and not is_written_out
+    is_literal = any(line.strip().startswith(("Literal ", "Function array ")) for line in arguments[1:])
+    return _SEARCH_FUNCTIONS.fullmatch(function.lower()) is not None and not is_literal

@@ -1,7 +1,7 @@
-"""The audit service: it answers the `audit` commands and the reviewers' page.
+"""The audit service: it answers the `audit` commands and the web UI.
 
 It runs in the projector's process, because only one process can open the embedded ClickHouse. Every request needs the
-token from the run folder (mode 0600, new at each start), or the lasting one that other hosts get. Auditors' SQL is
+token from the run folder (mode 0600, new at each start), or the permanent one of other hosts. Auditors' SQL is
 checked by `query` and uses a read-only connection. ClickHouse's own clients are answered at `/`, by `http`.
 """
 
@@ -23,7 +23,14 @@ from urllib.parse import parse_qs
 
 import msgspec
 
-from sluicegate.processors.clickhouse.http import AUTHENTICATION_FAILED, PATHS, Reply, Request, refusal, respond
+from sluicegate.processors.clickhouse.http import (
+    AUTHENTICATION_FAILED,
+    PATHS,
+    Reply,
+    Request,
+    build_error_reply,
+    respond,
+)
 from sluicegate.processors.clickhouse.lease import Lease
 from sluicegate.processors.clickhouse.projector import Projector
 from sluicegate.processors.clickhouse.query import (
@@ -31,25 +38,25 @@ from sluicegate.processors.clickhouse.query import (
     DATABASES_SQL,
     FUNCTIONS_SQL,
     QUERY_CHARS_MAX,
-    Vocabulary,
+    FunctionAllowlist,
     check_text,
     check_tree,
-    wrapped,
+    wrap_query,
 )
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.folder import write_private
-from sluicegate.streams.keys.logins import kafka_config
-from sluicegate.streams.keys.tls import audit_token, server_context
+from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.streams.keys.tls import create_server_context, read_audit_token
 from sluicegate.streams.log.clickhouse import (
     EMBEDDED,
     QUERY_ROWS_MAX,
-    Answer,
+    AuditStore,
     QueryFailed,
-    ReadingRoom,
-    database_name,
-    store_dsn,
+    QueryResult,
+    get_database_name,
+    get_store_dsn,
 )
 from sluicegate.streams.process.network import Network, Service, ServiceHandler
 
@@ -70,63 +77,63 @@ _COLUMNS: Final = """SELECT name, type, comment FROM system.columns
 WHERE database = currentDatabase() AND table = {table:String} ORDER BY position"""
 _SHOW_TABLES: Final = re.compile(r"show\s+tables", re.IGNORECASE)
 _DESCRIBE: Final = re.compile(r"desc(?:ribe)?(?:\s+table)?\s+`?(\w+)`?", re.IGNORECASE)
-"""For text without spaces around it: two runs of spaces side by side would take a pattern minutes over a long text."""
+"""Match stripped text only: two adjacent whitespace patterns would backtrack for minutes on a long text."""
 _COVERAGE: Final = f"SELECT * FROM coverage LIMIT {QUERY_ROWS_MAX + 1}"
 
 
-class Audit:
-    """What the service answers, without HTTP."""
+class AuditQueries:
+    """The operations of the audit service, independent of HTTP."""
 
-    def __init__(self, room: ReadingRoom, projector: Projector | None = None) -> None:
-        """``room`` must be prepared. Without a projector, `health` and waiting are unavailable."""
-        self._room = room
+    def __init__(self, store: AuditStore, projector: Projector | None = None) -> None:
+        """``store`` must be prepared. Without a projector, `get_health` and waiting are unavailable."""
+        self._store = store
         self._projector = projector
-        self._vocabulary = Vocabulary.of(
-            [(str(name), bool(is_aggregate)) for name, is_aggregate in room.ask_engine(FUNCTIONS_SQL)],
-            [str(row[0]) for row in room.ask_engine(COMBINATORS_SQL)],
+        self._allowlist = FunctionAllowlist.from_rows(
+            [(str(name), bool(is_aggregate)) for name, is_aggregate in store.query_system(FUNCTIONS_SQL)],
+            [str(row[0]) for row in store.query_system(COMBINATORS_SQL)],
         )
 
     @property
     def database(self) -> str:
         """The one database that is read."""
-        return self._room.database
+        return self._store.database
 
-    def query(self, sql: str) -> Answer:
-        """An auditor's SELECT, `SHOW TABLES` or `DESCRIBE <table>`.
+    def query(self, sql: str) -> QueryResult:
+        """Run an auditor's SELECT, `SHOW TABLES` or `DESCRIBE <table>`.
 
         Raises BadInput for what is not allowed or fails in the engine.
         """
-        fresh = self.freshness()
-        with _engine_says():
-            found = self._room.read(*self._statement(sql, QUERY_ROWS_MAX))
-        return msgspec.structs.replace(found, **fresh)
+        freshness = self.get_freshness()
+        with _translate_query_errors():
+            answer = self._store.read(*self._prepare_statement(sql, QUERY_ROWS_MAX))
+        return msgspec.structs.replace(answer, **freshness)
 
     def query_as(self, format_name: str, sql: str) -> bytes:
-        """The same in one of the engine's formats: whole, or BadInput where it has too many rows."""
-        with _engine_says():
-            return self._room.read_as(format_name, *self._statement(sql, QUERY_ROWS_MAX + 1))
+        """Like `query`, but return the whole result in a ClickHouse format. Raises BadInput for too many rows."""
+        with _translate_query_errors():
+            return self._store.read_as(format_name, *self._prepare_statement(sql, QUERY_ROWS_MAX + 1))
 
-    def own(self, statement: str, format_name: str) -> bytes:
-        """What a statement of the service's own answers, in a format; never an auditor's."""
-        with _engine_says():
-            return self._room.read_as(format_name, statement)
+    def run_trusted(self, statement: str, format_name: str) -> bytes:
+        """Run one of the service's own statements, unchecked, in a format. Never pass an auditor's SQL."""
+        with _translate_query_errors():
+            return self._store.read_as(format_name, statement)
 
-    def _statement(self, sql: str, rows_max: int) -> tuple[str, dict[str, str]]:
-        """What is run for an auditor's text, with its parameters. Raises BadInput for what is not allowed."""
-        bare = sql.strip().removesuffix(";").rstrip()
-        if _SHOW_TABLES.fullmatch(bare):
+    def _prepare_statement(self, sql: str, rows_max: int) -> tuple[str, dict[str, str]]:
+        """Return the statement and parameters to run for an auditor's SQL. Raises BadInput if it is not allowed."""
+        stripped = sql.strip().removesuffix(";").rstrip()
+        if _SHOW_TABLES.fullmatch(stripped):
             return _TABLES, {}
-        if described := _DESCRIBE.fullmatch(bare):
-            if not self._room.read(_COLUMNS, {"table": described[1]}).rows:
+        if described := _DESCRIBE.fullmatch(stripped):
+            if not self._store.read(_COLUMNS, {"table": described[1]}).rows:
                 raise BadInput(f"there is no table `{described[1]}`; see `SHOW TABLES`")
             return _COLUMNS, {"table": described[1]}
-        whole = wrapped(check_text(sql), rows_max)
-        databases = [str(row[0]) for row in self._room.ask_engine(DATABASES_SQL)]
-        check_tree(self._room.explain_ast(whole), self._vocabulary, self._room.database, databases)
-        return whole, {}
+        statement = wrap_query(check_text(sql), rows_max)
+        databases = [str(row[0]) for row in self._store.query_system(DATABASES_SQL)]
+        check_tree(self._store.explain_ast(statement), self._allowlist, self._store.database, databases)
+        return statement, {}
 
-    def freshness(self) -> dict[str, Any]:
-        """Up to when all of the log is projected, and how many offsets are not; nothing where no projector runs."""
+    def get_freshness(self) -> dict[str, Any]:
+        """Return up to when the log is fully projected, and the lag in offsets; empty without a projector."""
         if self._projector is None:
             return {}
         status = self._projector.status()
@@ -134,36 +141,37 @@ class Audit:
         at = None if at_ms is None else datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
         return {"projected_to": at and at.replace("+00:00", "Z"), "behind": status.behind}
 
-    def timeline(self, job_id: str) -> Answer:
-        """Every event about one job, oldest first."""
+    def get_timeline(self, job_id: str) -> QueryResult:
+        """Return every event about one job, oldest first."""
         if not job_id or len(job_id) > JOB_ID_CHARS_MAX:
             raise BadInput(f"give a job id of 1 to {JOB_ID_CHARS_MAX} characters")
-        fresh = self.freshness()
-        return msgspec.structs.replace(self._room.read(_TIMELINE, {"job": job_id}), **fresh)
+        freshness = self.get_freshness()
+        return msgspec.structs.replace(self._store.read(_TIMELINE, {"job": job_id}), **freshness)
 
-    def coverage(self, wait_sec: float = 0) -> Answer:
-        """Per partition how far it is projected. Raises Unavailable when ``wait_sec`` passed without full coverage."""
-        if wait_sec > 0 and not self._running().drain(min(wait_sec, WAIT_SEC_MAX)):
+    def get_coverage(self, wait_sec: float = 0) -> QueryResult:
+        """Return how far each partition is projected. Raises Unavailable if still behind after ``wait_sec``."""
+        if wait_sec > 0 and not self._require_projector().drain(min(wait_sec, WAIT_SEC_MAX)):
             raise Unavailable(
-                f"after {wait_sec:g} s ClickHouse is still {self._running().status().behind} events behind Kafka; "
+                f"after {wait_sec:g} s ClickHouse is still {self._require_projector().status().behind} events "
+                "behind Kafka; "
                 "wait longer, or try again"
             )
-        fresh = self.freshness()
-        return msgspec.structs.replace(self._room.read(_COVERAGE), **fresh)
+        freshness = self.get_freshness()
+        return msgspec.structs.replace(self._store.read(_COVERAGE), **freshness)
 
-    def health(self) -> dict[str, Any]:
-        """The projector's status."""
-        found: dict[str, Any] = msgspec.to_builtins(self._running().status())
-        return found
+    def get_health(self) -> dict[str, Any]:
+        """Return the projector's status."""
+        status: dict[str, Any] = msgspec.to_builtins(self._require_projector().status())
+        return status
 
-    def _running(self) -> Projector:
+    def _require_projector(self) -> Projector:
         if self._projector is None:
             raise Unavailable("the projector is not running; start `sluicegate up`, or `sluicegate run projector`")
         return self._projector
 
 
 @contextlib.contextmanager
-def _engine_says() -> Iterator[None]:
+def _translate_query_errors() -> Iterator[None]:
     """Turn errors of ClickHouse in an auditor's query into BadInput."""
     try:
         yield
@@ -172,15 +180,17 @@ def _engine_says() -> Iterator[None]:
 
 
 class AuditService(Service):
-    """The HTTP server around an `Audit`."""
+    """The HTTP server around an `AuditQueries`."""
 
-    def __init__(self, audit: Audit, settings: Settings) -> None:
+    def __init__(self, audit: AuditQueries, settings: Settings) -> None:
         """Raises Unavailable when the port is taken, and BadInput if a file for `audit_host` is missing."""
         self.audit = audit
         run_dir, token = settings.run_dir, secrets.token_urlsafe(32)
-        network = Network(settings.audit_host, server_context(settings, "audit")) if settings.audit_host else None
-        tokens = [token] if network is None else [token, audit_token(settings)]
-        super().__init__(_handler(audit, tokens), "audit", run_dir / ENDPOINT_FILE, settings.audit_port, network)
+        network = (
+            Network(settings.audit_host, create_server_context(settings, "audit")) if settings.audit_host else None
+        )
+        tokens = [token] if network is None else [token, read_audit_token(settings)]
+        super().__init__(_make_handler(audit, tokens), "audit", run_dir / ENDPOINT_FILE, settings.audit_port, network)
         write_private(run_dir / TOKEN_FILE, token.encode() + b"\n", replace=True)
         write_private(run_dir / ENDPOINT_FILE, self.endpoint.encode() + b"\n", replace=True)
 
@@ -198,38 +208,40 @@ def serve(
     always safe.
     """
     with contextlib.ExitStack() as stack:
-        room = stack.enter_context(contextlib.closing(ReadingRoom(store_dsn(settings), database_name(settings.tenant))))
-        room.prepare(ddl)
-        connection, lease = kafka_config(settings, "projector"), None
-        if not room.dsn.startswith(EMBEDDED):
-            lease = stack.enter_context(contextlib.closing(Lease(connection, settings.tenant, room.store_id())))
+        store = stack.enter_context(
+            contextlib.closing(AuditStore(get_store_dsn(settings), get_database_name(settings.tenant)))
+        )
+        store.prepare(ddl)
+        connection, lease = build_kafka_config(settings, "projector"), None
+        if not store.dsn.startswith(EMBEDDED):
+            lease = stack.enter_context(contextlib.closing(Lease(connection, settings.tenant, store.store_id())))
             if not lease.acquire(stop):
                 return
-        room.retain(settings.clickhouse_retention_days)
-        codec = Codec(registry_for(settings.registry_url))
-        projector = Projector(connection, settings.tenant, room, codec, lease)
-        with AuditService(Audit(room, projector), settings) as service:
+        store.set_retention(settings.clickhouse_retention_days)
+        codec = Codec(get_registry(settings.registry_url))
+        projector = Projector(connection, settings.tenant, store, codec, lease)
+        with AuditService(AuditQueries(store, projector), settings) as service:
             service.start()
             on_start(projector)
             projector.run(stop)
 
 
-def _given_token(headers: Message) -> bytes:
-    """The token as a bearer, as the password of anybody, or as ClickHouse's key; empty where none is given."""
-    kind, _, rest = headers.get("Authorization", "").partition(" ")
-    if not kind:
-        rest = headers.get("X-ClickHouse-Key", "")
-    elif kind.lower() == "basic":
+def _extract_token(headers: Message) -> bytes:
+    """Return the token from a bearer header, a basic auth password or `X-ClickHouse-Key`; empty if there is none."""
+    scheme, _, credentials = headers.get("Authorization", "").partition(" ")
+    if not scheme:
+        credentials = headers.get("X-ClickHouse-Key", "")
+    elif scheme.lower() == "basic":
         try:
-            return base64.b64decode(rest, validate=True).partition(b":")[2]
+            return base64.b64decode(credentials, validate=True).partition(b":")[2]
         except ValueError:
             return b""
-    elif kind != "Bearer":
+    elif scheme != "Bearer":
         return b""
-    return rest.encode("utf-8", "replace")
+    return credentials.encode("utf-8", "replace")
 
 
-def _handler(audit: Audit, tokens: Sequence[str]) -> type[ServiceHandler]:
+def _make_handler(audit: AuditQueries, tokens: Sequence[str]) -> type[ServiceHandler]:
     class AuditHandler(ServiceHandler):
         timeout = CONNECTION_SEC_MAX
 
@@ -241,18 +253,20 @@ def _handler(audit: Audit, tokens: Sequence[str]) -> type[ServiceHandler]:
 
         def _answer(self, method: str) -> None:
             for_clickhouse = self.path.partition("?")[0] in PATHS
-            known = any(hmac.compare_digest(_given_token(self.headers), token.encode()) for token in tokens)
-            if known:
-                self.proved(self.client_address[0])
-            if not known:
+            authorised = any(hmac.compare_digest(_extract_token(self.headers), token.encode()) for token in tokens)
+            if authorised:
+                self.mark_authenticated(self.client_address[0])
+            if not authorised:
                 text = f"wrong token; read `{TOKEN_FILE}` again, it changes at each start; enrol another host anew"
-                reply = _json_reply(HTTPStatus.UNAUTHORIZED, {"error": text})
+                reply = _build_json_reply(HTTPStatus.UNAUTHORIZED, {"error": text})
                 if for_clickhouse:
-                    reply = refusal(HTTPStatus.UNAUTHORIZED, text, X_ClickHouse_Exception_Code=AUTHENTICATION_FAILED)
+                    reply = build_error_reply(
+                        HTTPStatus.UNAUTHORIZED, text, X_ClickHouse_Exception_Code=AUTHENTICATION_FAILED
+                    )
             elif for_clickhouse:
                 reply = respond(audit, Request(method, self.path, self.headers, self._body))
             else:
-                reply = _json_reply(*_reply(audit, method, self.path, self._body))
+                reply = _build_json_reply(*_dispatch(audit, method, self.path, self._body))
             self.answer(reply.status, reply.content, reply.headers)
 
         def _body(self) -> str:
@@ -270,40 +284,40 @@ def _handler(audit: Audit, tokens: Sequence[str]) -> type[ServiceHandler]:
     return AuditHandler
 
 
-def _json_reply(status: HTTPStatus, found: Answer | dict[str, Any]) -> Reply:
-    content = msgspec.json.encode(found) if isinstance(found, Answer) else json.dumps(found).encode()
+def _build_json_reply(status: HTTPStatus, payload: QueryResult | dict[str, Any]) -> Reply:
+    content = msgspec.json.encode(payload) if isinstance(payload, QueryResult) else json.dumps(payload).encode()
     return Reply(status, content, {"Content-Type": "application/json"})
 
 
-def _reply(
-    audit: Audit, method: str, target: str, body: Callable[[], str]
-) -> tuple[HTTPStatus, Answer | dict[str, Any]]:
-    """The status and content of one authorised request; ``body`` reads what was sent with it."""
+def _dispatch(
+    audit: AuditQueries, method: str, target: str, body: Callable[[], str]
+) -> tuple[HTTPStatus, QueryResult | dict[str, Any]]:
+    """Route an authorised request and return its status and content; ``body`` reads the request body."""
     path, _, query = target.partition("?")
-    asked = {name: values[-1] for name, values in parse_qs(query).items()}
-    replies: dict[tuple[str, str], Callable[[], Answer | dict[str, Any]]] = {
-        ("GET", "/timeline"): lambda: audit.timeline(asked.get("job", "")),
+    parameters = {name: values[-1] for name, values in parse_qs(query).items()}
+    routes: dict[tuple[str, str], Callable[[], QueryResult | dict[str, Any]]] = {
+        ("GET", "/timeline"): lambda: audit.get_timeline(parameters.get("job", "")),
         ("POST", "/query"): lambda: audit.query(body()),
-        ("GET", "/coverage"): lambda: audit.coverage(_seconds(asked.get("wait_sec", "0"))),
-        ("GET", "/health"): audit.health,
+        ("GET", "/coverage"): lambda: audit.get_coverage(_parse_wait_sec(parameters.get("wait_sec", "0"))),
+        ("GET", "/health"): audit.get_health,
     }
-    reply = replies.get((method, path))
-    if reply is None:
-        known = ", ".join(f"{verb} {path}" for verb, path in replies)
-        return HTTPStatus.NOT_FOUND, {"error": f"unknown request `{method} {path}`; use one of {known}"}
+    route = routes.get((method, path))
+    if route is None:
+        supported = ", ".join(f"{verb} {path}" for verb, path in routes)
+        return HTTPStatus.NOT_FOUND, {"error": f"unknown request `{method} {path}`; use one of {supported}"}
     try:
-        return HTTPStatus.OK, reply()
+        return HTTPStatus.OK, route()
     except BadInput as error:
         return HTTPStatus.BAD_REQUEST, {"error": str(error)}
     except SluicegateError as error:
         return HTTPStatus.SERVICE_UNAVAILABLE, {"error": str(error)}
 
 
-def _seconds(text: str) -> float:
+def _parse_wait_sec(text: str) -> float:
     try:
-        found = float(text)
+        seconds = float(text)
     except ValueError:
-        found = -1.0
-    if not 0 <= found <= WAIT_SEC_MAX:
+        seconds = -1.0
+    if not 0 <= seconds <= WAIT_SEC_MAX:
         raise BadInput(f"`wait_sec` must be from 0 to {WAIT_SEC_MAX:g}, not `{text[:40]}`")
-    return found
+    return seconds

@@ -147,7 +147,7 @@ LEFT JOIN (
 ORDER BY granted_at, job_id, attempt"""
 
 # The gate takes an agent's level from the policy when it first judges it in a domain; later policies change nothing. So
-# the level is what was judged by, and its signer stands in the policy of that time, if that names the same level.
+# the level comes from the decisions, and its signer from the policy of that time, if that names the same level.
 _AUTONOMY_HISTORY: Final = r"""
 WITH changes AS (
     SELECT agent_id, ifNull(domain, '') AS domain, level, level_before, toString(change) AS change, by, reason, job_id,
@@ -297,7 +297,7 @@ SELECT * FROM (
 )
 ORDER BY at, log_topic, log_partition, log_offset"""
 
-# A look is told twice, when it begins and, with its length, when it is over.
+# A view is recorded twice: when it begins and, with its duration, when it ends.
 _WHO_LOOKED: Final = """
 SELECT
     l.person AS person, if(q.request_id = '', l.job_id, q.job_id) AS job_id, q.agent_id AS agent_id,
@@ -317,7 +317,7 @@ LEFT ANY JOIN {db}.approval_requests AS q ON q.request_id = l.request_id
 GROUP BY person, job_id, agent_id, kind, request_id
 ORDER BY first_at, person"""
 
-# Where a run stands is what its journal said last; a step without a later word still waits for something named there.
+# A run's state is its last journal event; a step without a later event still waits for something named there.
 _WORKFLOW_RUNS: Final = """
 SELECT
     s.run_id AS run_id, s.workflow AS workflow, s.agent_id AS begun_by, s.trigger AS trigger,

@@ -1,39 +1,39 @@
-"""Who is on duty: people take a rest, come back, and delegate to others. Pure."""
+"""Reviewer availability: breaks, returns from them, and delegation to others. Pure."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from sluicegate.processors.desk.resolve import refuse, spoken
-from sluicegate.processors.desk.rights import Fault
-from sluicegate.processors.desk.state import Acting, DeskTurn, OnDuty, duty_of, save_duty
+from sluicegate.processors.desk.eligibility import Fault
+from sluicegate.processors.desk.resolve import authenticate_person, refuse
+from sluicegate.processors.desk.state import Delegation, DeskContext, ReviewerDuty, load_duty, save_duty
 from sluicegate.schemas.events import Duty, DutyChanged
 
-LASTS_MS_MAX: Final = 30 * 24 * 3600 * 1000
+DURATION_MS_MAX: Final = 30 * 24 * 3600 * 1000
 """How long a rest or a delegation may last. Use `reviewers.yaml` for longer ones."""
-ACTS_FOR_MAX: Final = 20
+DELEGATIONS_MAX: Final = 20
 """For how many people one person may act."""
 
 
-def on_duty(turn: DeskTurn, event: Duty) -> None:
-    """Change a person's duty, as they say themselves or a lead says."""
-    said = spoken(turn, event, "duty change", event.duty_id, None)
-    if said is None:
+def on_duty(ctx: DeskContext, event: Duty) -> None:
+    """Apply a change of duty that the person or a lead has signed."""
+    signer = authenticate_person(ctx, event, "duty change", event.duty_id, None)
+    if signer is None:
         return
-    fault = _fault(turn, event, said)
+    fault = _check_duty_change(ctx, event, signer)
     if fault is None:
-        fault = _change(turn, event)
+        fault = _apply_duty_change(ctx, event)
     if fault is not None:
-        refuse(turn, "duty", event.duty_id, *fault, None, f"person/{said}")
+        refuse(ctx, "duty", event.duty_id, *fault, None, f"person/{signer}")
         return
     if event.word in ("rest", "delegate"):
-        turn.card.count_duty(event.until_ms or 0)
-    turn.journal(
+        ctx.state.count_duty(event.until_ms or 0)
+    ctx.journal(
         DutyChanged,
         duty_id=event.duty_id,
         word=event.word,
         person=event.person,
-        by=f"person/{said}",
+        by=f"person/{signer}",
         to=event.to,
         queues=event.queues,
         until_ms=event.until_ms,
@@ -41,45 +41,47 @@ def on_duty(turn: DeskTurn, event: Duty) -> None:
     )
 
 
-def _fault(turn: DeskTurn, event: Duty, said: str) -> Fault | None:
-    terms = turn.control.desk
-    known = {person.id for person in terms.people}
-    if event.person not in known:
+def _check_duty_change(ctx: DeskContext, event: Duty, signer: str) -> Fault | None:
+    terms = ctx.control.desk
+    reviewer_ids = {person.id for person in terms.people}
+    if event.person not in reviewer_ids:
         return "unknown_person", f"there is no reviewer `{event.person}` with a key; see `reviewers.yaml`"
-    if event.person != said and (event.word not in ("rest", "back") or not terms.is_lead(said)):
+    if event.person != signer and (event.word not in ("rest", "back") or not terms.is_lead(signer)):
         return "not_yours", f"only `{event.person}` can do that; a lead can only start or end a rest"
     if event.word in ("rest", "delegate"):
         until_ms = event.until_ms or 0
-        if not turn.at_ms < until_ms <= turn.at_ms + LASTS_MS_MAX:
+        if not ctx.at_ms < until_ms <= ctx.at_ms + DURATION_MS_MAX:
             return "bad_until", "set an end time within the next 30 days"
-    if event.word in ("delegate", "undelegate") and (event.to not in known or event.to == event.person):
+    if event.word in ("delegate", "undelegate") and (event.to not in reviewer_ids or event.to == event.person):
         return "unknown_person", f"`{event.to or ''}` cannot act for `{event.person}`; name another reviewer with a key"
     unknown = [queue for queue in event.queues if queue not in terms.queues]
     return ("unknown_queue", f"there is no queue `{unknown[0]}` in reviewers.yaml") if unknown else None
 
 
-def _change(turn: DeskTurn, event: Duty) -> Fault | None:
+def _apply_duty_change(ctx: DeskContext, event: Duty) -> Fault | None:
     """Write the change. Nobody can end a rest that `reviewers.yaml` requires."""
     person = event.to if event.word in ("delegate", "undelegate") and event.to else event.person
-    duty = duty_of(turn, person)
+    duty = load_duty(ctx, person)
     if event.word == "rest":
         duty.away_until_ms = event.until_ms or 0
     elif event.word == "back":
         duty.away_until_ms = 0
     else:
-        fault = _acting(duty, event, turn.at_ms)
+        fault = _update_delegation(duty, event, ctx.at_ms)
         if fault is not None:
             return fault
-    save_duty(turn, person, duty)
+    save_duty(ctx, person, duty)
     return None
 
 
-def _acting(duty: OnDuty, event: Duty, at_ms: int) -> Fault | None:
-    others = [each for each in duty.acts_for if each.person != event.person and each.until_ms > at_ms]
+def _update_delegation(duty: ReviewerDuty, event: Duty, at_ms: int) -> Fault | None:
+    others = [
+        delegation for delegation in duty.acts_for if delegation.person != event.person and delegation.until_ms > at_ms
+    ]
     if event.word == "undelegate":
         duty.acts_for = others
         return None
-    if len(others) >= ACTS_FOR_MAX:
-        return "acts_for_too_many", f"`{event.to}` already acts for {ACTS_FOR_MAX} people; name another person"
-    duty.acts_for = [*others, Acting(event.person, sorted({*event.queues}), event.until_ms or 0)]
+    if len(others) >= DELEGATIONS_MAX:
+        return "acts_for_too_many", f"`{event.to}` already acts for {DELEGATIONS_MAX} people; name another person"
+    duty.acts_for = [*others, Delegation(event.person, sorted({*event.queues}), event.until_ms or 0)]
     return None

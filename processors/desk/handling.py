@@ -11,64 +11,64 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.processors.desk.resolve import escalate, refuse, signed
-from sluicegate.processors.desk.rights import Fault, place_of, room_fault, somebody_may
+from sluicegate.processors.desk.eligibility import Fault, check_capacity, has_eligible_reviewer, resolve_voter
+from sluicegate.processors.desk.resolve import escalate, refuse, verify_signer
 from sluicegate.processors.desk.state import (
     LEASE_MS,
-    DeskTurn,
-    Open,
-    depends_much,
-    duty_of,
+    DeskContext,
+    RequestEntry,
+    decode_request,
     entry_name,
-    entry_of,
-    let_go,
-    request_of,
+    is_high_risk,
+    load_duty,
+    load_entry,
+    release_claim,
     save_duty,
     timer_name,
 )
-from sluicegate.processors.desk.verdicts import places
+from sluicegate.processors.desk.verdicts import count_claim_slots
 from sluicegate.schemas.events import ApprovalRequest, Handled, Handling, HandlingWord, Question
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import derive_id
 
 NOTE_CHARS_MAX: Final = 4_000
 QUESTIONS_MAX: Final = 10
 """How many questions people may ask the agent about one request."""
 
 
-class Done(msgspec.Struct, frozen=True):
-    """The action was done. ``until_ms`` is the new end of a claim, snooze or deadline."""
+class ActionResult(msgspec.Struct, frozen=True):
+    """The result of a successful action. ``until_ms`` is the new end of a claim, snooze or deadline."""
 
     until_ms: int | None = None
 
 
-class Doing(msgspec.Struct, frozen=True):
+class RequestAction(msgspec.Struct, frozen=True):
     """One action on an open request: who does what."""
 
-    turn: DeskTurn
+    turn: DeskContext
     event: Handling
-    entry: Open
+    entry: RequestEntry
     request: ApprovalRequest
     who: str
     """The person's id, or the name of the program."""
     key_id: str
 
 
-def on_handling(turn: DeskTurn, event: Handling) -> None:
+def on_handling(ctx: DeskContext, event: Handling) -> None:
     """Carry out an action on a request, or refuse it with the reason."""
-    entry = entry_of(turn, event.request_id)
-    kind = _SAID_BY.get(event.word, "person")
-    wrong = f"`{event.word}` must be signed by {_NAMES[kind]}"
-    principal, code, message = signed(turn, event.desk, kind, wrong, "a request")
+    entry = load_entry(ctx, event.request_id)
+    kind = _SIGNER_KINDS.get(event.word, "person")
+    wrong_signer_message = f"`{event.word}` must be signed by {_SIGNER_DESCRIPTIONS[kind]}"
+    principal, code, message = verify_signer(ctx, event.desk, kind, wrong_signer_message, "a request")
     if code is not None or principal is None:
         key_id = None if principal is None else principal.key_id
         authenticated = principal is not None
-        refuse(turn, event.word, event.handling_id, code or "", message, entry, key_id, authenticated=authenticated)
+        refuse(ctx, event.word, event.handling_id, code or "", message, entry, key_id, authenticated=authenticated)
         return
-    found = _do(turn, event, entry, principal.id, principal.key_id)
-    if isinstance(found, tuple):
-        refuse(turn, event.word, event.handling_id, *found, entry, principal.key_id)
+    result = _run_action(ctx, event, entry, principal.id, principal.key_id)
+    if isinstance(result, tuple):
+        refuse(ctx, event.word, event.handling_id, *result, entry, principal.key_id)
         return
-    turn.journal(
+    ctx.journal(
         Handled,
         request_id=event.request_id,
         job_id=entry.job_id if entry else "",
@@ -77,146 +77,148 @@ def on_handling(turn: DeskTurn, event: Handling) -> None:
         by=principal.key_id,
         to=event.to,
         note=event.note,
-        until_ms=found.until_ms,
+        until_ms=result.until_ms,
         shown_ms=event.shown_ms,
         whole=event.whole,
         queue=entry.queue if entry else "",
     )
 
 
-def _do(turn: DeskTurn, event: Handling, entry: Open | None, who: str, key_id: str) -> Done | Fault:
+def _run_action(
+    ctx: DeskContext, event: Handling, entry: RequestEntry | None, actor: str, key_id: str
+) -> ActionResult | Fault:
     if len(event.note or "") > NOTE_CHARS_MAX:
         return "too_long", f"a note has at most {NOTE_CHARS_MAX} characters"
     if event.word == "look":
-        if event.whole and entry is not None and entry.outcome is None and who not in entry.shown_to:
-            entry.shown_to = [*entry.shown_to, who]
-            turn.put(entry_name(event.request_id), entry)
-        return Done()  # a request can still be read when it has ended, and when the desk has forgotten it
+        if event.whole and entry is not None and entry.outcome is None and actor not in entry.shown_to:
+            entry.shown_to = [*entry.shown_to, actor]
+            ctx.put(entry_name(event.request_id), entry)
+        return ActionResult()  # a request can still be read when it has ended, and when the desk has forgotten it
     if entry is None:
         return "unknown_request", f"there is no request `{event.request_id}`; list the open requests"
     if entry.outcome is not None:
         return "already_resolved", f"already {entry.outcome} by `{entry.by or 'the deadline'}`"
-    request = request_of(turn, entry)
-    if turn.record.timestamp_ms >= entry.expires_at_ms:
+    request = decode_request(ctx, entry)
+    if ctx.record.timestamp_ms >= entry.expires_at_ms:
         return "expired", "the deadline has passed; look at the outcome in a moment"
-    return _WORDS[event.word](Doing(turn, event, entry, request, who, key_id))
+    return _ACTION_HANDLERS[event.word](RequestAction(ctx, event, entry, request, actor, key_id))
 
 
-def _save(doing: Doing) -> None:
-    doing.turn.put(entry_name(doing.request.request_id), doing.entry)
+def _save(action: RequestAction) -> None:
+    action.turn.put(entry_name(action.request.request_id), action.entry)
 
 
-def _allowed(doing: Doing) -> Fault | None:
-    """Why a person may not act on this request, or None."""
-    turn, who = doing.turn, doing.who
-    place = place_of(turn, doing.entry, doing.request, who, duty_of(turn, who))
-    return place if isinstance(place, tuple) else None
+def _check_eligibility(action: RequestAction) -> Fault | None:
+    """Return why the person may not act on this request, or None."""
+    ctx, who = action.turn, action.who
+    voter = resolve_voter(ctx, action.entry, action.request, who, load_duty(ctx, who))
+    return voter if isinstance(voter, tuple) else None
 
 
-def _take(doing: Doing, person: str) -> Done | Fault:
-    """Let a person hold the request for a while."""
-    turn, entry, request = doing.turn, doing.entry, doing.request
-    duty = duty_of(turn, person)
-    place = place_of(turn, entry, request, person, duty)
-    if isinstance(place, tuple):
-        return place
-    fault = room_fault(turn, request.request_id, entry, person, duty, places(turn, entry, request))
+def _claim(action: RequestAction, person: str) -> ActionResult | Fault:
+    """Claim the request for a person, for the length of a lease."""
+    ctx, entry, request = action.turn, action.entry, action.request
+    duty = load_duty(ctx, person)
+    voter = resolve_voter(ctx, entry, request, person, duty)
+    if isinstance(voter, tuple):
+        return voter
+    fault = check_capacity(ctx, request.request_id, entry, person, duty, count_claim_slots(ctx, entry, request))
     if fault is not None:
         return fault
-    until_ms = turn.at_ms + LEASE_MS
-    entry.claims = {**entry.held_by(turn.at_ms), person: until_ms}
+    until_ms = ctx.at_ms + LEASE_MS
+    entry.claims = {**entry.get_holders(ctx.at_ms), person: until_ms}
     duty.claims = {**duty.claims, request.request_id: until_ms}
-    save_duty(turn, person, duty)
-    _save(doing)
-    return Done(until_ms)
+    save_duty(ctx, person, duty)
+    _save(action)
+    return ActionResult(until_ms)
 
 
-def _release(doing: Doing) -> Done | Fault:
-    holder = doing.event.to or doing.who
-    if holder != doing.who and not doing.turn.control.desk.is_lead(doing.who):
+def _release(action: RequestAction) -> ActionResult | Fault:
+    holder = action.event.to or action.who
+    if holder != action.who and not action.turn.control.desk.is_lead(action.who):
         return "not_yours", f"`{holder}` holds this request; only they or a lead can release it"
-    if holder not in doing.entry.held_by(doing.turn.at_ms):
+    if holder not in action.entry.get_holders(action.turn.at_ms):
         return "not_held", f"`{holder}` does not hold this request"
-    let_go(doing.turn, doing.request.request_id, doing.entry, holder)
-    _save(doing)
-    return Done()
+    release_claim(action.turn, action.request.request_id, action.entry, holder)
+    _save(action)
+    return ActionResult()
 
 
-def _hand_over(doing: Doing) -> Done | Fault:
+def _hand_over(action: RequestAction) -> ActionResult | Fault:
     """Hand a request over to a person who may decide it and has capacity."""
-    turn, entry, to = doing.turn, doing.entry, doing.event.to
-    held = entry.held_by(turn.at_ms)
-    if to is None or to == doing.who:
+    ctx, entry, to = action.turn, action.entry, action.event.to
+    claims = entry.get_holders(ctx.at_ms)
+    if to is None or to == action.who:
         return "no_person", "name the person to hand it over to"
-    if doing.who not in held and not turn.control.desk.is_lead(doing.who):
+    if action.who not in claims and not ctx.control.desk.is_lead(action.who):
         return "not_held", "you do not hold this request; claim it first, or ask a lead to hand it over"
-    before = doing.who if doing.who in held else next(iter(held), None)
-    if before is not None:
-        let_go(turn, doing.request.request_id, entry, before)
-    found = _take(doing, to)
-    if isinstance(found, tuple):
-        if before is not None:  # undo: the person who held it holds it again
-            entry.claims = held
-            duty = duty_of(turn, before)
-            duty.claims = {**duty.claims, doing.request.request_id: held[before]}
-            save_duty(turn, before, duty)
-        return found[0], f"`{to}`: {found[1]}"
-    return found
+    previous_holder = action.who if action.who in claims else next(iter(claims), None)
+    if previous_holder is not None:
+        release_claim(ctx, action.request.request_id, entry, previous_holder)
+    result = _claim(action, to)
+    if isinstance(result, tuple):
+        if previous_holder is not None:  # undo: the person who held it holds it again
+            entry.claims = claims
+            duty = load_duty(ctx, previous_holder)
+            duty.claims = {**duty.claims, action.request.request_id: claims[previous_holder]}
+            save_duty(ctx, previous_holder, duty)
+        return result[0], f"`{to}`: {result[1]}"
+    return result
 
 
-def _snooze(doing: Doing) -> Done | Fault:
-    until_ms = doing.event.until_ms or 0
-    if not doing.turn.at_ms < until_ms < doing.entry.expires_at_ms:
+def _snooze(action: RequestAction) -> ActionResult | Fault:
+    until_ms = action.event.until_ms or 0
+    if not action.turn.at_ms < until_ms < action.entry.expires_at_ms:
         return "bad_until", "set a time between now and the deadline"
-    fault = _allowed(doing)
+    fault = _check_eligibility(action)
     if fault is None:
-        let_go(doing.turn, doing.request.request_id, doing.entry, doing.who)
-        _save(doing)
-    return fault or Done(until_ms)
+        release_claim(action.turn, action.request.request_id, action.entry, action.who)
+        _save(action)
+    return fault or ActionResult(until_ms)
 
 
-def _extend(doing: Doing) -> Done | Fault:
-    turn, entry, until_ms = doing.turn, doing.entry, doing.event.until_ms or 0
-    fault = _allowed(doing)
+def _extend(action: RequestAction) -> ActionResult | Fault:
+    ctx, entry, until_ms = action.turn, action.entry, action.event.until_ms or 0
+    fault = _check_eligibility(action)
     if fault is not None:
         return fault
     if not entry.expires_at_ms < until_ms <= entry.latest_ms:
         left_sec = max(0, entry.latest_ms - entry.expires_at_ms) // 1000
         return "beyond_extension", f"the deadline can be extended by at most {left_sec} s more"
     entry.expires_at_ms = until_ms
-    _save(doing)
-    turn.arm(timer_name(doing.request.request_id), entry.wakes_at_ms)
-    return Done(until_ms)
+    _save(action)
+    ctx.set_timer(timer_name(action.request.request_id), entry.timer_at_ms)
+    return ActionResult(until_ms)
 
 
-def _escalate(doing: Doing) -> Done | Fault:
-    turn, entry, request = doing.turn, doing.entry, doing.request
-    fault = _allowed(doing)
-    queue = request.escalates_to or turn.control.desk.above(entry.queue)
+def _escalate(action: RequestAction) -> ActionResult | Fault:
+    ctx, entry, request = action.turn, action.entry, action.request
+    fault = _check_eligibility(action)
+    queue = request.escalates_to or ctx.control.desk.get_escalation_queue(entry.queue)
     if fault is not None:
         return fault
     if queue is None or queue == entry.queue:
         return "top_of_ladder", f"there is no queue above `{entry.queue}`; hand it over to a person"
-    let_go(turn, request.request_id, entry, doing.who)
-    escalate(turn, request, entry, queue, doing.key_id, doing.event.note)
-    return Done()
+    release_claim(ctx, request.request_id, entry, action.who)
+    escalate(ctx, request, entry, queue, action.key_id, action.event.note)
+    return ActionResult()
 
 
-def _ask(doing: Doing) -> Done | Fault:
+def _ask(action: RequestAction) -> ActionResult | Fault:
     """Ask the agent a question, through the gate. The deadline stays."""
-    turn, event, request = doing.turn, doing.event, doing.request
-    fault = _allowed(doing)
+    ctx, event, request = action.turn, action.event, action.request
+    fault = _check_eligibility(action)
     if fault is not None:
         return fault
     if request.origin != "gate" or request.kind not in ("intent", "lost_attempt"):
         return "nobody_to_ask", "no agent can answer questions about this request"
     if not (event.note or "").strip():
         return "no_question", "the question is empty; write one"
-    if doing.entry.questions >= QUESTIONS_MAX:
+    if action.entry.questions >= QUESTIONS_MAX:
         return "too_many_questions", f"{QUESTIONS_MAX} questions were asked already; decide with what you know"
-    doing.entry.questions += 1
-    _save(doing)
-    question_id = derived_id("question", request.request_id, doing.entry.questions)
+    action.entry.questions += 1
+    _save(action)
+    question_id = derive_id("question", request.request_id, action.entry.questions)
     question = Question(
         question_id=question_id,
         request_id=request.request_id,
@@ -225,37 +227,37 @@ def _ask(doing: Doing) -> Done | Fault:
         agent_id=request.agent_id,
         text=event.note or "",
     )
-    turn.send("approval.resolutions", request.reply_key, question, question_id)
-    return Done()
+    ctx.send("approval.resolutions", request.reply_key, question, question_id)
+    return ActionResult()
 
 
-def _move(doing: Doing) -> Done | Fault:
+def _move(action: RequestAction) -> ActionResult | Fault:
     """Move a request to another queue, if nobody holds it and somebody there may decide it."""
-    turn, entry, queue = doing.turn, doing.entry, doing.event.to
-    terms = turn.control.desk
+    ctx, entry, queue = action.turn, action.entry, action.event.to
+    terms = ctx.control.desk
     if not terms.auto_rebalance:
         return "not_balanced", "`reviewers.yaml` does not allow moving requests between queues"
     if queue is None or queue not in terms.queues or queue == entry.queue:
         return "unknown_queue", f"`{queue or ''}` is not another queue in reviewers.yaml"
-    if depends_much(doing.request):
+    if is_high_risk(action.request):
         return "tier_high", "high-risk requests stay in their queue"
-    if entry.held_by(turn.at_ms) or entry.second_look:
+    if entry.get_holders(ctx.at_ms) or entry.second_look:
         return "claimed", "somebody has claimed it"
-    moved = msgspec.structs.replace(entry, queues=[*[each for each in entry.queues if each != queue], queue])
-    served = any(terms.serves(person.id, queue, entry.queues[0]) for person in terms.people)
-    if not served or not somebody_may(turn, moved, doing.request):
+    moved = msgspec.structs.replace(entry, queues=[*[name for name in entry.queues if name != queue], queue])
+    is_staffed = any(terms.can_serve(person.id, queue, entry.queues[0]) for person in terms.people)
+    if not is_staffed or not has_eligible_reviewer(ctx, moved, action.request):
         return "nobody_may_take", f"nobody in queue `{queue}` may decide it"
     entry.queues = moved.queues
-    _save(doing)
-    return Done()
+    _save(action)
+    return ActionResult()
 
 
-def _recommend(doing: Doing) -> Done | Fault:
-    return Done() if (doing.event.note or "").strip() else ("no_note", "write what you recommend and why")
+def _recommend(action: RequestAction) -> ActionResult | Fault:
+    return ActionResult() if (action.event.note or "").strip() else ("no_note", "write what you recommend and why")
 
 
-_WORDS: Final[dict[HandlingWord, Callable[[Doing], Done | Fault]]] = {
-    "claim": lambda doing: _take(doing, doing.who),
+_ACTION_HANDLERS: Final[dict[HandlingWord, Callable[[RequestAction], ActionResult | Fault]]] = {
+    "claim": lambda action: _claim(action, action.who),
     "release": _release,
     "hand_over": _hand_over,
     "snooze": _snooze,
@@ -265,5 +267,5 @@ _WORDS: Final[dict[HandlingWord, Callable[[Doing], Done | Fault]]] = {
     "move": _move,
     "recommend": _recommend,
 }
-_SAID_BY: Final[dict[HandlingWord, Any]] = {"move": "oversight", "recommend": "monitor"}
-_NAMES: Final = {"person": "an enrolled person", "oversight": "oversight", "monitor": "a monitor"}
+_SIGNER_KINDS: Final[dict[HandlingWord, Any]] = {"move": "oversight", "recommend": "monitor"}
+_SIGNER_DESCRIPTIONS: Final = {"person": "an enrolled person", "oversight": "oversight", "monitor": "a monitor"}

@@ -1,4 +1,4 @@
-"""Who has logged in at the OIDC provider, as enrolled pages report it. Pure.
+"""Who has logged in at the OIDC provider, as enrolled web UIs report it. Pure.
 
 Logins and verdicts come on one topic, so the log says which groups a person had for each verdict. The desk copies each
 accepted login to `approval.logins`, signed, for the web UI, the key service and oversight.
@@ -12,15 +12,15 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.processors.desk.resolve import refuse, signed
-from sluicegate.processors.desk.rights import Fault
-from sluicegate.processors.desk.state import DeskTurn
-from sluicegate.processors.turn.turn import DEFAULT_DESK
+from sluicegate.processors.base.context import DEFAULT_DESK
+from sluicegate.processors.desk.eligibility import Fault
+from sluicegate.processors.desk.resolve import refuse, verify_signer
+from sluicegate.processors.desk.state import DeskContext
 from sluicegate.schemas.events import LoginAccepted, LoginChecked
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.control.logins import kept_logins, open_names
 from sluicegate.streams.control.state import LOGINS
-from sluicegate.streams.keys.identity import AHEAD_MAX_MS, KEY_ID, MEMBER_MARK
+from sluicegate.streams.keys.identity import AHEAD_MAX_MS, KEY_ID, MEMBER_SEPARATOR
 
 LOGINS_MAX: Final = 10_000
 """Those of revoked pages do not count: a thief may have made them up."""
@@ -35,26 +35,26 @@ class Bucket(msgspec.Struct):
     logins: dict[str, LoginAccepted] = {}
 
 
-def apply_logins(turn: DeskTurn) -> None:
+def apply_logins(ctx: DeskContext) -> None:
     """Let the turn know the people who have logged in, besides those of the policy."""
-    if turn.card.logins_digest:
-        turn.control = turn.control.with_logins(turn.card.logins_digest, lambda: _read_logins(turn).values())
+    if ctx.state.logins_digest:
+        ctx.control = ctx.control.with_logins(ctx.state.logins_digest, lambda: _read_logins(ctx).values())
 
 
-def on_login(turn: DeskTurn, event: LoginChecked) -> None:
-    """Accept what a page reports about a person; it replaces their earlier login."""
-    principal, code, message = signed(turn, DEFAULT_DESK, "web", "only a page can report logins", "a login")
+def on_login(ctx: DeskContext, event: LoginChecked) -> None:
+    """Accept what a web UI reports about a person; it replaces their earlier login."""
+    principal, code, message = verify_signer(ctx, DEFAULT_DESK, "web", "only a page can report logins", "a login")
     key_id = None if principal is None else principal.key_id
     if code is not None:
-        refuse(turn, "login", event.login_id, code, message, None, key_id, authenticated=principal is not None)
+        refuse(ctx, "login", event.login_id, code, message, None, key_id, authenticated=principal is not None)
         return
-    member_id = dict(turn.record.headers)[KEY_ID].decode().partition(MEMBER_MARK)[2]
-    stored = _read_logins(turn)
-    logins = kept_logins(stored.values(), turn.at_ms)
-    if (fault := _find_fault(turn, event, member_id, logins)) is not None:
-        refuse(turn, "login", event.login_id, *fault, None, key_id)
+    member_id = dict(ctx.record.headers)[KEY_ID].decode().partition(MEMBER_SEPARATOR)[2]
+    stored = _read_logins(ctx)
+    logins = kept_logins(stored.values(), ctx.at_ms)
+    if (fault := _find_fault(ctx, event, member_id, logins)) is not None:
+        refuse(ctx, "login", event.login_id, *fault, None, key_id)
         return
-    logins[event.subject] = login = turn.journal(
+    logins[event.subject] = login = ctx.journal(
         LoginAccepted,
         login_id=event.login_id,
         issuer=event.issuer,
@@ -63,29 +63,31 @@ def on_login(turn: DeskTurn, event: LoginChecked) -> None:
         groups=event.groups,
         checked_at_ms=event.checked_at_ms,
         member_id=member_id,
-        valid_from_ms=min(event.checked_at_ms, turn.record.timestamp_ms),
+        valid_from_ms=min(event.checked_at_ms, ctx.record.timestamp_ms),
     )
     for name in sorted({_bucket_name(subject) for subject in (event.subject, *(stored.keys() - logins.keys()))}):
-        turn.put(name, Bucket({subject: kept for subject, kept in logins.items() if _bucket_name(subject) == name}))
-    turn.card.logins_digest = hashlib.sha256(turn.card.logins_digest + turn.codec.encode(login)).digest()
-    turn.send(LOGINS, turn.key, login, derived_id("login", turn.key, login.seq))
+        ctx.put(name, Bucket({subject: kept for subject, kept in logins.items() if _bucket_name(subject) == name}))
+    ctx.state.logins_digest = hashlib.sha256(ctx.state.logins_digest + ctx.codec.encode(login)).digest()
+    ctx.send(LOGINS, ctx.key, login, derive_id("login", ctx.key, login.seq))
 
 
-def _find_fault(turn: DeskTurn, event: LoginChecked, member_id: str, logins: dict[str, LoginAccepted]) -> Fault | None:
-    """Why a login that a page has signed does not count, or None."""
-    members = turn.control.state.members
+def _find_fault(
+    ctx: DeskContext, event: LoginChecked, member_id: str, logins: dict[str, LoginAccepted]
+) -> Fault | None:
+    """Why a login that a web UI has signed does not count, or None."""
+    members = ctx.control.state.members
     page, known = members.get(member_id), logins.get(event.subject)
-    if page is None or not turn.control.policy.reports_logins(member_id, page.name, event.issuer):
+    if page is None or not ctx.control.policy.can_report_logins(member_id, page.name, event.issuer):
         return "wrong_signer", "this page may not report logins at this provider; list it in `reviewers.yaml`"
-    if len(turn.record.value) > LOGIN_BYTES_MAX or not event.subject:
+    if len(ctx.record.value) > LOGIN_BYTES_MAX or not event.subject:
         return "malformed", f"a login needs a subject, and has at most {LOGIN_BYTES_MAX} bytes"
-    if open_names(turn.control.names_key, event.names) is None:  # the person could approve their own jobs
+    if open_names(ctx.control.names_key, event.names) is None:  # the person could approve their own jobs
         return "malformed", "the names in this login cannot be decrypted; enrol the page again"
-    if event.checked_at_ms > turn.record.timestamp_ms + AHEAD_MAX_MS:
+    if event.checked_at_ms > ctx.record.timestamp_ms + AHEAD_MAX_MS:
         return "ahead", "this login is from the future; correct the clock of the page's host"
     if known is not None and event.checked_at_ms <= known.checked_at_ms:  # a copy must not bring a group back
         return "repeated", "this login is not newer than the last one of this person"
-    revoked = {key for key, member in members.items() if not member.counts(None)}
+    revoked = {key for key, member in members.items() if not member.is_valid_at(None)}
     if known is None and sum(login.member_id not in revoked for login in logins.values()) >= LOGINS_MAX:
         return "too_many_logins", f"{LOGINS_MAX} people have logged in within 30 days; map fewer groups"
     return None
@@ -95,6 +97,6 @@ def _bucket_name(subject: str) -> str:
     return f"logins/{zlib.crc32(subject.encode()) % BUCKETS}"
 
 
-def _read_logins(turn: DeskTurn) -> dict[str, LoginAccepted]:
-    buckets = (turn.get(f"logins/{number}", Bucket) or Bucket() for number in range(BUCKETS))
+def _read_logins(ctx: DeskContext) -> dict[str, LoginAccepted]:
+    buckets = (ctx.get(f"logins/{number}", Bucket) or Bucket() for number in range(BUCKETS))
     return {subject: login for bucket in buckets for subject, login in bucket.logins.items()}

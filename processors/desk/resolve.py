@@ -1,4 +1,4 @@
-"""What all parts of the desk write: notes, refusals, alarms, escalations and resolutions. Pure."""
+"""Output helpers shared by the desk's modules: notes, refusals, alarms, escalations and resolutions. Pure."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.processors.desk.rights import somebody_is_there, somebody_may
-from sluicegate.processors.desk.state import DeskTurn, Open, entry_name, let_go, timer_name
+from sluicegate.processors.desk.eligibility import has_available_reviewer, has_eligible_reviewer
+from sluicegate.processors.desk.state import DeskContext, RequestEntry, entry_name, release_claim, timer_name
 from sluicegate.schemas.events import (
     Alarmed,
     ApprovalRequest,
@@ -23,7 +23,7 @@ from sluicegate.schemas.events import (
     VerdictRef,
     Viewed,
 )
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.keys.identity import Principal
 
 INCIDENT_CODES: Final = (
@@ -35,19 +35,19 @@ INCIDENT_CODES: Final = (
     "stale",
     "hash_mismatch",
 )
-REMEMBERED_MS: Final = 30 * 24 * 3600 * 1000
+RESOLVED_RETENTION_MS: Final = 30 * 24 * 3600 * 1000
 """How long a resolved request is kept, so that a late verdict is told who decided and when."""
 
 
-def note(turn: DeskTurn, kind: str, detail: str, request: ApprovalRequest | None = None) -> None:
+def note(ctx: DeskContext, kind: str, detail: str, request: ApprovalRequest | None = None) -> None:
     """Journal an input that has no event of its own."""
     job_id = request.job_id if request else None
-    turn.note(kind, detail, job_id, request.agent_id if request else None)
+    ctx.note(kind, detail, job_id, request.agent_id if request else None)
 
 
-def alarm(turn: DeskTurn, code: str, message: str, entry: Open, request: ApprovalRequest) -> None:
+def raise_alarm(ctx: DeskContext, code: str, message: str, entry: RequestEntry, request: ApprovalRequest) -> None:
     """Tell the leads what is wrong with a request."""
-    turn.journal(
+    ctx.journal(
         Alarmed,
         code=code,
         message=message,
@@ -57,33 +57,33 @@ def alarm(turn: DeskTurn, code: str, message: str, entry: Open, request: Approva
     )
 
 
-def find_somebody(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> None:
-    """Escalate a request at once until somebody is there who may decide it, and tell the leads of each such queue."""
-    while not somebody_is_there(turn, entry, request):
+def escalate_until_staffed(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
+    """Escalate a request until somebody who may decide it is available, with an alarm for each unstaffed queue."""
+    while not has_available_reviewer(ctx, entry, request):
         code, why = "nobody_there", f"everybody in queue `{entry.queue}` who may decide this is away until it expires"
-        if not somebody_may(turn, entry, request):
+        if not has_eligible_reviewer(ctx, entry, request):
             code, why = "nobody_may_take", f"nobody in queue `{entry.queue}` may decide this"
-        queue = turn.control.desk.above(entry.queue)
-        rest = "add people, or hand it over" if queue is None else f"it goes on to `{queue}`"
-        alarm(turn, code, f"{why}; {rest}", entry, request)
+        queue = ctx.control.desk.get_escalation_queue(entry.queue)
+        next_step = "add people, or hand it over" if queue is None else f"it goes on to `{queue}`"
+        raise_alarm(ctx, code, f"{why}; {next_step}", entry, request)
         if queue is None or queue in entry.queues:
             return
-        escalate(turn, request, entry, queue, why=why)
+        escalate(ctx, request, entry, queue, why=why)
 
 
 def refuse(
-    turn: DeskTurn,
+    ctx: DeskContext,
     subject: str,
     ref: str,
     code: str,
     message: str,
-    entry: Open | None,
+    entry: RequestEntry | None,
     principal: str | None,
     *,
     authenticated: bool = True,
 ) -> None:
     """Refuse an input with the reason. If the request is resolved, the refusal says who decided it."""
-    turn.refuse(
+    ctx.refuse(
         job_id=entry.job_id if entry else "",
         agent_id=entry.agent_id if entry else "",
         subject=subject,
@@ -98,47 +98,49 @@ def refuse(
     )
 
 
-def signed(turn: DeskTurn, desk: str, kind: str, wrong: str, of: str) -> tuple[Principal | None, str | None, str]:
-    """Who signed an input, and why it does not count: (principal, code or None, message).
+def verify_signer(
+    ctx: DeskContext, desk: str, kind: str, wrong_message: str, subject: str
+) -> tuple[Principal | None, str | None, str]:
+    """Verify the signer of an input and return (principal, refusal code or None, message).
 
-    ``kind`` is the kind of principal that may sign it, ``wrong`` the message for others, ``of`` names the input.
+    ``kind`` is the principal kind that may sign, ``wrong_message`` the message for others; ``subject`` names the input.
     """
-    checked = turn.checked()
+    checked = ctx.verify_input()
     if checked.code is None and (checked.principal is None or checked.principal.kind != kind):
-        return checked.principal, "wrong_signer", wrong
-    if checked.code is None and turn.key != desk:
-        return checked.principal, "misrouted", f"written under key `{turn.key}`; the key of {of} must be its desk"
-    who = checked.principal if checked.code is None and kind == "person" else None
-    if who is not None and turn.control.desk.must_log_in(who.id, turn.record.timestamp_ms):
-        return who, "login_expired", "you have no valid login at the provider; log in on the reviewers' page first"
+        return checked.principal, "wrong_signer", wrong_message
+    if checked.code is None and ctx.key != desk:
+        return checked.principal, "misrouted", f"written under key `{ctx.key}`; the key of {subject} must be its desk"
+    person = checked.principal if checked.code is None and kind == "person" else None
+    if person is not None and ctx.control.desk.must_log_in(person.id, ctx.record.timestamp_ms):
+        return person, "login_expired", "you have no valid login at the provider; log in in the web UI first"
     return checked.principal, checked.code, checked.message
 
 
-def spoken(
-    turn: DeskTurn, event: Verdict | Viewed | Handling | Duty, subject: str, ref: str, entry: Open | None
+def authenticate_person(
+    ctx: DeskContext, event: Verdict | Viewed | Handling | Duty, subject: str, ref: str, entry: RequestEntry | None
 ) -> str | None:
-    """The enrolled person who signed the input. None if it was refused."""
-    wrong = f"a {subject} must be signed by an enrolled person"
-    principal, code, message = signed(turn, event.desk, "person", wrong, f"a {subject}")
+    """Return the enrolled person who signed the input, or refuse the input and return None."""
+    wrong_message = f"a {subject} must be signed by an enrolled person"
+    principal, code, message = verify_signer(ctx, event.desk, "person", wrong_message, f"a {subject}")
     person = principal.id if principal is not None and principal.kind == "person" else None
     if code is None:
         return person
     key_id = None if principal is None else principal.key_id
-    refuse(turn, subject, ref, code, message, entry, key_id, authenticated=person is not None)
+    refuse(ctx, subject, ref, code, message, entry, key_id, authenticated=person is not None)
     return None
 
 
-def escalates_at_ms(turn: DeskTurn, request: ApprovalRequest) -> int:
-    """When a request that enters a queue now escalates; 0 if it does not."""
-    after_ms = turn.control.desk.escalate_after_ms
-    return 0 if after_ms is None or request.escalates_to is not None else turn.at_ms + after_ms
+def escalates_at_ms(ctx: DeskContext, request: ApprovalRequest) -> int:
+    """Return when a request that enters a queue now escalates; 0 if it does not."""
+    after_ms = ctx.control.desk.escalate_after_ms
+    return 0 if after_ms is None or request.escalates_to is not None else ctx.at_ms + after_ms
 
 
-def put_on_desk(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> None:
+def open_request(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
     """Open a request: it now waits for people, and its timer runs."""
-    turn.card.count_open(entry, 1)
-    turn.put(entry_name(request.request_id), entry)
-    turn.journal(
+    ctx.state.count_open(entry, 1)
+    ctx.put(entry_name(request.request_id), entry)
+    ctx.journal(
         RequestOpened,
         request_id=request.request_id,
         kind=request.kind,
@@ -153,25 +155,30 @@ def put_on_desk(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> None:
         tier=request.tier,
         escalates_at_ms=entry.escalates_at_ms or None,
     )
-    turn.arm(timer_name(request.request_id), entry.wakes_at_ms)
+    ctx.set_timer(timer_name(request.request_id), entry.timer_at_ms)
 
 
 def escalate(
-    turn: DeskTurn, request: ApprovalRequest, entry: Open, queue: str, by: str | None = None, why: str | None = None
+    ctx: DeskContext,
+    request: ApprovalRequest,
+    entry: RequestEntry,
+    queue: str,
+    by: str | None = None,
+    why: str | None = None,
 ) -> None:
     """Escalate a request to another queue and start its timer again. Whoever holds it keeps it."""
-    before = entry.queue
+    previous_queue = entry.queue
     entry.escalations += 1
-    entry.queues = [each for each in entry.queues if each != queue] + [queue]
-    entry.escalates_at_ms = escalates_at_ms(turn, request)
-    turn.put(entry_name(request.request_id), entry)
-    turn.journal(
+    entry.queues = [name for name in entry.queues if name != queue] + [queue]
+    entry.escalates_at_ms = escalates_at_ms(ctx, request)
+    ctx.put(entry_name(request.request_id), entry)
+    ctx.journal(
         RequestEscalated,
         request_id=request.request_id,
         kind=request.kind,
         job_id=request.job_id,
         agent_id=request.agent_id,
-        queue_before=before,
+        queue_before=previous_queue,
         queue=queue,
         number=entry.escalations,
         expires_at_ms=entry.expires_at_ms,
@@ -179,25 +186,25 @@ def escalate(
         note=why,
         escalates_at_ms=entry.escalates_at_ms or None,
     )
-    turn.arm(timer_name(request.request_id), entry.wakes_at_ms)
+    ctx.set_timer(timer_name(request.request_id), entry.timer_at_ms)
 
 
 def resolve(
-    turn: DeskTurn,
+    ctx: DeskContext,
     request: ApprovalRequest,
-    entry: Open,
+    entry: RequestEntry,
     outcome: ResolutionOutcome,
     by: str | None,
     verdicts: list[VerdictRef],
     constraints: str,
-    said: Verdict | None = None,
+    verdict: Verdict | None = None,
     permit: Permit | None = None,
 ) -> None:
     """End a request. Only this function writes resolutions."""
-    choice = None if said is None else said.choice
+    choice = None if verdict is None else verdict.choice
     for person in list(entry.claims):
-        let_go(turn, request.request_id, entry, person)
-    resolved = turn.journal(
+        release_claim(ctx, request.request_id, entry, person)
+    resolved = ctx.journal(
         Resolved,
         request_id=request.request_id,
         job_id=request.job_id,
@@ -208,8 +215,8 @@ def resolve(
         kind=request.kind,
         queue=entry.queue,
         tier=request.tier,
-        waited_ms=turn.at_ms - request.created_at_ms,
-        open_since_ms=turn.card.open_since_ms(),  # with this request, because its second review may open next
+        waited_ms=ctx.at_ms - request.created_at_ms,
+        open_since_ms=ctx.state.open_since_ms(),  # with this request, because its second review may open next
     )
     resolution = Resolution(
         request_id=request.request_id,
@@ -226,19 +233,19 @@ def resolve(
         policy_snapshot=request.policy_snapshot,
         policy_digest=request.policy_digest,
         attempt=request.attempt,
-        resolved_at_ms=turn.at_ms,
+        resolved_at_ms=ctx.at_ms,
         desk_seq=resolved.seq,
-        edits=None if said is None else said.edits,
-        edited_by=by if said is not None and said.edited else None,
-        edited=[] if said is None else said.edited,
-        error_class=None if said is None else said.error_class,
-        severity=None if said is None else said.severity,
+        edits=None if verdict is None else verdict.edits,
+        edited_by=by if verdict is not None and verdict.edited else None,
+        edited=[] if verdict is None else verdict.edited,
+        error_class=None if verdict is None else verdict.error_class,
+        severity=None if verdict is None else verdict.severity,
         permit=permit,
         of_request_id=entry.of_request_id,
     )
-    turn.send("approval.resolutions", request.reply_key, resolution, derived_id("resolution", request.request_id))
-    turn.card.count_open(entry, -1)
-    closed = msgspec.structs.replace(entry, request=b"", votes=[], outcome=outcome, by=by, resolved_at_ms=turn.at_ms)
-    closed.forget_at_ms = turn.at_ms + REMEMBERED_MS
-    turn.put(entry_name(request.request_id), closed)
-    turn.retire(entry_name(request.request_id), closed.forget_at_ms)
+    ctx.send("approval.resolutions", request.reply_key, resolution, derive_id("resolution", request.request_id))
+    ctx.state.count_open(entry, -1)
+    closed = msgspec.structs.replace(entry, request=b"", votes=[], outcome=outcome, by=by, resolved_at_ms=ctx.at_ms)
+    closed.forget_at_ms = ctx.at_ms + RESOLVED_RETENTION_MS
+    ctx.put(entry_name(request.request_id), closed)
+    ctx.schedule_deletion(entry_name(request.request_id), closed.forget_at_ms)

@@ -1,4 +1,4 @@
-"""The desk's state: an entry per request, an entry per reviewer, and one card."""
+"""The desk's state: an entry per request, an entry per reviewer, and one for the desk itself."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.processors.turn.turn import Card, Turn
+from sluicegate.processors.base.context import ProcessorState, StepContext
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import ApprovalRequest, Permit, ResolutionOutcome, VerdictRef
 from sluicegate.streams.contract.topics import DAY_MS
@@ -23,7 +23,7 @@ class Vote(msgspec.Struct, kw_only=True, omit_defaults=True):
     permit: Permit | None = None
 
 
-class Open(msgspec.Struct, kw_only=True, omit_defaults=True):
+class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     """One request. ``request`` is the encoded request without its payload, and empty once it is resolved."""
 
     request: bytes
@@ -62,16 +62,16 @@ class Open(msgspec.Struct, kw_only=True, omit_defaults=True):
         return self.queues[-1]
 
     @property
-    def wakes_at_ms(self) -> int:
+    def timer_at_ms(self) -> int:
         """When its timer fires: at its deadline or its escalation."""
         return min(self.expires_at_ms, self.escalates_at_ms or self.expires_at_ms)
 
-    def held_by(self, at_ms: int) -> dict[str, int]:
-        """Who holds it at a time, and until when."""
+    def get_holders(self, at_ms: int) -> dict[str, int]:
+        """Return who has a claim on the request at a time, and until when."""
         return {person: until_ms for person, until_ms in self.claims.items() if until_ms > at_ms}
 
 
-class Acting(msgspec.Struct, array_like=True):
+class Delegation(msgspec.Struct, array_like=True):
     """Whom a person acts for, in which queues (an empty list means all), and until when."""
 
     person: str
@@ -79,7 +79,7 @@ class Acting(msgspec.Struct, array_like=True):
     until_ms: int
 
 
-class OnDuty(msgspec.Struct, kw_only=True, omit_defaults=True):
+class ReviewerDuty(msgspec.Struct, kw_only=True, omit_defaults=True):
     """One reviewer: the requests they hold, their approvals in a row, and their rests."""
 
     claims: dict[str, int] = {}
@@ -90,35 +90,35 @@ class OnDuty(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The end of a rest that `reviewers.yaml` requires. Nobody can end it earlier."""
     away_until_ms: int = 0
     """The end of a rest that they took themselves."""
-    acts_for: list[Acting] = []
+    acts_for: list[Delegation] = []
     batch_id: str | None = None
     batch_kind: str = ""
     """The topic and rules of the last batch. All approvals of a batch must have the same."""
 
-    def holds(self, at_ms: int) -> dict[str, int]:
-        """The requests that the person holds at a time, and until when."""
+    def get_claims(self, at_ms: int) -> dict[str, int]:
+        """Return the requests that the person holds at a time, and until when."""
         return {request: until_ms for request, until_ms in self.claims.items() if until_ms > at_ms}
 
-    def rests_until_ms(self, at_ms: int) -> int:
-        """The end of the person's rest; 0 if they have none."""
+    def get_rest_end_ms(self, at_ms: int) -> int:
+        """Return the end of the person's rest; 0 if they have none."""
         until_ms = max(self.tired_until_ms, self.away_until_ms)
         return until_ms if until_ms > at_ms else 0
 
 
-class DeskCard(Card, kw_only=True):
-    """One per desk, of bounded size."""
+class DeskState(ProcessorState, kw_only=True):
+    """Per-desk state of bounded size."""
 
     open: int = 0
     logins_digest: bytes = b""
     """A hash over all accepted logins, so that they need not be read in each turn; empty before the first."""
     open_by_day: dict[int, int] = msgspec.field(default_factory=dict)
-    """How many open requests have each `Open.asked_on_day`."""
+    """How many open requests have each `RequestEntry.asked_on_day`."""
     duties_by_day: dict[int, int] = msgspec.field(default_factory=dict)
     """For each day on which breaks or delegations began, when the last of them ends."""
     last_asked_on_day: int = 0
     """The day of the latest request. Those that the desk has not read yet are not older."""
 
-    def count_open(self, entry: Open, change: int) -> None:
+    def count_open(self, entry: RequestEntry, change: int) -> None:
         """Count a request that opens (1) or ends (-1)."""
         self.open += change
         count = self.open_by_day.pop(entry.asked_on_day, 0) + change
@@ -137,60 +137,60 @@ class DeskCard(Card, kw_only=True):
         return min([self.last_asked_on_day, *self.open_by_day, *duties]) * DAY_MS
 
 
-DeskTurn = Turn[DeskCard]
+DeskContext = StepContext[DeskState]
 
 
 def entry_name(request_id: str) -> str:
-    """The name of a request's entry."""
+    """Return the name of a request's entry."""
     return f"request/{request_id}"
 
 
 def timer_name(request_id: str) -> str:
-    """The id of the timer of an open request."""
+    """Return the id of the timer of an open request."""
     return f"expire/{request_id}"
 
 
-def entry_of(turn: DeskTurn, request_id: str) -> Open | None:
-    """The request's entry. An expired entry counts as absent, even if it is not deleted yet."""
-    entry = turn.get(entry_name(request_id), Open)
-    return None if entry is not None and 0 < entry.forget_at_ms <= turn.at_ms else entry
+def load_entry(ctx: DeskContext, request_id: str) -> RequestEntry | None:
+    """Return the request's entry. An expired entry counts as absent, even if it is not deleted yet."""
+    entry = ctx.get(entry_name(request_id), RequestEntry)
+    return None if entry is not None and 0 < entry.forget_at_ms <= ctx.at_ms else entry
 
 
-def request_of(turn: DeskTurn, entry: Open) -> ApprovalRequest:
-    """The request in an open entry. Raises InvariantBroken if it has none."""
-    request = turn.codec.decode(entry.request)
+def decode_request(ctx: DeskContext, entry: RequestEntry) -> ApprovalRequest:
+    """Return the request in an open entry. Raises InvariantBroken if it has none."""
+    request = ctx.codec.decode(entry.request)
     if not isinstance(request, ApprovalRequest):
         raise InvariantBroken("the state of an open request has no request; stop the desk and run `sluicegate verify`")
     return request
 
 
-def asked(turn: DeskTurn, request_id: str) -> tuple[Open | None, ApprovalRequest | None]:
-    """The request's entry, and the request itself if it is open."""
-    entry = entry_of(turn, request_id)
-    return entry, None if entry is None or entry.outcome is not None else request_of(turn, entry)
+def load_request(ctx: DeskContext, request_id: str) -> tuple[RequestEntry | None, ApprovalRequest | None]:
+    """Return the request's entry, and the request itself if it is open."""
+    entry = load_entry(ctx, request_id)
+    return entry, None if entry is None or entry.outcome is not None else decode_request(ctx, entry)
 
 
-def depends_much(request: ApprovalRequest) -> bool:
-    """Whether a request is high-risk. One without a tier counts as high-risk."""
+def is_high_risk(request: ApprovalRequest) -> bool:
+    """Return whether a request is high-risk. One without a tier counts as high-risk."""
     return request.tier in (None, "high")
 
 
-def duty_of(turn: DeskTurn, person: str) -> OnDuty:
-    """The entry of a reviewer."""
-    return turn.get(f"person/{person}", OnDuty) or OnDuty()
+def load_duty(ctx: DeskContext, person: str) -> ReviewerDuty:
+    """Return the entry of a reviewer."""
+    return ctx.get(f"person/{person}", ReviewerDuty) or ReviewerDuty()
 
 
-def save_duty(turn: DeskTurn, person: str, duty: OnDuty) -> None:
+def save_duty(ctx: DeskContext, person: str, duty: ReviewerDuty) -> None:
     """Write the entry of a reviewer, without expired claims and delegations."""
-    duty.claims = duty.holds(turn.at_ms)
-    duty.acts_for = [each for each in duty.acts_for if each.until_ms > turn.at_ms]
-    turn.put(f"person/{person}", duty)
+    duty.claims = duty.get_claims(ctx.at_ms)
+    duty.acts_for = [delegation for delegation in duty.acts_for if delegation.until_ms > ctx.at_ms]
+    ctx.put(f"person/{person}", duty)
 
 
-def let_go(turn: DeskTurn, request_id: str, entry: Open, person: str) -> None:
+def release_claim(ctx: DeskContext, request_id: str, entry: RequestEntry, person: str) -> None:
     """End a person's claim. The caller writes the request's entry."""
     if person in entry.claims:
         entry.claims = {other: until_ms for other, until_ms in entry.claims.items() if other != person}
-        duty = duty_of(turn, person)
-        duty.claims = {held: until_ms for held, until_ms in duty.claims.items() if held != request_id}
-        save_duty(turn, person, duty)
+        duty = load_duty(ctx, person)
+        duty.claims = {claimed_id: until_ms for claimed_id, until_ms in duty.claims.items() if claimed_id != request_id}
+        save_duty(ctx, person, duty)

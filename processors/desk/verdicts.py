@@ -11,110 +11,114 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.policies.people.requests import tightest
+from sluicegate.policies.people.requests import merge_permits
 from sluicegate.policies.people.terms import REST_GAP_MS
-from sluicegate.policies.people.thresholds import Said
+from sluicegate.policies.people.thresholds import CountedVerdict
 from sluicegate.policies.rules.constraints import ConstraintError
-from sluicegate.processors.desk import second as desk_second
-from sluicegate.processors.desk.faults import fault, missing_evidence
-from sluicegate.processors.desk.resolve import note, refuse, resolve, spoken
-from sluicegate.processors.desk.rights import Fault, Place, place_of, room_fault, thresholds_of
+from sluicegate.processors.desk import second_review as desk_second
+from sluicegate.processors.desk.eligibility import Fault, Voter, build_thresholds, check_capacity, resolve_voter
+from sluicegate.processors.desk.resolve import authenticate_person, note, refuse, resolve
 from sluicegate.processors.desk.state import (
-    DeskTurn,
-    OnDuty,
-    Open,
+    DeskContext,
+    RequestEntry,
+    ReviewerDuty,
     Vote,
-    asked,
-    depends_much,
-    duty_of,
     entry_name,
-    let_go,
+    is_high_risk,
+    load_duty,
+    load_request,
+    release_claim,
     save_duty,
 )
+from sluicegate.processors.desk.verdict_checks import check_verdict, find_missing_evidence
 from sluicegate.schemas.events import ApprovalRequest, DutyChanged, Verdict, VerdictAccepted, VerdictRef
 
-PLACES_MAX: Final = 20
+CLAIM_SLOTS_MAX: Final = 20
 """How many people may hold one request at the same time."""
 
 
-def on_verdict(turn: DeskTurn, verdict: Verdict) -> None:
+def on_verdict(ctx: DeskContext, verdict: Verdict) -> None:
     """Count a verdict once, or refuse it with the reason."""
-    entry, request = asked(turn, verdict.request_id)
-    person = spoken(turn, verdict, "verdict", verdict.verdict_id, entry)
+    entry, request = load_request(ctx, verdict.request_id)
+    person = authenticate_person(ctx, verdict, "verdict", verdict.verdict_id, entry)
     if person is None:
         return
     if entry is not None:
-        _drop_gone(turn, entry)
-        if verdict.shown_whole and person not in entry.shown_to:  # the journal repeats no claim that it contradicts
+        _drop_removed_approvals(ctx, entry)
+        if verdict.shown_whole and person not in entry.shown_to:  # no look at the whole request is on record
             verdict = msgspec.structs.replace(verdict, shown_whole=None)
-    duty = duty_of(turn, person)
-    code, message = fault(turn, verdict, person, entry, request)
-    place: Place | Fault = (code or "", message)
+    duty = load_duty(ctx, person)
+    code, message = check_verdict(ctx, verdict, person, entry, request)
+    voter: Voter | Fault = (code or "", message)
     if code is None and entry is not None and request is not None:
-        place = _place(turn, verdict, entry, request, person, duty)
-    if isinstance(place, tuple) or entry is None or request is None:
-        code, message = place if isinstance(place, tuple) else ("unknown_request", message)
-        refuse(turn, "verdict", verdict.verdict_id, code, message, entry, f"person/{person}")
+        voter = _resolve_verdict_voter(ctx, verdict, entry, request, person, duty)
+    if isinstance(voter, tuple) or entry is None or request is None:
+        code, message = voter if isinstance(voter, tuple) else ("unknown_request", message)
+        refuse(ctx, "verdict", verdict.verdict_id, code, message, entry, f"person/{person}")
         return
-    _count(turn, verdict, entry, request, person, duty, place)
+    _count_verdict(ctx, verdict, entry, request, person, duty, voter)
 
 
-def _drop_gone(turn: DeskTurn, entry: Open) -> None:
+def _drop_removed_approvals(ctx: DeskContext, entry: RequestEntry) -> None:
     """Drop approvals by people whose key was removed, because it may have been stolen. Others must approve instead."""
-    known = {each.id for each in turn.control.desk.people}
-    standing = [vote for vote in entry.votes if vote.ref.verdict == "deny" or vote.ref.approver_id in known]
-    if len(standing) < len(entry.votes):
-        entry.votes, entry.second_look = standing, False
+    reviewer_ids = {person.id for person in ctx.control.desk.people}
+    valid_votes = [vote for vote in entry.votes if vote.ref.verdict == "deny" or vote.ref.approver_id in reviewer_ids]
+    if len(valid_votes) < len(entry.votes):
+        entry.votes, entry.second_look = valid_votes, False
 
 
-def places(turn: DeskTurn, entry: Open, request: ApprovalRequest) -> int:
-    """How many people may hold a request at once: as many as still have to approve."""
-    missing = 1 if entry.second_look else sum(thresholds_of(turn, request).missing(said_so_far(entry)).values())
-    return max(1, min(missing, PLACES_MAX))
+def count_claim_slots(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> int:
+    """Return how many people may claim a request at once: as many as still have to approve."""
+    missing = 1 if entry.second_look else sum(build_thresholds(ctx, request).count_missing(list_votes(entry)).values())
+    return max(1, min(missing, CLAIM_SLOTS_MAX))
 
 
-def said_so_far(entry: Open) -> list[Said]:
-    """The verdicts so far, each with the person it counts for."""
-    return [Said(vote.member, vote.ref.verdict) for vote in entry.votes]
+def list_votes(entry: RequestEntry) -> list[CountedVerdict]:
+    """Return the verdicts so far, each with the person it counts for."""
+    return [CountedVerdict(vote.member, vote.ref.verdict) for vote in entry.votes]
 
 
-def _place(
-    turn: DeskTurn, verdict: Verdict, entry: Open, request: ApprovalRequest, person: str, duty: OnDuty
-) -> Place | Fault:
-    """As whose verdict it counts, or why it does not count."""
-    place = place_of(turn, entry, request, person, duty)
-    if isinstance(place, tuple) or verdict.verdict == "deny":
-        return place
+def _resolve_verdict_voter(
+    ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest, person: str, duty: ReviewerDuty
+) -> Voter | Fault:
+    """Return the person whom a verdict counts for, or the fault that says why it does not count."""
+    voter = resolve_voter(ctx, entry, request, person, duty)
+    if isinstance(voter, tuple) or verdict.verdict == "deny":
+        return voter
     return (
-        room_fault(turn, request.request_id, entry, person, duty, places(turn, entry, request))
-        or _batch_fault(verdict, request, duty)
-        or _edit_fault(turn, verdict, entry, request, place)
-        or _limits_fault(turn, verdict, entry, request)
-        or place
+        check_capacity(ctx, request.request_id, entry, person, duty, count_claim_slots(ctx, entry, request))
+        or _check_batch(verdict, request, duty)
+        or _check_sole_editor(ctx, verdict, entry, request, voter)
+        or _check_constraints_merge(ctx, verdict, entry, request)
+        or voter
     )
 
 
-def _batch_fault(verdict: Verdict, request: ApprovalRequest, duty: OnDuty) -> Fault | None:
-    """Approvals in one batch must be of the same kind and not high-risk."""
+def _check_batch(verdict: Verdict, request: ApprovalRequest, duty: ReviewerDuty) -> Fault | None:
+    """Check that approvals in one batch are of the same kind and not high-risk."""
     if verdict.batch_id is None:
         return None
-    if depends_much(request):
+    if is_high_risk(request):
         return "batch_high", "high-risk requests must be approved one by one"
-    if verdict.batch_id == duty.batch_id and duty.batch_kind != _kind_of(request):
+    if verdict.batch_id == duty.batch_id and duty.batch_kind != _compute_batch_kind(request):
         return "batch_mixed", "requests in one batch must have the same topic and rules; approve this one alone"
     return None
 
 
-def _kind_of(request: ApprovalRequest) -> str:
+def _compute_batch_kind(request: ApprovalRequest) -> str:
     return "\n".join([request.topic, *[f"{rule.layer}/{rule.id}/{rule.content_hash}" for rule in request.rules]])
 
 
-def _edit_fault(turn: DeskTurn, verdict: Verdict, entry: Open, request: ApprovalRequest, place: Place) -> Fault | None:
-    """Only a person who decides alone may edit the job: several people must approve the same content."""
-    alone = not entry.votes and not thresholds_of(turn, request).missing([Said(place.member, "approve")])
+def _check_sole_editor(
+    ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest, voter: Voter
+) -> Fault | None:
+    """Check that a person who edits the job decides alone, because several must approve the same content."""
+    alone = not entry.votes and not build_thresholds(ctx, request).count_missing(
+        [CountedVerdict(voter.member, "approve")]
+    )
     if verdict.edited and not alone:
         return "edits_alone", "this request needs more people, who must approve the same content; approve it unedited"
-    if verdict.edited and depends_much(request) and turn.control.desk.second_review_rate > 0:
+    if verdict.edited and is_high_risk(request) and ctx.control.desk.second_review_rate > 0:
         return (
             "edits_alone",
             "a second reviewer may have to decide this and would not see your edits; approve it unedited",
@@ -122,34 +126,44 @@ def _edit_fault(turn: DeskTurn, verdict: Verdict, entry: Open, request: Approval
     return None
 
 
-def _limits_fault(turn: DeskTurn, verdict: Verdict, entry: Open, request: ApprovalRequest) -> Fault | None:
-    """Constraints that others set under an earlier policy may not fit this one. Then the approval cannot count."""
+def _check_constraints_merge(
+    ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest
+) -> Fault | None:
+    """Check that the approvers' constraints can be merged; those set under an earlier policy may no longer fit."""
     try:
-        _agreed(turn, request, [*(each.constraints for each in _evidence(entry, "approve")), verdict.constraints])
+        _merge_constraints(
+            ctx, request, [*(approval.constraints for approval in _get_verdicts(entry, "approve")), verdict.constraints]
+        )
     except (ConstraintError, TypeError) as error:
-        said = f"the constraints set by other reviewers do not fit this policy ({type(error).__name__})"
-        return "bad_constraints", f"{said}; deny it and let the agent ask again"
+        message = f"the constraints set by other reviewers do not fit this policy ({type(error).__name__})"
+        return "bad_constraints", f"{message}; deny it and let the agent ask again"
     return None
 
 
-def _agreed(turn: DeskTurn, request: ApprovalRequest, tightened: Iterable[str]) -> str:
-    """The request's constraints merged with those of all who approve. Raises ConstraintError or TypeError."""
+def _merge_constraints(ctx: DeskContext, request: ApprovalRequest, tightened: Iterable[str]) -> str:
+    """Merge the request's constraints with those of all approvers. Raises ConstraintError or TypeError."""
     merged = msgspec.json.decode(request.constraints)
-    for each in tightened:
-        merged = turn.control.policy.merge_constraints(merged, msgspec.json.decode(each))
+    for constraints in tightened:
+        merged = ctx.control.policy.merge_constraints(merged, msgspec.json.decode(constraints))
     return msgspec.json.encode(merged, order="sorted").decode()
 
 
-def _count(
-    turn: DeskTurn, verdict: Verdict, entry: Open, request: ApprovalRequest, person: str, duty: OnDuty, place: Place
+def _count_verdict(
+    ctx: DeskContext,
+    verdict: Verdict,
+    entry: RequestEntry,
+    request: ApprovalRequest,
+    person: str,
+    duty: ReviewerDuty,
+    voter: Voter,
 ) -> None:
     """Count the verdict, and end the request if no more are needed."""
-    entry.votes = [*entry.votes, _vote(turn, verdict, person, place)]
-    said = said_so_far(entry)
-    thresholds = thresholds_of(turn, request)
-    missing = {} if entry.second_look else thresholds.missing(said)
-    denied = verdict.verdict == "deny" and (entry.second_look or thresholds.is_denied(said))
-    turn.journal(
+    entry.votes = [*entry.votes, _build_vote(ctx, verdict, person, voter)]
+    votes = list_votes(entry)
+    thresholds = build_thresholds(ctx, request)
+    missing = {} if entry.second_look else thresholds.count_missing(votes)
+    denied = verdict.verdict == "deny" and (entry.second_look or thresholds.is_denied(votes))
+    ctx.journal(
         VerdictAccepted,
         request_id=request.request_id,
         job_id=request.job_id,
@@ -161,41 +175,41 @@ def _count(
         edited=verdict.edited,
         error_class=verdict.error_class,
         severity=verdict.severity,
-        acting_for=place.acting_for,
+        acting_for=voter.acting_for,
         shown_whole=verdict.shown_whole,
         batch_id=verdict.batch_id,
         still_needed=[] if denied else sorted(missing),
     )
-    lacking = missing_evidence(turn, verdict)
+    lacking = find_missing_evidence(ctx, verdict)
     if lacking:
-        note(turn, "evidence", f"{verdict.verdict_id} lacks {', '.join(lacking)}", request)
-    duty.batch_id, duty.batch_kind = verdict.batch_id, _kind_of(request) if verdict.batch_id else ""
+        note(ctx, "evidence", f"{verdict.verdict_id} lacks {', '.join(lacking)}", request)
+    duty.batch_id, duty.batch_kind = verdict.batch_id, _compute_batch_kind(request) if verdict.batch_id else ""
     if verdict.verdict == "approve":
-        _tire(turn, person, duty)
-    save_duty(turn, person, duty)
-    let_go(turn, request.request_id, entry, person)
+        _count_approval_streak(ctx, person, duty)
+    save_duty(ctx, person, duty)
+    release_claim(ctx, request.request_id, entry, person)
     if denied:
         if entry.second_look:
-            note(turn, "disagreement", f"{request.request_id}: the second reviewer denied it", request)
-        resolve(turn, request, entry, "denied", person, _evidence(entry, "deny"), request.constraints, verdict)
+            note(ctx, "disagreement", f"{request.request_id}: the second reviewer denied it", request)
+        resolve(ctx, request, entry, "denied", person, _get_verdicts(entry, "deny"), request.constraints, verdict)
     elif missing or verdict.verdict == "deny":
-        turn.put(entry_name(request.request_id), entry)
+        ctx.put(entry_name(request.request_id), entry)
     else:
-        _approved(turn, verdict, entry, request, person)
+        _approve(ctx, verdict, entry, request, person)
 
 
-def _approved(turn: DeskTurn, verdict: Verdict, entry: Open, request: ApprovalRequest, person: str) -> None:
-    """Enough people agree: approve the request, unless a second reviewer must decide first."""
-    if desk_second.looks_first(turn, entry, request):
+def _approve(ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest, person: str) -> None:
+    """Approve a request that has enough approvals, unless a second reviewer must decide first."""
+    if desk_second.draw_before_grant(ctx, entry, request):
         return
-    evidence = _evidence(entry, "approve")
-    constraints = _agreed(turn, request, [each.constraints for each in evidence])
+    evidence = _get_verdicts(entry, "approve")
+    constraints = _merge_constraints(ctx, request, [approval.constraints for approval in evidence])
     permits = [vote.permit for vote in entry.votes if vote.ref.verdict == "approve"]
-    resolve(turn, request, entry, "approved", person, evidence, constraints, verdict, tightest(permits))
-    desk_second.looks_afterwards(turn, entry, request)
+    resolve(ctx, request, entry, "approved", person, evidence, constraints, verdict, merge_permits(permits))
+    desk_second.draw_after_grant(ctx, entry, request)
 
 
-def _vote(turn: DeskTurn, verdict: Verdict, person: str, place: Place) -> Vote:
+def _build_vote(ctx: DeskContext, verdict: Verdict, person: str, voter: Voter) -> Vote:
     evidence = VerdictRef(
         verdict_id=verdict.verdict_id,
         approver_id=person,
@@ -206,25 +220,25 @@ def _vote(turn: DeskTurn, verdict: Verdict, person: str, place: Place) -> Vote:
         reason=verdict.reason,
         constraints=verdict.constraints,
     )
-    return Vote(ref=evidence, member=place.member, permit=verdict.permit)
+    return Vote(ref=evidence, member=voter.member, permit=verdict.permit)
 
 
-def _evidence(entry: Open, word: str) -> list[VerdictRef]:
-    """The verdicts of one kind, the last one last."""
-    return [vote.ref for vote in entry.votes if vote.ref.verdict == word]
+def _get_verdicts(entry: RequestEntry, kind: str) -> list[VerdictRef]:
+    """Return the verdicts of one kind, oldest first."""
+    return [vote.ref for vote in entry.votes if vote.ref.verdict == kind]
 
 
-def _tire(turn: DeskTurn, person: str, duty: OnDuty) -> None:
-    """Count approvals in a row. After the number in `reviewers.yaml` the person must take a rest."""
-    terms = turn.control.desk
-    rested = turn.at_ms - duty.approved_at_ms >= REST_GAP_MS
+def _count_approval_streak(ctx: DeskContext, person: str, duty: ReviewerDuty) -> None:
+    """Count consecutive approvals. After the number in `reviewers.yaml` the person must take a rest."""
+    terms = ctx.control.desk
+    rested = ctx.at_ms - duty.approved_at_ms >= REST_GAP_MS
     duty.run = 1 if rested else duty.run + 1
-    duty.approved_at_ms = turn.at_ms
+    duty.approved_at_ms = ctx.at_ms
     if terms.rests_after_approvals is None or duty.run < terms.rests_after_approvals:
         return
-    duty.tired_until_ms = turn.at_ms + terms.rest_ms
-    turn.card.count_duty(duty.tired_until_ms)
-    turn.journal(
+    duty.tired_until_ms = ctx.at_ms + terms.rest_ms
+    ctx.state.count_duty(duty.tired_until_ms)
+    ctx.journal(
         DutyChanged,
         duty_id="",
         word="rest",

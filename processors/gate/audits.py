@@ -14,14 +14,14 @@ from typing import Final
 import msgspec
 
 from sluicegate.policies.people.requests import DEFAULT_QUEUE
-from sluicegate.policies.trust.autonomy import Job as Scored
-from sluicegate.policies.trust.sampling import Inclusion, probability_text
+from sluicegate.policies.trust.autonomy import ScoredJob as Scored
+from sluicegate.policies.trust.sampling import Inclusion, format_probability
+from sluicegate.processors.base.context import get_decider
+from sluicegate.processors.base.requests import send_request
 from sluicegate.processors.gate import trust
-from sluicegate.processors.gate.facts import Computed
-from sluicegate.processors.gate.requests import request_of
-from sluicegate.processors.gate.state import GateTurn, Job, entry_name, job_of
-from sluicegate.processors.turn.requests import send_request
-from sluicegate.processors.turn.turn import said_by
+from sluicegate.processors.gate.facts import ComputedFacts
+from sluicegate.processors.gate.requests import build_job_request
+from sluicegate.processors.gate.state import GateContext, Job, entry_name, load_job
 from sluicegate.schemas.events import (
     AuditDrawn,
     Finding,
@@ -33,7 +33,7 @@ from sluicegate.schemas.events import (
     Result,
     RuleRef,
 )
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.topics import AUDITS
 
 CHOICES: Final[tuple[FindingWord, ...]] = ("correct", "wrong", "harmful")
@@ -44,7 +44,7 @@ REQUEST_BYTES_MAX: Final = 900_000
 """How large payload, context and result may be together in a request."""
 
 
-class Sample(msgspec.Struct, kw_only=True, omit_defaults=True):
+class PendingAudit(msgspec.Struct, kw_only=True, omit_defaults=True):
     """A job that waits for its finding. ``scored`` is how it counts in its agent's trust until then."""
 
     job_id: str
@@ -54,16 +54,16 @@ class Sample(msgspec.Struct, kw_only=True, omit_defaults=True):
     domain: str | None = None
     moves: int = 0
     version: str = ""
-    """How often the agent's level had changed when the job ended, and the agent's version then."""
+    """How many times the agent's level had changed when the job ended, and the agent's version then."""
 
 
-def _name(request_id: str) -> str:
+def _entry_name(request_id: str) -> str:
     return f"audit/{request_id}"
 
 
-def include(turn: GateTurn, job: Job, topic: str, computed: Computed, rules: list[RuleRef]) -> None:
-    """Fix the probability that a judged job is audited, and keep what its auditor needs."""
-    terms, epoch = turn.control.policy.audit, turn.control.state.epoch
+def set_inclusion(ctx: GateContext, job: Job, topic: str, computed: ComputedFacts, rules: list[RuleRef]) -> None:
+    """Set the probability that a judged job is audited, and store the facts and rules for its auditor."""
+    terms, epoch = ctx.control.policy.audit, ctx.control.state.epoch
     if terms is None:
         job.inclusion, job.facts, job.rules = None, [], []
         return
@@ -72,42 +72,42 @@ def include(turn: GateTurn, job: Job, topic: str, computed: Computed, rules: lis
     job.facts, job.rules = computed.facts, rules
 
 
-def finished(turn: GateTurn, intent: Intent, job: Job, outcome: JobOutcome, result: Result | None = None) -> None:
-    """Draw a finished job, if the policy that judged it has audits."""
+def draw_audit(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome, result: Result | None = None) -> None:
+    """Draw whether a finished job is audited, if the policy that judged it has audits."""
     if job.inclusion is None:
         return
-    number, probability, taken = turn.control.draw(turn.key, intent.job_id, job.inclusion.probability)
+    epoch, probability, is_selected = ctx.control.draw(ctx.key, intent.job_id, job.inclusion.probability)
     inclusion = msgspec.structs.replace(job.inclusion, probability=probability)
     if result is not None and result.by is not None and result.output is not None:
-        approved(job, result.by)
-    terms = turn.control.policy.audit
-    category = turn.control.policy.action(intent.topic).category
-    queue = (DEFAULT_QUEUE if terms is None else terms.queue(category)) if taken else None
-    turn.card.audits += 1
+        record_approver(job, result.by)
+    terms = ctx.control.policy.audit
+    category = ctx.control.policy.get_action(intent.topic).category
+    queue = (DEFAULT_QUEUE if terms is None else terms.choose_queue(category)) if is_selected else None
+    ctx.state.audits += 1
     confidence = next((fact.value for fact in job.facts if fact.name == "confidence"), None)
     event = AuditDrawn(
-        **turn.stamp(),
-        number=turn.card.audits,
+        **ctx.build_journal_fields(),
+        number=ctx.state.audits,
         agent_id=intent.agent_id,
         agent_version=intent.agent_version,
         job_id=intent.job_id,
         topic=intent.topic,
         outcome=outcome,
         stratum=inclusion.stratum,
-        probability=probability_text(inclusion.probability),
+        probability=format_probability(inclusion.probability),
         mandatory=inclusion.mandatory,
-        drawn=taken,
-        epoch=number,
+        drawn=is_selected,
+        epoch=epoch,
         confidence=confidence,
         decision=job.decision,
         approved_by=job.approved_by,
         queue=queue,
-        policy_snapshot=turn.control.policy.snapshot_name,
+        policy_snapshot=ctx.control.policy.snapshot_name,
     )
     if queue is not None:
-        event.request_id = job.audit_id = derived_id("audit", intent.agent_id, intent.job_id, turn.card.audits)
-        moves, version = trust.standing(turn, job.domain)
-        sample = Sample(
+        event.request_id = job.audit_id = derive_id("audit", intent.agent_id, intent.job_id, ctx.state.audits)
+        moves, version = trust.get_level_marker(ctx, job.domain)
+        sample = PendingAudit(
             job_id=intent.job_id,
             topic=intent.topic,
             inclusion=inclusion,
@@ -116,30 +116,30 @@ def finished(turn: GateTurn, intent: Intent, job: Job, outcome: JobOutcome, resu
             moves=moves,
             version=version,
         )
-        turn.put(_name(job.audit_id), sample)
-        _ask(turn, intent, job, event, result)
-    turn.send(AUDITS, turn.key, event, f"gate/{turn.key}/audit/{event.number}")
+        ctx.put(_entry_name(job.audit_id), sample)
+        _request_audit(ctx, intent, job, event, result)
+    ctx.send(AUDITS, ctx.key, event, f"gate/{ctx.key}/audit/{event.number}")
 
 
-def approved(job: Job, key_id: str) -> None:
+def record_approver(job: Job, key_id: str) -> None:
     """Remember who approved a job or its output: they may not audit it."""
     person = key_id.removeprefix("person/")
     job.approved_by = sorted({*job.approved_by, person})
 
 
-def _ask(turn: GateTurn, intent: Intent, job: Job, drawn_as: AuditDrawn, result: Result | None) -> None:
-    """Ask people for a finding, and show them everything about the job."""
-    terms = turn.control.policy.audit
+def _request_audit(ctx: GateContext, intent: Intent, job: Job, draw: AuditDrawn, result: Result | None) -> None:
+    """Open an audit request that shows reviewers everything about the job."""
+    terms = ctx.control.policy.audit
     due_sec = DUE_SEC if terms is None else terms.due_sec
     output = None if result is None else result.output
-    weight = len(intent.payload.content) + (0 if intent.context is None else len(intent.context.content))
-    fits = output is None or weight + len(output.content) <= REQUEST_BYTES_MAX
-    why = "required by a rule" if drawn_as.mandatory else f"drawn with probability {drawn_as.probability}"
-    without = "" if fits else "; its result is too large to show here: see job.results"
-    reason = f"audit in stratum {drawn_as.stratum}: {why}{without}"
-    request = request_of(turn, intent, job, "audit", job.rules, reason, job.constraints, job.facts, due_sec)
-    request.request_id, request.queue = drawn_as.request_id or "", drawn_as.queue or DEFAULT_QUEUE
-    request.choices, request.ended = list(CHOICES), drawn_as.outcome
+    input_bytes = len(intent.payload.content) + (0 if intent.context is None else len(intent.context.content))
+    fits = output is None or input_bytes + len(output.content) <= REQUEST_BYTES_MAX
+    why = "required by a rule" if draw.mandatory else f"drawn with probability {draw.probability}"
+    omission_note = "" if fits else "; its result is too large to show here: see job.results"
+    reason = f"audit in stratum {draw.stratum}: {why}{omission_note}"
+    request = build_job_request(ctx, intent, job, "audit", job.rules, reason, job.constraints, job.facts, due_sec)
+    request.request_id, request.queue = draw.request_id or "", draw.queue or DEFAULT_QUEUE
+    request.choices, request.ended = list(CHOICES), draw.outcome
     request.approved_by = job.approved_by
     request.excluded = sorted({*request.excluded, *job.approved_by, *job.permitted_by})
     request.escalates_to = DEFAULT_QUEUE if terms is None else terms.escalation
@@ -147,51 +147,51 @@ def _ask(turn: GateTurn, intent: Intent, job: Job, drawn_as: AuditDrawn, result:
         request.redaction_details, request.output_hash = result.redaction_details, result.output_hash
     if fits:
         request.output = output
-    send_request(turn, request)
+    send_request(ctx, request)
 
 
-def on_finding(turn: GateTurn, event: Resolution) -> None:
-    """Count what people found about an audited job."""
-    sample = turn.get(_name(event.request_id), Sample)
-    word = next((each for each in CHOICES if each == event.choice), None)
-    by = said_by(event)
-    if sample is None or word is None or by is None:
-        turn.note("finding", "not an open audit", event.job_id, turn.key)
+def on_finding(ctx: GateContext, event: Resolution) -> None:
+    """Record the finding of an audit and count it in the agent's trust."""
+    sample = ctx.get(_entry_name(event.request_id), PendingAudit)
+    choice = next((option for option in CHOICES if option == event.choice), None)
+    by = get_decider(event)
+    if sample is None or choice is None or by is None:
+        ctx.note("finding", "not an open audit", event.job_id, ctx.key)
         return
-    turn.note("finding", f"{word} by {by}", event.job_id, turn.key)
-    if word == "harmful":  # recorded as an incident; it lowers the level as an error does
-        said = f"found harmful: {event.error_class}, {event.severity}"
-        turn.journal(IncidentRecorded, job_id=event.job_id, agent_id=turn.key, detail=said)
-    turn.card.audits += 1
+    ctx.note("finding", f"{choice} by {by}", event.job_id, ctx.key)
+    if choice == "harmful":  # recorded as an incident; it lowers the level as an error does
+        detail = f"found harmful: {event.error_class}, {event.severity}"
+        ctx.journal(IncidentRecorded, job_id=event.job_id, agent_id=ctx.key, detail=detail)
+    ctx.state.audits += 1
     finding = Finding(
-        **turn.stamp(),
-        number=turn.card.audits,
-        agent_id=turn.key,
+        **ctx.build_journal_fields(),
+        number=ctx.state.audits,
+        agent_id=ctx.key,
         job_id=sample.job_id,
         topic=sample.topic,
         request_id=event.request_id,
-        finding=word,
+        finding=choice,
         error_class=event.error_class,
         severity=event.severity,
         note=event.verdicts[-1].reason,
         by=by,
         stratum=sample.inclusion.stratum,
-        probability=probability_text(sample.inclusion.probability),
+        probability=format_probability(sample.inclusion.probability),
     )
-    turn.send(AUDITS, turn.key, finding, f"gate/{turn.key}/audit/{finding.number}")
-    trust.on_finding(turn, sample.domain, finding, sample.scored, (sample.moves, sample.version))
-    turn.drop(_name(event.request_id))
-    job = job_of(turn, sample.job_id)
+    ctx.send(AUDITS, ctx.key, finding, f"gate/{ctx.key}/audit/{finding.number}")
+    trust.on_finding(ctx, sample.domain, finding, sample.scored, (sample.moves, sample.version))
+    ctx.delete(_entry_name(event.request_id))
+    job = load_job(ctx, sample.job_id)
     if job is not None and job.audit_id == event.request_id:
         job.scored = sample.scored
-        turn.put(entry_name(sample.job_id), job)
+        ctx.put(entry_name(sample.job_id), job)
 
 
-def found_wrong(turn: GateTurn, job_id: str, job: Job) -> None:
-    """Count a job that should not have run, as its reviewers say. The caller writes the job's entry."""
-    sample = None if job.audit_id is None else turn.get(_name(job.audit_id), Sample)
+def record_wrong_job(ctx: GateContext, job_id: str, job: Job) -> None:
+    """Count a job that reviewers say should not have run. The caller writes the job's entry."""
+    sample = None if job.audit_id is None else ctx.get(_entry_name(job.audit_id), PendingAudit)
     if sample is None or job.audit_id is None:
-        trust.happened(turn, "found_wrong", job.scored, job.domain, job_id)
+        trust.record_event(ctx, "found_wrong", job.scored, job.domain, job_id)
         return
-    trust.happened(turn, "found_wrong", sample.scored, sample.domain, job_id)
-    turn.put(_name(job.audit_id), sample)
+    trust.record_event(ctx, "found_wrong", sample.scored, sample.domain, job_id)
+    ctx.put(_entry_name(job.audit_id), sample)

@@ -7,7 +7,7 @@ import json
 
 import msgspec
 
-from sluicegate.processors.gate.state import GateTurn
+from sluicegate.processors.gate.state import GateContext
 from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError
 from sluicegate.schemas.events import Intent, Resolution, Sealed
 from sluicegate.schemas.key_ids import parse_key_id
@@ -16,35 +16,35 @@ from sluicegate.schemas.payload import SALT_BYTES, job_hash, parse_strict
 from sluicegate.schemas.sealing import AES_256_GCM
 
 
-def edited(turn: GateTurn, intent: Intent, event: Resolution) -> Intent | str:
-    """The intent with a resolution's edits and its new hash, or why they cannot be applied. Raises KeyErased.
+def get_edited_intent(ctx: GateContext, intent: Intent, event: Resolution) -> Intent | str:
+    """Return the intent with a resolution's edits and a new hash, or why they cannot be applied. Raises KeyErased.
 
     The desk has checked that the rules permit these paths. The values are sealed and are first read here.
     """
-    return intent if event.edits is None else turn.control.read(applied, turn, intent, event, event.edits)
+    return intent if event.edits is None else ctx.control.read_sealed(apply_edits, ctx, intent, event, event.edits)
 
 
-def applied(turn: GateTurn, intent: Intent, event: Resolution, edits: Sealed) -> Intent | str:
+def apply_edits(ctx: GateContext, intent: Intent, event: Resolution, edits: Sealed) -> Intent | str:
     """Apply edits to the payload of an intent."""
     try:
         if edits.algorithm == AES_256_GCM and parse_key_id(edits.key_id).request:  # a gate would wait for it for ever
             return "the approved edits are encrypted with the key of a held output"
-        values = parse_strict(turn.control.keys.open(edits)[0])
+        values = parse_strict(ctx.control.keys.open(edits)[0])
     except KeyErased:
         raise
     except (SealingError, BadPayload) as error:
         return f"the approved edits cannot be read: {error}"
     if not isinstance(values, dict) or sorted(values) != event.edited:
         return "the approved edits are not the ones that the desk checked"
-    content, salt = turn.control.keys.open(intent.payload)
+    content, salt = ctx.control.keys.open(intent.payload)
     payload = json.loads(content)
     fault = write_edits(payload, values)
     if fault is not None:
         return f"the approved edit does not fit: {fault}"
     content = json.dumps(payload, ensure_ascii=False, separators=(",", ":")).encode()
-    if len(content) > turn.control.settings.payload_bytes_max:
-        return f"the edited payload has {len(content)} bytes, limit {turn.control.settings.payload_bytes_max}"
-    own = hashlib.sha256(salt + event.request_id.encode()).digest()[:SALT_BYTES]
-    digest = job_hash(content, intent.topic, intent.agent_id, intent.risk_tags, own)
-    sealed = turn.control.keys.seal(content, own, intent.payload.key_id, event.request_id)
+    if len(content) > ctx.control.settings.payload_bytes_max:
+        return f"the edited payload has {len(content)} bytes, limit {ctx.control.settings.payload_bytes_max}"
+    new_salt = hashlib.sha256(salt + event.request_id.encode()).digest()[:SALT_BYTES]
+    digest = job_hash(content, intent.topic, intent.agent_id, intent.risk_tags, new_salt)
+    sealed = ctx.control.keys.seal(content, new_salt, intent.payload.key_id, event.request_id)
     return msgspec.structs.replace(intent, payload=sealed, job_hash=digest)

@@ -10,29 +10,29 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.policies.people.requests import asking_rule
+from sluicegate.policies.people.requests import make_ask_rule
 from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.policies.rules.evaluate import Judgement
+from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
 from sluicegate.processors.gate import audits, trust
-from sluicegate.processors.gate.facts import Computed, facts_of, past_of, payload_of
-from sluicegate.processors.gate.others import compare
-from sluicegate.processors.gate.permits import use
-from sluicegate.processors.gate.requests import ASK, ask_people, ask_review
+from sluicegate.processors.gate.cross_agent import request_comparison
+from sluicegate.processors.gate.facts import ComputedFacts, collect_facts, get_history, open_payload
+from sluicegate.processors.gate.permits import use_permit
+from sluicegate.processors.gate.requests import ASK_LAYER, open_request, request_break_glass_review
 from sluicegate.processors.gate.state import (
     NO_ROOM,
-    GateTurn,
+    GateContext,
     Job,
-    canonical,
-    close,
-    grant,
-    hold,
+    close_job,
+    grant_job,
+    hold_job,
     judged_tags,
-    save,
-    shut,
+    mark_closed,
+    save_job,
     submission_of,
     submitted_hash,
+    to_canonical_json,
 )
-from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED
 from sluicegate.schemas.errors import InvariantBroken, KeyErased
 from sluicegate.schemas.events import Decision, Intent, Observed, RuleRef
 from sluicegate.schemas.ids import WORKFLOW
@@ -43,133 +43,140 @@ UNPARSED: Final = object()
 """Stands for a payload that is not parsed yet."""
 
 
-class _Met(msgspec.Struct, frozen=True):
-    """How the rules that require approval are met: people are asked, or a permit or emergency access covers the job."""
+class _ApprovalPath(msgspec.Struct, frozen=True):
+    """How a required approval is obtained: people are asked, or a permit or emergency access covers the job."""
 
     judgement: Judgement
     request_id: str | None = None
     glass: BreakGlass | None = None
 
 
-def paused(turn: GateTurn, intent: Intent) -> str | None:
-    """The first paused scope that covers a job, or None."""
-    return turn.control.state.paused(intent.agent_id, intent.topic, judged_tags(turn, intent), intent.job_id)
+def find_paused_scope(ctx: GateContext, intent: Intent) -> str | None:
+    """Return the first paused scope that covers a job, or None."""
+    return ctx.control.state.find_pause(intent.agent_id, intent.topic, judged_tags(ctx, intent), intent.job_id)
 
 
-def revoked(turn: GateTurn, intent: Intent, job: Job) -> bool:
-    """Close the job if an operator has revoked it since it came, and say whether that is so."""
-    tags = {*job.tags, *judged_tags(turn, intent)}
-    found = turn.control.state.revoked(job.since, intent.agent_id, intent.topic, tags, intent.job_id)
-    if found is None:
+def close_if_revoked(ctx: GateContext, intent: Intent, job: Job) -> bool:
+    """Close the job if an operator has revoked it since it arrived. Return whether it was closed."""
+    tags = {*job.tags, *judged_tags(ctx, intent)}
+    revocation = ctx.control.state.find_revocation(job.since, intent.agent_id, intent.topic, tags, intent.job_id)
+    if revocation is None:
         return False
-    close(turn, intent, job, "withdrawn", f"revoked: {found.reason}" if found.reason else "revoked", found.by)
+    close_job(
+        ctx,
+        intent,
+        job,
+        "withdrawn",
+        f"revoked: {revocation.reason}" if revocation.reason else "revoked",
+        revocation.by,
+    )
     return True
 
 
-def intent_of(turn: GateTurn, job: Job) -> Intent:
-    """The intent in a job's entry. Raises InvariantBroken if it has none."""
-    intent = turn.codec.decode(job.intent)
+def decode_intent(ctx: GateContext, job: Job) -> Intent:
+    """Return the intent in a job's entry. Raises InvariantBroken if it has none."""
+    intent = ctx.codec.decode(job.intent)
     if not isinstance(intent, Intent):
         raise InvariantBroken("the state of an open job has no intent; stop the gate and run `sluicegate verify`")
     return intent
 
 
-def judge(turn: GateTurn, intent: Intent, job: Job, again_after: str | None = None, payload: Any = UNPARSED) -> None:
+def judge(ctx: GateContext, intent: Intent, job: Job, again_after: str | None = None, payload: Any = UNPARSED) -> None:
     """Judge a job by the active policy and act on the decision. Earlier permissions of the job no longer count.
 
     ``again_after`` names the request that was approved before.
     """
     job.permitted, job.glass_until_ms = False, 0
     try:
-        payload = turn.control.read(payload_of, turn, intent) if payload is UNPARSED else payload
+        payload = ctx.control.read_sealed(open_payload, ctx, intent) if payload is UNPARSED else payload
     except KeyErased:
-        close_erased(turn, intent, job)
+        close_erased(ctx, intent, job)
         return
-    if compare(turn, intent, job, payload, again_after):
+    if request_comparison(ctx, intent, job, payload, again_after):
         return
-    computed, judgement = turn.control.read(weigh, turn, intent, job, payload)
+    computed, judgement = ctx.control.read_sealed(evaluate_policy, ctx, intent, job, payload)
     job.others = None
-    job.tags, job.domain = list(computed.subject.risk_tags), trust.counted_in(turn, intent.topic)
-    job.depends = turn.control.policy.requests.depends(computed.subject.facts)
-    judgement, rules = with_ask(intent, judgement)
-    judgement, rules = _under_ceiling(turn, job, judgement, rules)
-    audits.include(turn, job, intent.topic, computed, rules)
-    open_rules = [rule for rule in rules if (rule.layer, rule.id, rule.content_hash) not in job.satisfied]
-    met = _Met(judgement)
-    if judgement.decision == "REQUIRE_APPROVAL" and open_rules:
-        exempted = _exempted(turn, intent, job, judgement, open_rules, computed, payload)
-        if exempted is None and no_room(turn, job):
-            hold(turn, intent, job, NO_ROOM)  # a paused job must not get past the limit either
+    job.tags, job.domain = list(computed.subject.risk_tags), trust.get_counted_domain(ctx, intent.topic)
+    job.depends = ctx.control.policy.requests.select_routing_facts(computed.subject.facts)
+    judgement, rules = add_requested_approval(intent, judgement)
+    judgement, rules = _merge_approved_constraints(ctx, job, judgement, rules)
+    audits.set_inclusion(ctx, job, intent.topic, computed, rules)
+    unmet_rules = [rule for rule in rules if (rule.layer, rule.id, rule.content_hash) not in job.satisfied]
+    path = _ApprovalPath(judgement)
+    if judgement.decision == "REQUIRE_APPROVAL" and unmet_rules:
+        exemption = _find_exemption(ctx, intent, job, judgement, unmet_rules, computed, payload)
+        if exemption is None and is_at_request_limit(ctx, job):
+            hold_job(ctx, intent, job, NO_ROOM)  # a paused job must not get past the limit either
             return
-        met = exempted or _asked(turn, intent, job, judgement, open_rules, computed)
-    decision = _decide(turn, intent, job, met, rules, computed, again_after)
+        path = exemption or _request_approval(ctx, intent, job, judgement, unmet_rules, computed)
+    decision = _journal_decision(ctx, intent, job, path, rules, computed, again_after)
     job.decision, job.decision_seq = decision.decision, decision.seq
-    job.digest = turn.control.policy.snapshot_digest
-    _act(turn, intent, job, met, rules, open_rules, computed)
+    job.digest = ctx.control.policy.snapshot_digest
+    _apply_decision(ctx, intent, job, path, rules, unmet_rules, computed)
 
 
-def weigh(turn: GateTurn, intent: Intent, job: Job, payload: Any) -> tuple[Computed, Judgement]:
-    """The facts of an intent, and what the active policy says of them."""
-    computed = facts_of(past_of(turn, trust.level(turn, intent.topic)), intent, job, payload)
-    return computed, turn.control.policy.judge(computed.subject)
+def evaluate_policy(ctx: GateContext, intent: Intent, job: Job, payload: Any) -> tuple[ComputedFacts, Judgement]:
+    """Collect the facts of an intent and evaluate the active policy on them."""
+    computed = collect_facts(get_history(ctx, trust.get_level(ctx, intent.topic)), intent, job, payload)
+    return computed, ctx.control.policy.judge(computed.subject)
 
 
-def no_room(turn: GateTurn, job: Job) -> bool:
-    """Whether a job that was held must wait on, because its agent has as many open requests as it may."""
-    open_requests_max: int = turn.control.settings.open_requests_max
-    return job.phase == "held" and turn.card.open_requests >= open_requests_max
+def is_at_request_limit(ctx: GateContext, job: Job) -> bool:
+    """Return whether a held job must keep waiting because its agent is at the limit of open requests."""
+    open_requests_max: int = ctx.control.settings.open_requests_max
+    return job.phase == "held" and ctx.state.open_requests >= open_requests_max
 
 
-def _exempted(
-    turn: GateTurn,
+def _find_exemption(
+    ctx: GateContext,
     intent: Intent,
     job: Job,
     judgement: Judgement,
     rules: list[RuleRef],
-    computed: Computed,
+    computed: ComputedFacts,
     payload: Any,
-) -> _Met | None:
-    """What lets a job run without asking people: an earlier permit, else emergency access. None if nothing does."""
+) -> _ApprovalPath | None:
+    """Return what lets a job run without asking people: an earlier permit, else emergency access, else None."""
     if job.found_wrong:
         return None
-    constraints = use(turn, intent, job, rules, payload, computed.subject.facts, judgement.constraints)
+    constraints = use_permit(ctx, intent, job, rules, payload, computed.subject.facts, judgement.constraints)
     if constraints is not None:
-        return _Met(msgspec.structs.replace(judgement, constraints=constraints))
-    glass = _glass(turn, intent)
-    return None if glass is None else _Met(judgement, glass=glass)
+        return _ApprovalPath(msgspec.structs.replace(judgement, constraints=constraints))
+    break_glass = _find_break_glass(ctx, intent)
+    return None if break_glass is None else _ApprovalPath(judgement, glass=break_glass)
 
 
-def _asked(
-    turn: GateTurn, intent: Intent, job: Job, judgement: Judgement, rules: list[RuleRef], computed: Computed
-) -> _Met:
-    request_id = ask_people(
-        turn,
+def _request_approval(
+    ctx: GateContext, intent: Intent, job: Job, judgement: Judgement, rules: list[RuleRef], computed: ComputedFacts
+) -> _ApprovalPath:
+    request_id = open_request(
+        ctx,
         intent,
         job,
         kind="intent",
         rules=rules,
         reason=judgement.reason,
-        ceiling=canonical(judgement.constraints),
+        ceiling=to_canonical_json(judgement.constraints),
         facts=computed.facts,
-        sure=not judgement.errors,
+        all_evaluated=not judgement.errors,
     )
-    return _Met(judgement, request_id)
+    return _ApprovalPath(judgement, request_id)
 
 
-def _decide(
-    turn: GateTurn,
+def _journal_decision(
+    ctx: GateContext,
     intent: Intent,
     job: Job,
-    met: _Met,
+    path: _ApprovalPath,
     rules: list[RuleRef],
-    computed: Computed,
+    computed: ComputedFacts,
     again_after: str | None,
 ) -> Decision:
     """Journal a decision with the rules and facts behind it."""
-    policy, judgement = turn.control.policy, met.judgement
-    action, observed = policy.action(intent.topic), judgement.observed
-    by_permit = judgement.decision == "REQUIRE_APPROVAL" and met.request_id is None
-    return turn.journal(
+    policy, judgement = ctx.control.policy, path.judgement
+    action, observed = policy.get_action(intent.topic), judgement.observed
+    by_permit = judgement.decision == "REQUIRE_APPROVAL" and path.request_id is None
+    return ctx.journal(
         Decision,
         **submission_of(intent, job),
         tenant=intent.tenant,
@@ -182,13 +189,13 @@ def _decide(
         facts=computed.facts,
         missing=list(judgement.missing),
         errors=list(judgement.errors),
-        constraints=canonical(judgement.constraints),
+        constraints=to_canonical_json(judgement.constraints),
         reason=judgement.reason,
         policy_snapshot=policy.snapshot_name,
         policy_digest=policy.snapshot_digest,
         pool=action.pool,
         retry_safe=action.retry_safe,
-        request_id=met.request_id,
+        request_id=path.request_id,
         again_after=again_after,
         mode="enforce" if observed is None else "observe",
         run_id=intent.run_id,
@@ -197,9 +204,9 @@ def _decide(
         on_behalf_of=intent.on_behalf_of,
         parents=intent.parents,
         level=computed.level,
-        observed=None if observed is None else _observed(observed),
+        observed=None if observed is None else _to_observed(observed),
         features=computed.features,
-        break_glass=None if met.glass is None else met.glass.command_id,
+        break_glass=None if path.glass is None else path.glass.command_id,
         submitted_hash=submitted_hash(intent, job),
         permit_id=job.permit_id if by_permit else None,
         after_lost_attempt=job.lost,
@@ -207,113 +214,119 @@ def _decide(
     )
 
 
-def _observed(judgement: Judgement) -> Observed:
+def _to_observed(judgement: Judgement) -> Observed:
     return Observed(
         decision=judgement.decision,
         rules=list(judgement.rules),
-        constraints=canonical(judgement.constraints),
+        constraints=to_canonical_json(judgement.constraints),
         reason=judgement.reason,
     )
 
 
-def _act(
-    turn: GateTurn, intent: Intent, job: Job, met: _Met, rules: list[RuleRef], asked: list[RuleRef], computed: Computed
+def _apply_decision(
+    ctx: GateContext,
+    intent: Intent,
+    job: Job,
+    path: _ApprovalPath,
+    rules: list[RuleRef],
+    unmet_rules: list[RuleRef],
+    computed: ComputedFacts,
 ) -> None:
     """Act on the decision: close the job, let it wait for people, or grant it."""
-    denied = met.judgement.decision == "DENY"
-    if denied and trust.violated(rules):
-        trust.lowered(turn, "policy_violation", intent.job_id)
+    denied = path.judgement.decision == "DENY"
+    if denied and trust.is_policy_violation(rules):
+        trust.record_violation(ctx, "policy_violation", intent.job_id)
     if denied and job.lost:
-        close(turn, intent, job, "denied", met.judgement.reason, "policy")
+        close_job(ctx, intent, job, "denied", path.judgement.reason, "policy")
         return
     if denied:
-        shut(turn, intent, job, "denied")
-    elif met.request_id is None:
-        job.constraints = canonical(met.judgement.constraints)
+        mark_closed(ctx, intent, job, "denied")
+    elif path.request_id is None:
+        job.constraints = to_canonical_json(path.judgement.constraints)
         job.permitted = True
-        if met.glass is not None:
-            job.glass_until_ms = met.glass.until_ms
-            audits.approved(job, met.glass.by)
-            ask_review(turn, intent, job, met.glass, asked, computed.facts)
-        grant(turn, intent, job)
-    save(turn, intent, job)
+        if path.glass is not None:
+            job.glass_until_ms = path.glass.until_ms
+            audits.record_approver(job, path.glass.by)
+            request_break_glass_review(ctx, intent, job, path.glass, unmet_rules, computed.facts)
+        grant_job(ctx, intent, job)
+    save_job(ctx, intent, job)
 
 
-def _under_ceiling(
-    turn: GateTurn, job: Job, judgement: Judgement, rules: list[RuleRef]
+def _merge_approved_constraints(
+    ctx: GateContext, job: Job, judgement: Judgement, rules: list[RuleRef]
 ) -> tuple[Judgement, list[RuleRef]]:
-    """The judgement, with the constraints that people agreed to before merged in.
+    """Return the judgement and its rules, with the constraints of earlier approvals merged in.
 
     If another policy gives a constraint another type, the two cannot be merged. Then people decide again.
     """
-    policy = turn.control.policy
+    policy = ctx.control.policy
     try:
-        ceiling = policy.merge_constraints(judgement.constraints, msgspec.json.decode(job.constraints))
+        merged = policy.merge_constraints(judgement.constraints, msgspec.json.decode(job.constraints))
     except (ConstraintError, TypeError) as problem:
         job.satisfied, job.constraints = [], "{}"
         if judgement.decision == "DENY":
             return judgement, rules
-        said = f"the approved constraints do not fit the policy's any more: {type(problem).__name__}"
+        reason = f"the approved constraints do not fit the policy's any more: {type(problem).__name__}"
         rule = RuleRef(
-            layer="gate", id="constraints-changed", content_hash="", decision="REQUIRE_APPROVAL", reason=said
+            layer="gate", id="constraints-changed", content_hash="", decision="REQUIRE_APPROVAL", reason=reason
         )
-        held = [each for each in rules if each.decision == "REQUIRE_APPROVAL"]
-        return msgspec.structs.replace(judgement, decision="REQUIRE_APPROVAL", reason=said), [*held, rule]
-    decision = "ALLOW_WITH_CONSTRAINTS" if ceiling and judgement.decision == "ALLOW" else judgement.decision
-    return msgspec.structs.replace(judgement, constraints=ceiling, decision=decision), rules
+        approval_rules = [matched for matched in rules if matched.decision == "REQUIRE_APPROVAL"]
+        return msgspec.structs.replace(judgement, decision="REQUIRE_APPROVAL", reason=reason), [*approval_rules, rule]
+    decision = "ALLOW_WITH_CONSTRAINTS" if merged and judgement.decision == "ALLOW" else judgement.decision
+    return msgspec.structs.replace(judgement, constraints=merged, decision=decision), rules
 
 
-def permit(turn: GateTurn, intent: Intent, job: Job) -> None:
+def grant_next_attempt(ctx: GateContext, intent: Intent, job: Job) -> None:
     """Grant the next attempt of a permitted job, unless it is revoked or paused or must be judged again.
 
     It is judged again under another policy, and when the emergency access that permitted it is over.
     """
-    if revoked(turn, intent, job):
+    if close_if_revoked(ctx, intent, job):
         return
-    scope = paused(turn, intent)
-    glass_over = 0 < job.glass_until_ms <= turn.at_ms
+    scope = find_paused_scope(ctx, intent)
+    break_glass_expired = 0 < job.glass_until_ms <= ctx.at_ms
     if scope is not None:
-        hold(turn, intent, job, scope)
-    elif glass_over or job.digest != turn.control.policy.snapshot_digest:
-        judge(turn, intent, job, again_after=job.request_id)
-    elif _readable(turn, intent):
-        grant(turn, intent, job)
-        save(turn, intent, job)
+        hold_job(ctx, intent, job, scope)
+    elif break_glass_expired or job.digest != ctx.control.policy.snapshot_digest:
+        judge(ctx, intent, job, again_after=job.request_id)
+    elif _is_readable(ctx, intent):
+        grant_job(ctx, intent, job)
+        save_job(ctx, intent, job)
     else:
-        close_erased(turn, intent, job)
+        close_erased(ctx, intent, job)
 
 
-def _readable(turn: GateTurn, intent: Intent) -> bool:
-    """Whether the payload can still be opened. If not, no worker could run the job."""
+def _is_readable(ctx: GateContext, intent: Intent) -> bool:
+    """Return whether the payload can still be opened. If not, no worker could run the job."""
     try:
-        turn.control.read(payload_of, turn, intent)
+        ctx.control.read_sealed(open_payload, ctx, intent)
     except KeyErased:
         return False
     return True
 
 
-def close_erased(turn: GateTurn, intent: Intent, job: Job) -> None:
+def close_erased(ctx: GateContext, intent: Intent, job: Job) -> None:
     """Close a job whose payload was erased."""
-    close(turn, intent, job, "withdrawn", f"{PAYLOAD_ERASED}: {ERASED}", "gate")
+    close_job(ctx, intent, job, "withdrawn", f"{PAYLOAD_ERASED}: {ERASED_REASON}", "gate")
 
 
-def with_ask(intent: Intent, judgement: Judgement) -> tuple[Judgement, list[RuleRef]]:
-    """The judgement and its rules. An approval that the submitter asked for is added as one more rule.
+def add_requested_approval(intent: Intent, judgement: Judgement) -> tuple[Judgement, list[RuleRef]]:
+    """Return the judgement and its rules, with one more rule if the submitter asked for an approval.
 
-    Only a workflow's reason is written by policy. What an agent says is in its context, which reviewers see as such.
+    Only a workflow's reason is written by policy. An agent's own text stays in its context, shown as its claim.
     """
     rules = list(judgement.rules)
     if intent.ask is None or judgement.decision == "DENY":
         return judgement, rules
     reason = intent.ask.reason if intent.agent_id.startswith(WORKFLOW) else ASKED_BY_AGENT
-    asked = asking_rule(ASK, ASK, reason)
+    ask_rule = make_ask_rule(ASK_LAYER, ASK_LAYER, reason)
     if judgement.decision == "REQUIRE_APPROVAL":
-        return judgement, [*rules, asked]
-    return msgspec.structs.replace(judgement, decision="REQUIRE_APPROVAL", reason=reason), [asked]
+        return judgement, [*rules, ask_rule]
+    return msgspec.structs.replace(judgement, decision="REQUIRE_APPROVAL", reason=reason), [ask_rule]
 
 
-def _glass(turn: GateTurn, intent: Intent) -> BreakGlass | None:
-    """The emergency access that covers a job. Only the topic's own tags count for it, not those an agent adds."""
-    own = turn.control.policy.action(intent.topic).risk_tags
-    job = (intent.agent_id, intent.topic, judged_tags(turn, intent), intent.job_id)
-    return turn.control.state.glass(turn.at_ms, *job, action_tags=own)
+def _find_break_glass(ctx: GateContext, intent: Intent) -> BreakGlass | None:
+    """Return the emergency access that covers a job, or None. Only the topic's tags count, not those an agent adds."""
+    action_tags = ctx.control.policy.get_action(intent.topic).risk_tags
+    job_fields = (intent.agent_id, intent.topic, judged_tags(ctx, intent), intent.job_id)
+    return ctx.control.state.find_break_glass(ctx.at_ms, *job_fields, action_tags=action_tags)

@@ -15,24 +15,24 @@ import msgspec
 from sluicegate.policies.people.requests import AMOUNT
 from sluicegate.policies.rules.constraints import ConstraintError, Constraints
 from sluicegate.policies.rules.evaluate import FactValue
-from sluicegate.policies.rules.features import form_of
-from sluicegate.policies.rules.windows import millionths
-from sluicegate.policies.snapshot.subject import own_share
-from sluicegate.processors.gate.facts import payload_of
-from sluicegate.processors.gate.state import GateTurn, Job
-from sluicegate.processors.turn.replies import beginners
-from sluicegate.processors.turn.turn import approvers
+from sluicegate.policies.rules.features import hash_structure
+from sluicegate.policies.rules.windows import to_millionths
+from sluicegate.policies.snapshot.subject import compute_window_share
+from sluicegate.processors.base.context import get_approvers
+from sluicegate.processors.base.replies import get_run_owners
+from sluicegate.processors.gate.facts import open_payload
+from sluicegate.processors.gate.state import GateContext, Job
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import Intent, Resolution, RuleRef
 
-ENTRY: Final = "permits"
+PERMITS_ENTRY: Final = "permits"
 PERMITS_MAX: Final = 50
 """How many permits an agent holds at most. A further one replaces the one that ends first."""
 ERASED_FORM: Final = ""
 """The form of an erased payload. No later payload has it."""
 
 
-class Given(msgspec.Struct, kw_only=True, omit_defaults=True):
+class StoredPermit(msgspec.Struct, kw_only=True, omit_defaults=True):
     """One permit. ``budget`` is the amount that is left, in millionths; None if amounts do not count."""
 
     request_id: str
@@ -54,40 +54,40 @@ class Given(msgspec.Struct, kw_only=True, omit_defaults=True):
 class Permits(msgspec.Struct):
     """All permits of an agent."""
 
-    held: list[Given]
+    held: list[StoredPermit]
 
 
-def keep(turn: GateTurn, intent: Intent, job: Job, event: Resolution) -> None:
-    """Keep the permit that people gave when they approved a job. An edited job gives none."""
-    said, by = event.permit, approvers(event)
-    if said is None or not by or event.edits is not None:
+def store_permit(ctx: GateContext, intent: Intent, job: Job, event: Resolution) -> None:
+    """Store the permit that people gave when they approved a job. An edited job gives none."""
+    terms, approver_ids = event.permit, get_approvers(event)
+    if terms is None or not approver_ids or event.edits is not None:
         return
     try:
-        form = form_of(payload_of(turn, intent))
+        form = hash_structure(open_payload(ctx, intent))
     except KeyErased:
         form = ERASED_FORM
-    permit = Given(
+    permit = StoredPermit(
         request_id=event.request_id,
         job_id=intent.job_id,
-        by=by,
-        version=turn.control.version(turn.key),
+        by=approver_ids,
+        version=ctx.control.get_agent_version(ctx.key),
         topic=intent.topic,
         form=form,
         tags=job.tags,
         rules=[(rule.layer, rule.id, rule.content_hash) for rule in event.rules],
         constraints=event.constraints,
         since=job.since,
-        until_ms=turn.at_ms + said.lasts_sec * 1000,
-        uses=said.uses_max,
-        budget=None if said.budget_usd is None else millionths(said.budget_usd),
+        until_ms=ctx.at_ms + terms.lasts_sec * 1000,
+        uses=terms.uses_max,
+        budget=None if terms.budget_usd is None else to_millionths(terms.budget_usd),
     )
-    known = turn.get(ENTRY, Permits)
-    held = sorted([*_lasting(turn, known), permit], key=lambda each: each.until_ms)
-    turn.put(ENTRY, Permits(held[-PERMITS_MAX:]))
+    stored = ctx.get(PERMITS_ENTRY, Permits)
+    permits = sorted([*_get_unexpired(ctx, stored), permit], key=lambda other: other.until_ms)
+    ctx.put(PERMITS_ENTRY, Permits(permits[-PERMITS_MAX:]))
 
 
-def use(
-    turn: GateTurn,
+def use_permit(
+    ctx: GateContext,
     intent: Intent,
     job: Job,
     rules: list[RuleRef],
@@ -95,80 +95,84 @@ def use(
     facts: Mapping[str, FactValue],
     constraints: Constraints,
 ) -> Constraints | None:
-    """Use a permit that covers these rules, if there is one. Returns the constraints for the job, or None."""
-    known = turn.get(ENTRY, Permits)
-    wanted = {(rule.layer, rule.id, rule.content_hash) for rule in rules}
-    for permit in () if known is None else _lasting(turn, known):
-        share = 0 if permit.budget is None else _share(facts)
-        if not wanted <= {*permit.rules} or share is None or share > (permit.budget or 0):
+    """Use a permit that covers these rules, if there is one. Return the constraints for the job, or None."""
+    stored = ctx.get(PERMITS_ENTRY, Permits)
+    required = {(rule.layer, rule.id, rule.content_hash) for rule in rules}
+    for permit in () if stored is None else _get_unexpired(ctx, stored):
+        share = 0 if permit.budget is None else _compute_budget_share(facts)
+        if not required <= {*permit.rules} or share is None or share > (permit.budget or 0):
             continue
-        merged = _merged(turn, permit, constraints) if _covers(turn, permit, intent, job, payload) else None
+        merged = _merge_constraints(ctx, permit, constraints) if _covers(ctx, permit, intent, job, payload) else None
         if merged is None:
             continue
         job.permit_id, job.permitted_by = permit.request_id, permit.by
-        job.satisfied = [*job.satisfied, *sorted(wanted)]
-        _take(turn, known, permit, share)
+        job.satisfied = [*job.satisfied, *sorted(required)]
+        _consume(ctx, stored, permit, share)
         return merged
     return None
 
 
-def end(turn: GateTurn, request_id: str | None) -> None:
-    """End the permit of an approval that proved wrong."""
-    known = turn.get(ENTRY, Permits)
-    if known is not None and any(each.request_id == request_id for each in known.held):
-        _put(turn, [each for each in known.held if each.request_id != request_id])
+def revoke_permit(ctx: GateContext, request_id: str | None) -> None:
+    """Remove the permit of an approval that proved wrong."""
+    stored = ctx.get(PERMITS_ENTRY, Permits)
+    if stored is not None and any(permit.request_id == request_id for permit in stored.held):
+        _save_permits(ctx, [permit for permit in stored.held if permit.request_id != request_id])
 
 
-def _lasting(turn: GateTurn, known: Permits | None) -> list[Given]:
-    return [] if known is None else [each for each in known.held if each.until_ms > turn.at_ms]
+def _get_unexpired(ctx: GateContext, stored: Permits | None) -> list[StoredPermit]:
+    return [] if stored is None else [permit for permit in stored.held if permit.until_ms > ctx.at_ms]
 
 
-def _take(turn: GateTurn, known: Permits | None, permit: Given, share: int) -> None:
+def _consume(ctx: GateContext, stored: Permits | None, permit: StoredPermit, share: int) -> None:
     permit.uses -= 1
     if permit.budget is not None:
         permit.budget -= share
-    _put(turn, [each for each in _lasting(turn, known) if each.uses > 0])
+    _save_permits(ctx, [other for other in _get_unexpired(ctx, stored) if other.uses > 0])
 
 
-def _put(turn: GateTurn, held: list[Given]) -> None:
-    if held:
-        turn.put(ENTRY, Permits(held))
+def _save_permits(ctx: GateContext, permits: list[StoredPermit]) -> None:
+    if permits:
+        ctx.put(PERMITS_ENTRY, Permits(permits))
     else:
-        turn.drop(ENTRY)
+        ctx.delete(PERMITS_ENTRY)
 
 
-def _covers(turn: GateTurn, permit: Given, intent: Intent, job: Job, payload: Any) -> bool:
-    """Whether a permit covers a job: same topic, form and agent version, and no further tags."""
+def _covers(ctx: GateContext, permit: StoredPermit, intent: Intent, job: Job, payload: Any) -> bool:
+    """Return whether a permit covers a job: same topic, form and agent version, and no further tags."""
     if (
         permit.topic != intent.topic
         or not {*job.tags} <= {*permit.tags}
-        or permit.version != turn.control.version(turn.key)
+        or permit.version != ctx.control.get_agent_version(ctx.key)
     ):
         return False
-    if not {intent.on_behalf_of, turn.control.owner(turn.key), *beginners(turn, intent.began_by)}.isdisjoint(permit.by):
-        return False  # nobody approves their own job, in advance neither
-    state = turn.control.state
-    if state.revoked(permit.since, intent.agent_id, intent.topic, permit.tags, permit.job_id) is not None:
+    if not {
+        intent.on_behalf_of,
+        ctx.control.get_agent_owner(ctx.key),
+        *get_run_owners(ctx, intent.began_by),
+    }.isdisjoint(permit.by):
+        return False  # nobody approves their own job, not even in advance
+    state = ctx.control.state
+    if state.find_revocation(permit.since, intent.agent_id, intent.topic, permit.tags, permit.job_id) is not None:
         return False
-    return turn.control.read(has_form, payload, permit)
+    return ctx.control.read_sealed(has_form, payload, permit)
 
 
-def has_form(payload: Any, permit: Given) -> bool:
-    """Whether a payload has the same form as the one that was approved."""
-    return form_of(payload) == permit.form
+def has_form(payload: Any, permit: StoredPermit) -> bool:
+    """Return whether a payload has the same form as the one that was approved."""
+    return hash_structure(payload) == permit.form
 
 
-def _share(facts: Mapping[str, FactValue]) -> int | None:
-    """What a job takes from a budget: 0 if its topic declares no amount, None if the amount cannot be used."""
+def _compute_budget_share(facts: Mapping[str, FactValue]) -> int | None:
+    """Return what a job takes from a budget: 0 if its topic declares no amount, None if the amount is unusable."""
     if AMOUNT not in facts:
         return 0
     amount = facts[AMOUNT]
-    return None if amount is None or amount < 0 else own_share(AMOUNT, facts)
+    return None if amount is None or amount < 0 else compute_window_share(AMOUNT, facts)
 
 
-def _merged(turn: GateTurn, permit: Given, constraints: Constraints) -> Constraints | None:
-    """The tightest of the policy's and the permit's constraints; None if they cannot be merged."""
+def _merge_constraints(ctx: GateContext, permit: StoredPermit, constraints: Constraints) -> Constraints | None:
+    """Return the tightest of the policy's and the permit's constraints; None if they cannot be merged."""
     try:
-        return turn.control.policy.merge_constraints(constraints, json.loads(permit.constraints))
+        return ctx.control.policy.merge_constraints(constraints, json.loads(permit.constraints))
     except (ConstraintError, TypeError):
         return None

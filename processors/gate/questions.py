@@ -8,27 +8,27 @@ from __future__ import annotations
 
 from typing import Final
 
-from sluicegate.processors.gate.limits import Fault, seal_fault, sender_refused
-from sluicegate.processors.gate.state import GateTurn, Job, entry_name, job_of, submission_of
-from sluicegate.processors.turn.turn import DEFAULT_DESK
+from sluicegate.processors.base.context import DEFAULT_DESK
+from sluicegate.processors.gate.limits import Fault, check_envelope, refuse_if_bad_sender
+from sluicegate.processors.gate.state import GateContext, Job, entry_name, load_job, submission_of
 from sluicegate.schemas.events import Answer, Answered, Question, Questioned, RequestAnswered
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX
 
 QUESTIONS_MAX: Final = 20
 """How many questions about one job may be open. A further one drops the oldest."""
 
 
-def on_question(turn: GateTurn, event: Question) -> None:
+def on_question(ctx: GateContext, event: Question) -> None:
     """Pass a question on to the agent, while its job waits for people."""
-    job = job_of(turn, event.job_id)
+    job = load_job(ctx, event.job_id)
     if job is None or job.phase != "asked" or job.request_id != event.request_id:
         detail = "the job is not waiting for this request"
-        turn.note("question", detail, event.job_id, event.agent_id)
+        ctx.note("question", detail, event.job_id, event.agent_id)
         return
     job.questions = [*job.questions, event.question_id][-QUESTIONS_MAX:]
-    turn.put(entry_name(event.job_id), job)
-    turn.journal(
+    ctx.put(entry_name(event.job_id), job)
+    ctx.journal(
         Questioned,
         **submission_of(event, job),
         request_id=event.request_id,
@@ -37,15 +37,15 @@ def on_question(turn: GateTurn, event: Question) -> None:
     )
 
 
-def on_answer(turn: GateTurn, event: Answer) -> None:
+def on_answer(ctx: GateContext, event: Answer) -> None:
     """Pass the agent's answer on to the desk, once for each question."""
-    if sender_refused(turn, event.job_id, event.agent_id, "answer"):
+    if refuse_if_bad_sender(ctx, event.job_id, event.agent_id, "answer"):
         return
-    job = job_of(turn, event.job_id)
-    fault = _fault(turn, event, job)
+    job = load_job(ctx, event.job_id)
+    fault = _check_answer(ctx, event, job)
     if job is None or fault is not None:
         code, message = fault or ("unknown_request", "unknown job")
-        turn.refuse(
+        ctx.refuse(
             job_id=event.job_id,
             agent_id=event.agent_id,
             subject="answer",
@@ -56,8 +56,8 @@ def on_answer(turn: GateTurn, event: Answer) -> None:
             ref=event.question_id,
         )
         return
-    job.questions = [each for each in job.questions if each != event.question_id]
-    turn.put(entry_name(event.job_id), job)
+    job.questions = [question_id for question_id in job.questions if question_id != event.question_id]
+    ctx.put(entry_name(event.job_id), job)
     answered = RequestAnswered(
         request_id=event.request_id,
         desk=DEFAULT_DESK,
@@ -67,11 +67,11 @@ def on_answer(turn: GateTurn, event: Answer) -> None:
         agent_id=event.agent_id,
         answer=event.answer,
     )
-    turn.send("approval.requests", DEFAULT_DESK, answered, derived_id("answer", event.request_id, event.question_id))
-    turn.journal(Answered, **submission_of(event, job), question_id=event.question_id)
+    ctx.send("approval.requests", DEFAULT_DESK, answered, derive_id("answer", event.request_id, event.question_id))
+    ctx.journal(Answered, **submission_of(event, job), question_id=event.question_id)
 
 
-def _fault(turn: GateTurn, event: Answer, job: Job | None) -> Fault | None:
+def _check_answer(ctx: GateContext, event: Answer, job: Job | None) -> Fault | None:
     """What is wrong with an answer, or None."""
     if job is None or job.phase != "asked" or job.request_id != event.request_id:
         return "unknown_request", f"job `{event.job_id}` is not waiting for request `{event.request_id}`"
@@ -80,4 +80,4 @@ def _fault(turn: GateTurn, event: Answer, job: Job | None) -> Fault | None:
     size = len(event.answer.content)
     if size > ANSWER_BYTES_MAX:
         return "answer_bytes_max", f"the answer has {size} bytes, limit {ANSWER_BYTES_MAX}; shorten it"
-    return seal_fault(event.answer, event.agent_id, event.job_id, turn.control)
+    return check_envelope(event.answer, event.agent_id, event.job_id, ctx.control)

@@ -1,6 +1,6 @@
 """Open approval requests about a job. Pure.
 
-A request says itself where it goes, its tier, who must approve, until when, and what happens if nobody answers. So the
+A request carries its queue, its tier, who must approve, its deadline, and what happens if nobody answers. So the
 desk follows the policy under which it was asked, not a later one.
 """
 
@@ -8,27 +8,27 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from sluicegate.policies.people.requests import Asked, RequestTerms, RuleSaid, said_in
+from sluicegate.policies.people.requests import RequestedAction, RequestSettings, RuleSettings, settings_from_ask
+from sluicegate.processors.base.replies import get_run_owners
+from sluicegate.processors.base.requests import build_request, send_request
 from sluicegate.processors.gate import trust
-from sluicegate.processors.gate.state import GateTurn, Job, discount
-from sluicegate.processors.turn.replies import beginners
-from sluicegate.processors.turn.requests import request_by, send_request
+from sluicegate.processors.gate.state import GateContext, Job, unmark_in_flight
 from sluicegate.schemas.events import ApprovalRequest, Fact, Intent, RequestKind, RuleRef
-from sluicegate.schemas.ids import WORKFLOW, derived_id
+from sluicegate.schemas.ids import WORKFLOW, derive_id
 
 if TYPE_CHECKING:
     from sluicegate.streams.control.scopes import BreakGlass
 
 REVIEW_SEC: Final = 24 * 3600
 """How long people have to review a job that ran during emergency access."""
-ASK: Final = "ask"
+ASK_LAYER: Final = "ask"
 """The layer of the rule that stands for an approval that the submitter asked for."""
 GATE_LAYER: Final = "gate"
 """The layer of the gate's own rules, for cases that no policy rule covers."""
 
 
-def ask_people(
-    turn: GateTurn,
+def open_request(
+    ctx: GateContext,
     intent: Intent,
     job: Job,
     *,
@@ -37,52 +37,58 @@ def ask_people(
     reason: str,
     ceiling: str,
     facts: list[Fact],
-    sure: bool = True,
+    all_evaluated: bool = True,
 ) -> str:
     """Open an approval request and return its id; the job waits for its resolution.
 
-    ``sure`` is False if a rule could not be evaluated. Then the request is never approved without an answer.
+    ``all_evaluated`` is False if a rule could not be evaluated. Then a timeout never approves the request.
     """
-    terms = _terms(turn, intent, job, rules, sure=sure) if kind == "intent" else None
+    terms = _get_terms(ctx, intent, job, rules, all_evaluated=all_evaluated) if kind == "intent" else None
     timeout_sec = None if terms is None else terms.timeout_sec
     if timeout_sec is None:
-        timeout_sec = turn.control.settings.request_timeout_sec
+        timeout_sec = ctx.control.settings.request_timeout_sec
     if intent.ask is not None and intent.ask.timeout_sec is not None:
         timeout_sec = max(1, min(timeout_sec, intent.ask.timeout_sec))
-    discount(turn, job)
-    request = request_of(turn, intent, job, kind, rules, reason, ceiling, facts, timeout_sec, terms=terms)
-    turn.card.open_requests += 1
+    unmark_in_flight(ctx, job)
+    request = build_job_request(ctx, intent, job, kind, rules, reason, ceiling, facts, timeout_sec, terms=terms)
+    ctx.state.open_requests += 1
     job.request_id = request.request_id
     job.phase = "asked"
     job.questions = []
-    send_request(turn, request)
+    send_request(ctx, request)
     return request.request_id
 
 
-def _terms(turn: GateTurn, intent: Intent, job: Job, rules: list[RuleRef], *, sure: bool) -> RequestTerms:
-    """The policy's terms for a request.
+def _get_terms(
+    ctx: GateContext, intent: Intent, job: Job, rules: list[RuleRef], *, all_evaluated: bool
+) -> RequestSettings:
+    """Return the policy's terms for a request.
 
     If the submitter asked for the approval, only a person can give it: the submitter may have shortened the deadline.
     """
-    policy = turn.control.policy
-    silence = sure and intent.ask is None and all(rule.layer != GATE_LAYER for rule in rules)
-    return policy.requests.terms(
-        rules, policy.action(intent.topic), _asked(intent, job), silence_approves=silence, own=_wanted(intent)
+    policy = ctx.control.policy
+    can_auto_approve = all_evaluated and intent.ask is None and all(rule.layer != GATE_LAYER for rule in rules)
+    return policy.requests.resolve_settings(
+        rules,
+        policy.get_action(intent.topic),
+        _to_request_subject(intent, job),
+        timeout_may_approve=can_auto_approve,
+        layer_settings=_get_submitter_terms(intent),
     )
 
 
-def _wanted(intent: Intent) -> dict[str, RuleSaid]:
-    """The submitter's own terms for an approval that it asked for. Those of a workflow count as policy."""
+def _get_submitter_terms(intent: Intent) -> dict[str, RuleSettings]:
+    """Return the submitter's own terms for an approval that it asked for. Those of a workflow count as policy."""
     by_policy = intent.agent_id.startswith(WORKFLOW)
-    return {} if intent.ask is None else {ASK: said_in(intent.ask, by_policy=by_policy)}
+    return {} if intent.ask is None else {ASK_LAYER: settings_from_ask(intent.ask, by_policy=by_policy)}
 
 
-def _asked(intent: Intent, job: Job) -> Asked:
-    return Asked(intent.agent_id, intent.topic, frozenset(job.tags), job.depends)
+def _to_request_subject(intent: Intent, job: Job) -> RequestedAction:
+    return RequestedAction(intent.agent_id, intent.topic, frozenset(job.tags), job.depends)
 
 
-def ask_review(
-    turn: GateTurn, intent: Intent, job: Job, glass: BreakGlass, rules: list[RuleRef], facts: list[Fact]
+def request_break_glass_review(
+    ctx: GateContext, intent: Intent, job: Job, break_glass: BreakGlass, rules: list[RuleRef], facts: list[Fact]
 ) -> None:
     """Ask people to review afterwards a job that runs during emergency access. The job does not wait.
 
@@ -90,15 +96,15 @@ def ask_review(
     """
     if job.review_id is not None:
         return
-    reason = f"ran during emergency access by {glass.by}: {glass.reason}"
-    request = request_of(turn, intent, job, "break_glass", rules, reason, job.constraints, facts, REVIEW_SEC)
-    request.excluded = [*request.excluded, glass.by.removeprefix("person/")]
+    reason = f"ran during emergency access by {break_glass.by}: {break_glass.reason}"
+    request = build_job_request(ctx, intent, job, "break_glass", rules, reason, job.constraints, facts, REVIEW_SEC)
+    request.excluded = [*request.excluded, break_glass.by.removeprefix("person/")]
     job.review_id = request.request_id
-    send_request(turn, request)
+    send_request(ctx, request)
 
 
-def request_of(
-    turn: GateTurn,
+def build_job_request(
+    ctx: GateContext,
     intent: Intent,
     job: Job,
     kind: RequestKind,
@@ -108,27 +114,29 @@ def request_of(
     facts: list[Fact],
     timeout_sec: int,
     *,
-    terms: RequestTerms | None = None,
+    terms: RequestSettings | None = None,
 ) -> ApprovalRequest:
-    """A request about a job. Without ``terms`` it expires if nobody answers."""
-    policy = turn.control.policy
+    """Build an approval request about a job. Without ``terms`` it expires if nobody answers."""
+    policy = ctx.control.policy
     job.requests += 1
-    asked: dict[str, Any] = {}
+    term_fields: dict[str, Any] = {}
     if terms is not None:
-        asked = {
+        term_fields = {
             "on_timeout": terms.on_timeout,
             "thresholds": terms.thresholds,
             "extension_sec": terms.extension_sec,
             "permit": terms.permit,
-            "editable": list(policy.editable(rules)),
+            "editable": list(policy.get_editable_paths(rules)),
         }
     queue, tier = (
-        (terms.queue, terms.tier) if terms else policy.requests.placed(policy.action(intent.topic), _asked(intent, job))
+        (terms.queue, terms.tier)
+        if terms
+        else policy.requests.choose_queue_and_tier(policy.get_action(intent.topic), _to_request_subject(intent, job))
     )
-    return request_by(
-        turn,
+    return build_request(
+        ctx,
         timeout_sec,
-        request_id=derived_id("request", intent.agent_id, intent.job_id, job.requests, turn.card.seq),
+        request_id=derive_id("request", intent.agent_id, intent.job_id, job.requests, ctx.state.seq),
         kind=kind,
         queue=queue,
         tier=tier,
@@ -152,7 +160,7 @@ def request_of(
         on_behalf_of=intent.on_behalf_of,
         correlation_id=intent.correlation_id,
         facts=facts,
-        level=trust.level(turn, intent.topic),
-        excluded=beginners(turn, intent.began_by),
-        **asked,
+        level=trust.get_level(ctx, intent.topic),
+        excluded=get_run_owners(ctx, intent.began_by),
+        **term_fields,
     )

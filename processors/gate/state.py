@@ -1,4 +1,4 @@
-"""The gate's state, a card per agent and an entry per job, and the events that change an entry."""
+"""The gate's state (one entry per agent and one per job), and the functions that change a job's entry."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from typing import Any, Final, Literal, TypedDict
 import msgspec
 
 from sluicegate.policies.snapshot import subject
-from sluicegate.policies.trust.autonomy import Job as Scored
+from sluicegate.policies.trust.autonomy import ScoredJob as Scored
 from sluicegate.policies.trust.sampling import Inclusion
-from sluicegate.processors.turn.turn import DEFAULT_DESK, Card, Turn
+from sluicegate.processors.base.context import DEFAULT_DESK, ProcessorState, StepContext
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     ActionEnded,
@@ -29,9 +29,9 @@ from sluicegate.schemas.events import (
     SameAction,
     Sealed,
 )
-from sluicegate.schemas.ids import AGENT_POOL, derived_id
+from sluicegate.schemas.ids import AGENT_POOL, derive_id
 
-OVERDUE_KEPT_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
+OVERDUE_RETENTION_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
 """How long a job without a report is kept: longer than `outputs` accepts one."""
 _OPEN_STATES: Final[dict[str, JobState]] = {"held": "paused", "asked": "waiting", "granted": "queued"}
 NO_ROOM: Final = "open_requests_max"
@@ -39,10 +39,10 @@ NO_ROOM: Final = "open_requests_max"
 WAKE_MS_MIN: Final = 1_000
 """How long a paused job sleeps at least."""
 NO_CONSTRAINTS: Final = "{}"
-LOST_SAID: Final = "; an earlier attempt was lost, so its effect is unknown"
+LOST_ATTEMPT_SUFFIX: Final = "; an earlier attempt was lost, so its effect is unknown"
 
 
-class Unreported(msgspec.Struct, array_like=True):
+class MissingReport(msgspec.Struct, array_like=True):
     """A job whose agent took the permission and has not reported in time."""
 
     job_id: str
@@ -50,11 +50,11 @@ class Unreported(msgspec.Struct, array_like=True):
     overdue_at_ms: int
     reports_before: int
     is_confirmed: bool = False
-    """Whether a later intent has shown that no outage of ours explains it."""
+    """Whether a later intent has shown that no Sluicegate outage explains it."""
 
 
-class GateCard(Card, kw_only=True, omit_defaults=True):
-    """One per agent, of bounded size. ``minute`` and ``day`` are the current ones, counted since 1970."""
+class GateState(ProcessorState, kw_only=True, omit_defaults=True):
+    """Per-agent state of bounded size. ``minute`` and ``day`` are the current ones, counted since 1970."""
 
     in_flight: int = 0
     """How many jobs are granted or held now."""
@@ -74,35 +74,35 @@ class GateCard(Card, kw_only=True, omit_defaults=True):
     level_changes: int = 0
     reports: int = 0
     """How many jobs the agent has run itself and reported."""
-    unreported: list[Unreported] = msgspec.field(default_factory=list)
+    unreported: list[MissingReport] = msgspec.field(default_factory=list)
 
 
-GateTurn = Turn[GateCard]
+GateContext = StepContext[GateState]
 
 
 class Profile(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """What is normal for an agent on one topic, learned from its finished jobs."""
+    """An agent's baseline behaviour on one topic, learned from its finished jobs."""
 
     sketch: bytes = b""
     forget_at_ms: int = 0
 
 
-class Tries(msgspec.Struct):
+class RetryCounter(msgspec.Struct):
     """How often the same action was tried since its last success."""
 
     count: int
     forget_at_ms: int
 
 
-class OfOthers(msgspec.Struct, array_like=True):
+class CrossAgentAnswer(msgspec.Struct, array_like=True):
     """The desk's answer about the jobs of other agents: one with the same action, and sums in millionths."""
 
     same: SameAction | None
     totals: dict[str, int]
 
 
-class Counted(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """What the computed facts have counted of a job, so that judging it again does not count it twice."""
+class FactFields(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """Job fields that record where it was already counted, so that judging it again does not count it twice."""
 
     windowed: dict[str, int] = msgspec.field(default_factory=dict)
     """Windows that have counted it, each with the number of the slice."""
@@ -110,12 +110,12 @@ class Counted(msgspec.Struct, kw_only=True, omit_defaults=True):
     """How many tries of the same action came before it; -1 before it is judged."""
     retry_key: str = ""
     features: list[int] = []
-    others: OfOthers | None = None
+    others: CrossAgentAnswer | None = None
     """What the desk said about other jobs, until the job is judged by it."""
 
 
-class Judged(Counted, kw_only=True, omit_defaults=True):
-    """What policy said about the job last."""
+class DecisionFields(FactFields, kw_only=True, omit_defaults=True):
+    """Job fields for the latest policy decision."""
 
     decision: DecisionWord = "DENY"
     decision_seq: int = 0
@@ -128,11 +128,11 @@ class Judged(Counted, kw_only=True, omit_defaults=True):
     rules: list[RuleRef] = []
     """Facts and rules of the decision, for its auditor."""
     depends: dict[str, float | bool | None] = {}
-    """The facts that say to which queue and tier its requests go."""
+    """The facts that determine the queue and tier of its requests."""
 
 
-class Approved(Judged, kw_only=True, omit_defaults=True):
-    """What people were asked about the job, and what they said."""
+class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
+    """Job fields for approval requests and their results."""
 
     request_id: str | None = None
     requests: int = 0
@@ -160,19 +160,19 @@ class Approved(Judged, kw_only=True, omit_defaults=True):
     """Whether reviewers said that it should not have run. Then it always needs an approval."""
 
 
-class Comparing(Approved, kw_only=True, omit_defaults=True):
-    """The question to the desk about the jobs of other agents."""
+class ComparisonFields(ApprovalFields, kw_only=True, omit_defaults=True):
+    """Job fields for the query to the desk about other agents' jobs."""
 
     compared_seq: int = 0
     """The number of the question that waits for an answer; 0 for none."""
     action: str = ""
-    """The hash by which the desk knows the job's action, until it hears that the job is over."""
+    """The hash of the job's action at the desk, until the desk is told that the job is over."""
     again_after: str | None = None
     """The request that was approved before, if the job is judged again."""
 
 
-class Attempted(Comparing, kw_only=True, omit_defaults=True):
-    """The job's attempts and holds."""
+class AttemptFields(ComparisonFields, kw_only=True, omit_defaults=True):
+    """Job fields for attempts and holds."""
 
     counted: bool = False
     """Whether it counts as one of the agent's jobs in flight."""
@@ -182,7 +182,7 @@ class Attempted(Comparing, kw_only=True, omit_defaults=True):
     """Whether the agent runs this attempt itself."""
     granted_at_ms: int = 0
     failures_count: bool = True
-    """What the action said when the job was granted."""
+    """The action's ``failures_count`` setting when the job was granted."""
     overdue: bool = False
     """Whether the agent has not reported in time."""
     lost: bool = False
@@ -193,7 +193,7 @@ class Attempted(Comparing, kw_only=True, omit_defaults=True):
     hold_until_ms: int = 0
 
 
-class Job(Attempted, kw_only=True, omit_defaults=True):
+class Job(AttemptFields, kw_only=True, omit_defaults=True):
     """The entry of one job.
 
     Its fields are grouped in base classes, each with one subject. The stored entry is still one flat map, so this costs
@@ -233,7 +233,7 @@ _ONLY_WHILE_OPEN: Final = tuple(name for name in Job.__struct_fields__ if name n
 
 
 def entry_name(job_id: str) -> str:
-    """The name of a job's entry."""
+    """Return the name of a job's entry."""
     return f"job/{job_id}"
 
 
@@ -256,45 +256,45 @@ def state_of(job: Job) -> JobState:
 
 
 def submitted_hash(intent: Intent, job: Job) -> str | None:
-    """The hash of the submitted job, if a person has edited it since; else None."""
+    """Return the hash of the submitted job, if a person has edited it since; else None."""
     return None if intent.job_hash == job.job_hash else job.job_hash
 
 
 def timer_name(job_id: str) -> str:
-    """The id of the timer of a held job."""
+    """Return the id of the timer of a held job."""
     return f"hold/{job_id}"
 
 
-def job_of(turn: GateTurn, job_id: str) -> Job | None:
-    """The job's entry. An expired entry counts as absent, even if it is not deleted yet."""
-    job = turn.get(entry_name(job_id), Job)
-    return None if job is not None and job.phase == "closed" and job.forget_at_ms <= turn.at_ms else job
+def load_job(ctx: GateContext, job_id: str) -> Job | None:
+    """Return the job's entry. An expired entry counts as absent, even if it is not deleted yet."""
+    job = ctx.get(entry_name(job_id), Job)
+    return None if job is not None and job.phase == "closed" and job.forget_at_ms <= ctx.at_ms else job
 
 
-def save(turn: GateTurn, intent: Intent, job: Job) -> None:
+def save_job(ctx: GateContext, intent: Intent, job: Job) -> None:
     """Write the job's entry."""
-    turn.put(entry_name(intent.job_id), job)
+    ctx.put(entry_name(intent.job_id), job)
 
 
-def canonical(constraints: dict[str, Any]) -> str:
+def to_canonical_json(constraints: dict[str, Any]) -> str:
     """Constraints as canonical JSON text."""
     return NO_CONSTRAINTS if not constraints else msgspec.json.encode(constraints, order="sorted").decode()
 
 
-def judged_tags(turn: GateTurn, intent: Intent) -> list[str]:
-    """The tags of an intent under the active policy."""
-    return list(subject.judged_tags(turn.control.policy.action(intent.topic), intent.risk_tags))
+def judged_tags(ctx: GateContext, intent: Intent) -> list[str]:
+    """Return the tags of an intent under the active policy."""
+    return list(subject.merge_tags(ctx.control.policy.get_action(intent.topic), intent.risk_tags))
 
 
-def grant(turn: GateTurn, intent: Intent, job: Job) -> None:
+def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
     """Grant the next attempt: journal its terms and send the grant to the pool's workers."""
-    action = turn.control.policy.action(intent.topic)
+    action = ctx.control.policy.get_action(intent.topic)
     job.attempt += 1
-    # The journal's number keeps the id unique: a job id may be used again after its entry is deleted.
-    job.grant_id = derived_id("grant", intent.agent_id, intent.job_id, job.attempt, turn.card.seq)
-    count(turn, job)
+    # The journal sequence number keeps the id unique: a job id may be reused after its entry is deleted.
+    job.grant_id = derive_id("grant", intent.agent_id, intent.job_id, job.attempt, ctx.state.seq)
+    mark_in_flight(ctx, job)
     job.phase, job.by_agent = "granted", action.pool == AGENT_POOL
-    job.granted_at_ms, job.failures_count = turn.at_ms, action.failures_count
+    job.granted_at_ms, job.failures_count = ctx.at_ms, action.failures_count
     terms: dict[str, Any] = {
         **submission_of(intent, job),
         "grant_id": job.grant_id,
@@ -303,50 +303,50 @@ def grant(turn: GateTurn, intent: Intent, job: Job) -> None:
         "topic": intent.topic,
         "job_hash": intent.job_hash,
         "constraints": job.constraints,
-        "start_by_ms": _start_by_ms(turn, job),
+        "start_by_ms": _compute_start_deadline(ctx, job),
         "request_id": job.request_id or job.permit_id,
-        "policy_snapshot": turn.control.policy.snapshot_name,
+        "policy_snapshot": ctx.control.policy.snapshot_name,
         "run_id": intent.run_id,
         "plan_hash": intent.plan_hash,
         "correlation_id": intent.correlation_id,
         "submitted_hash": submitted_hash(intent, job),
         "judged_tags": job.tags,
     }
-    granted = turn.journal(Granted, **terms, retry_safe=action.retry_safe, began_by=intent.began_by, title=job.title)
-    record = Grant(
+    granted = ctx.journal(Granted, **terms, retry_safe=action.retry_safe, began_by=intent.began_by, title=job.title)
+    grant_event = Grant(
         **terms,
         tenant=intent.tenant,
         payload=intent.payload,
         risk_tags=intent.risk_tags,
         granted_seq=granted.seq,
-        control_offset=turn.control.offset,
+        control_offset=ctx.control.offset,
         on_behalf_of=intent.on_behalf_of,
         context=intent.context if job.by_agent else None,
     )
-    turn.send(f"job.grants.{action.pool}", intent.job_id, record, job.grant_id)
+    ctx.send(f"job.grants.{action.pool}", intent.job_id, grant_event, job.grant_id)
 
 
-def _start_by_ms(turn: GateTurn, job: Job) -> int:
-    """When the job must have started. A grant during emergency access ends with it."""
-    start_by_ms: int = turn.at_ms + turn.control.settings.start_within_sec * 1000
+def _compute_start_deadline(ctx: GateContext, job: Job) -> int:
+    """Return when the job must have started. A grant during emergency access ends with it."""
+    start_by_ms: int = ctx.at_ms + ctx.control.settings.start_within_sec * 1000
     return min(start_by_ms, job.glass_until_ms) if job.glass_until_ms else start_by_ms
 
 
-def hold(turn: GateTurn, intent: Intent, job: Job, scope: str) -> None:
+def hold_job(ctx: GateContext, intent: Intent, job: Job, scope: str) -> None:
     """Hold the job. A timer brings it back, because a resume command is not an input of this key.
 
     The timer of a paused job waits for such a command, so nothing is written meanwhile. If the timer service has read
     the command before this gate, the job is held once more, and is woken again `WAKE_MS_MIN` later.
     """
-    settings = turn.control.settings
-    job.hold_until_ms = turn.at_ms + WAKE_MS_MIN
+    settings = ctx.control.settings
+    job.hold_until_ms = ctx.at_ms + WAKE_MS_MIN
     if scope == NO_ROOM:
         job.hold_sec = min(settings.hold_max_sec, job.hold_sec * 2) if job.hold_sec else settings.hold_first_sec
-        job.hold_until_ms = turn.at_ms + job.hold_sec * 1000
+        job.hold_until_ms = ctx.at_ms + job.hold_sec * 1000
     job.others = None  # other agents go on meanwhile, so the desk is asked again
-    count(turn, job)
+    mark_in_flight(ctx, job)
     job.phase = "held"
-    turn.journal(
+    ctx.journal(
         Held,
         **submission_of(intent, job),
         scope=scope,
@@ -354,19 +354,21 @@ def hold(turn: GateTurn, intent: Intent, job: Job, scope: str) -> None:
         until_ms=job.hold_until_ms,
         title=job.title,
     )
-    turn.arm(timer_name(intent.job_id), job.hold_until_ms, after_command=scope != NO_ROOM)
-    save(turn, intent, job)
+    ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms, after_command=scope != NO_ROOM)
+    save_job(ctx, intent, job)
 
 
-def close(turn: GateTurn, intent: Intent, job: Job, outcome: JobOutcome, reason: str | None, by: str | None) -> None:
+def close_job(
+    ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome, reason: str | None, by: str | None
+) -> None:
     """Close the job and tell its agent. The entry stays for the idempotency window, so that the id is not used again.
 
     If an attempt was lost, the job may have taken effect, so its outcome is then `unknown`.
     """
     if job.lost and outcome not in ("succeeded", "failed", "unknown"):
-        reason = f"{reason or outcome}{LOST_SAID}"
+        reason = f"{reason or outcome}{LOST_ATTEMPT_SUFFIX}"
         outcome = "unknown"
-    turn.journal(
+    ctx.journal(
         Closed,
         **submission_of(intent, job),
         outcome=outcome,
@@ -376,46 +378,46 @@ def close(turn: GateTurn, intent: Intent, job: Job, outcome: JobOutcome, reason:
         request_id=job.request_id or job.permit_id,
         run_id=intent.run_id,
     )
-    shut(turn, intent, job, outcome)
-    save(turn, intent, job)
+    mark_closed(ctx, intent, job, outcome)
+    save_job(ctx, intent, job)
 
 
-def count(turn: GateTurn, job: Job) -> None:
-    """Count a job as in flight."""
+def mark_in_flight(ctx: GateContext, job: Job) -> None:
+    """Count a job as in flight, unless it already is."""
     if not job.counted:
-        turn.card.in_flight += 1
+        ctx.state.in_flight += 1
         job.counted = True
 
 
-def discount(turn: GateTurn, job: Job) -> None:
-    """Count a job no longer as in flight."""
+def unmark_in_flight(ctx: GateContext, job: Job) -> None:
+    """Stop counting a job as in flight."""
     if job.counted:
-        turn.card.in_flight -= 1
+        ctx.state.in_flight -= 1
         job.counted = False
 
 
-def end_action(turn: GateTurn, intent: Intent, job: Job, outcome: JobOutcome) -> None:
-    """Tell the desk what became of the job's action, if it was asked about it."""
+def end_action(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome) -> None:
+    """Tell the desk the outcome of the job's action, if the desk was asked to compare it."""
     if not job.action:
         return
     ended = ActionEnded(
         job_id=intent.job_id, agent_id=intent.agent_id, desk=DEFAULT_DESK, action=job.action, outcome=outcome
     )
-    turn.send("approval.requests", DEFAULT_DESK, ended, derived_id("ended", intent.agent_id, turn.card.seq))
+    ctx.send("approval.requests", DEFAULT_DESK, ended, derive_id("ended", intent.agent_id, ctx.state.seq))
     job.action = ""
 
 
-def shut(turn: GateTurn, intent: Intent, job: Job, outcome: JobOutcome) -> None:
+def mark_closed(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome) -> None:
     """Mark the entry as closed and drop what only an open job needs."""
-    discount(turn, job)
-    end_action(turn, intent, job, outcome)
+    unmark_in_flight(ctx, job)
+    end_action(ctx, intent, job, outcome)
     job.phase = "closed"
     job.outcome = outcome
-    job.forget_at_ms = turn.at_ms + turn.control.settings.idempotency_window_sec * 1000
+    job.forget_at_ms = ctx.at_ms + ctx.control.settings.idempotency_window_sec * 1000
     if job.overdue and outcome == "unknown":  # its report may still come, and then it can be drawn for an audit
-        job.forget_at_ms = max(job.forget_at_ms, turn.at_ms + OVERDUE_KEPT_MS)
+        job.forget_at_ms = max(job.forget_at_ms, ctx.at_ms + OVERDUE_RETENTION_MS)
     else:
         blank = Job(phase="closed", job_hash="")
         for name in _ONLY_WHILE_OPEN:
             setattr(job, name, getattr(blank, name))
-    turn.retire(entry_name(intent.job_id), job.forget_at_ms)
+    ctx.schedule_deletion(entry_name(intent.job_id), job.forget_at_ms)

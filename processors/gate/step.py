@@ -8,35 +8,48 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from sluicegate.policies.rules.intents import CHARS_MAX
-from sluicegate.processors.gate import audits, others, trust, unreported
-from sluicegate.processors.gate.edits import edited
-from sluicegate.processors.gate.facts import learn, past_of, remember_marks
-from sluicegate.processors.gate.judge import close_erased, intent_of, judge, paused, permit, revoked
-from sluicegate.processors.gate.limits import INCIDENT_CODES, content_fault, limit_fault, rate_fault, sender_refused
-from sluicegate.processors.gate.permits import keep
+from sluicegate.policies.rules.intents import NAME_CHARS_MAX
+from sluicegate.processors.base.context import ENTRY_RETENTION_MS, Handlers, Processor, get_approvers, get_decider
+from sluicegate.processors.base.replies import forward_to_run
+from sluicegate.processors.base.requests import withdraw_request
+from sluicegate.processors.gate import audits, cross_agent, trust, unreported
+from sluicegate.processors.gate.edits import get_edited_intent
+from sluicegate.processors.gate.facts import get_history, remember_marks, update_baseline
+from sluicegate.processors.gate.judge import (
+    close_erased,
+    close_if_revoked,
+    decode_intent,
+    find_paused_scope,
+    grant_next_attempt,
+    judge,
+)
+from sluicegate.processors.gate.limits import (
+    INCIDENT_CODES,
+    check_content,
+    check_limits,
+    check_rate_limit,
+    refuse_if_bad_sender,
+)
+from sluicegate.processors.gate.permits import store_permit
 from sluicegate.processors.gate.questions import on_answer, on_question
-from sluicegate.processors.gate.requests import ask_people
-from sluicegate.processors.gate.reviews import on_review, on_second_review
+from sluicegate.processors.gate.requests import open_request
+from sluicegate.processors.gate.reviews import on_break_glass_review, on_second_review
 from sluicegate.processors.gate.state import (
-    GateCard,
-    GateTurn,
+    GateContext,
+    GateState,
     Job,
-    close,
-    count,
+    close_job,
     entry_name,
-    hold,
-    job_of,
-    save,
+    hold_job,
+    load_job,
+    mark_in_flight,
+    save_job,
     state_of,
     submission_of,
     timer_name,
 )
 from sluicegate.processors.gate.titles import give_title, send_edited_title
 from sluicegate.processors.outputs.state import BREACH, DESTROY
-from sluicegate.processors.turn.replies import tell_run
-from sluicegate.processors.turn.requests import withdraw
-from sluicegate.processors.turn.turn import REMEMBERED_MS, Handlers, Processor, approvers, said_by
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import (
     Answer,
@@ -64,13 +77,13 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import CLOSED_BY_REVIEW, WORKFLOW
 
-UNREPORTED: Final = "the agent took the permission and never reported an output, so the effect is unknown"
-CLEAN: Final = ("ALLOW", "REDACT")
+UNREPORTED_REASON: Final = "the agent took the permission and never reported an output, so the effect is unknown"
+CLEAN_DECISIONS: Final = ("ALLOW", "REDACT")
 """Outputs with these review decisions count as normal behaviour."""
 
 
 def addressed(topic: str, event: Event) -> bool:
-    """Of resolutions the gate reads its own, of results those that end or reopen an attempt, or break a limit."""
+    """Accept only the gate's own resolutions, and the results that end an attempt, report a breach or want a title."""
     if topic == "approval.resolutions":
         return getattr(event, "origin", "gate") == "gate"
     if topic == "job.results":
@@ -82,8 +95,8 @@ def addressed(topic: str, event: Event) -> bool:
 # --- what agents send
 
 
-def _refuse_intent(turn: GateTurn, intent: Intent, code: str, message: str) -> None:
-    turn.refuse(
+def _refuse_intent(ctx: GateContext, intent: Intent, code: str, message: str) -> None:
+    ctx.refuse(
         job_id=intent.job_id,
         agent_id=intent.agent_id,
         subject="intent",
@@ -96,130 +109,130 @@ def _refuse_intent(turn: GateTurn, intent: Intent, code: str, message: str) -> N
     )
 
 
-def on_intent(turn: GateTurn, intent: Intent) -> None:
+def on_intent(ctx: GateContext, intent: Intent) -> None:
     """Refuse, repeat, hold or judge an intent."""
-    if sender_refused(turn, intent.job_id, intent.agent_id, "intent", intent.run_id):
+    if refuse_if_bad_sender(ctx, intent.job_id, intent.agent_id, "intent", intent.run_id):
         return
-    fault = rate_fault(turn)
+    fault = check_rate_limit(ctx)
     payload: Any = None
     if fault is None:
-        payload, fault = content_fault(intent, turn.control)
+        payload, fault = check_content(intent, ctx.control)
     if fault is not None:
-        _refuse_intent(turn, intent, *fault)
+        _refuse_intent(ctx, intent, *fault)
         return
-    known = job_of(turn, intent.job_id)
-    if known is not None:
-        _again(turn, intent, known)
+    existing = load_job(ctx, intent.job_id)
+    if existing is not None:
+        _handle_duplicate(ctx, intent, existing)
         return
-    fault = limit_fault(turn, intent)
+    fault = check_limits(ctx, intent)
     if fault is not None:
-        _refuse_intent(turn, intent, *fault)
+        _refuse_intent(ctx, intent, *fault)
         return
-    unreported.weigh(turn, intent)
+    unreported.check_missing_reports(ctx, intent)
     job = Job(
         phase="held",
         job_hash=intent.job_hash,
-        submission_seq=turn.card.seq + 1,
-        intent=turn.record.value,
-        since=turn.control.offset,
+        submission_seq=ctx.state.seq + 1,
+        intent=ctx.record.value,
+        since=ctx.control.offset,
         constraints=intent.constraints,
     )
-    give_title(turn, intent, job, payload)
-    scope = paused(turn, intent)
+    give_title(ctx, intent, job, payload)
+    scope = find_paused_scope(ctx, intent)
     if scope is not None:
-        hold(turn, intent, job, scope)
+        hold_job(ctx, intent, job, scope)
         return
-    judge(turn, intent, job, payload=payload)
+    judge(ctx, intent, job, payload=payload)
 
 
-def _again(turn: GateTurn, intent: Intent, known: Job) -> None:
-    """A job id is used once: the same content gets the same answer, other content is an incident."""
-    if known.job_hash != intent.job_hash:
-        _refuse_intent(turn, intent, "id_reused", f"job id `{intent.job_id}` was used for other content; use a new id")
+def _handle_duplicate(ctx: GateContext, intent: Intent, existing: Job) -> None:
+    """Handle a reused job id: the same content gets the same answer, different content is an incident."""
+    if existing.job_hash != intent.job_hash:
+        _refuse_intent(ctx, intent, "id_reused", f"job id `{intent.job_id}` was used for other content; use a new id")
         return
-    turn.journal(
+    ctx.journal(
         Repeated,
-        **submission_of(intent, known),
-        decision=known.decision if known.decision_seq else None,
-        decision_seq=known.decision_seq,
-        state=state_of(known),
-        attempt=known.attempt if known.phase == "granted" else 0,
+        **submission_of(intent, existing),
+        decision=existing.decision if existing.decision_seq else None,
+        decision_seq=existing.decision_seq,
+        state=state_of(existing),
+        attempt=existing.attempt if existing.phase == "granted" else 0,
     )
 
 
-def on_withdrawal(turn: GateTurn, event: Withdrawal) -> None:
+def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
     """Stop a job that has no grant yet. After that it is too late."""
-    if sender_refused(turn, event.job_id, event.agent_id, "withdrawal"):
+    if refuse_if_bad_sender(ctx, event.job_id, event.agent_id, "withdrawal"):
         return
-    job = job_of(turn, event.job_id)
+    job = load_job(ctx, event.job_id)
     if job is None or job.phase in ("granted", "closed"):
         detail = "unknown job" if job is None else f"too late: {job.phase}"
-        turn.journal(NotWithdrawn, job_id=event.job_id, agent_id=event.agent_id, reason=detail)
+        ctx.journal(NotWithdrawn, job_id=event.job_id, agent_id=event.agent_id, reason=detail)
         return
-    intent = intent_of(turn, job)
-    reason = event.reason if event.agent_id.startswith(WORKFLOW) else None  # what an agent says is never our word
+    intent = decode_intent(ctx, job)
+    reason = event.reason if event.agent_id.startswith(WORKFLOW) else None  # an agent's text is never used as a reason
     if job.phase == "held":
-        close(turn, intent, job, "withdrawn", reason, f"agent/{event.agent_id}")
+        close_job(ctx, intent, job, "withdrawn", reason, f"agent/{event.agent_id}")
         return
     if job.withdrawn_because is not None:
-        turn.note("withdrawal", "already withdrawn", event.job_id, event.agent_id)
+        ctx.note("withdrawal", "already withdrawn", event.job_id, event.agent_id)
         return
     job.withdrawn_because = reason or ""
-    save(turn, intent, job)
-    withdraw(turn, job.request_id or "", reason)
-    turn.note("withdrawal", "passed to the desk", event.job_id, event.agent_id)
+    save_job(ctx, intent, job)
+    withdraw_request(ctx, job.request_id or "", reason)
+    ctx.note("withdrawal", "passed to the desk", event.job_id, event.agent_id)
 
 
-# --- what comes back
+# --- resolutions, results, incidents and timers
 
 
-def on_resolution(turn: GateTurn, event: Resolution) -> None:
+def on_resolution(ctx: GateContext, event: Resolution) -> None:
     """Act on what people decided. Only the resolution of the open request changes anything."""
-    if event.kind in _AFTERWARDS:
-        _AFTERWARDS[event.kind](turn, event)
+    if event.kind in _NON_BLOCKING_HANDLERS:
+        _NON_BLOCKING_HANDLERS[event.kind](ctx, event)
         return
-    job = job_of(turn, event.job_id)
-    bound = None if job is None else job.edited_hash or job.job_hash
-    if job is None or job.phase != "asked" or job.request_id != event.request_id or bound != event.job_hash:
-        turn.note("resolution", "not the open request", event.job_id, event.agent_id)
+    job = load_job(ctx, event.job_id)
+    expected_hash = None if job is None else job.edited_hash or job.job_hash
+    if job is None or job.phase != "asked" or job.request_id != event.request_id or expected_hash != event.job_hash:
+        ctx.note("resolution", "not the open request", event.job_id, event.agent_id)
         return
-    turn.card.open_requests -= 1
-    intent = intent_of(turn, job)
-    last = event.verdicts[-1] if event.verdicts else None
-    reason = last.reason if last else None
-    by = said_by(event) or "desk"
+    ctx.state.open_requests -= 1
+    intent = decode_intent(ctx, job)
+    last_verdict = event.verdicts[-1] if event.verdicts else None
+    reason = last_verdict.reason if last_verdict else None
+    by = get_decider(event) or "desk"
     if event.outcome == "approved" and job.withdrawn_because is not None:
-        close(turn, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
+        close_job(ctx, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
     elif event.outcome == "approved":
         job.satisfied = job.satisfied + [(rule.layer, rule.id, rule.content_hash) for rule in event.rules]
         job.constraints, job.permitted = event.constraints, True
-        for person in approvers(event):
-            audits.approved(job, person)
+        for person in get_approvers(event):
+            audits.record_approver(job, person)
             job.labelled = True
-        keep(turn, intent, job, event)
-        _permit_as_edited(turn, intent, job, event)
+        store_permit(ctx, intent, job, event)
+        _grant_with_edits(ctx, intent, job, event)
     elif event.kind == "lost_attempt":
-        close(turn, intent, job, "unknown", reason or "the worker was lost and nobody approved another attempt", by)
+        close_job(ctx, intent, job, "unknown", reason or "the worker was lost and nobody approved another attempt", by)
     elif event.outcome == "denied":
-        close(turn, intent, job, "denied", reason, by)
+        close_job(ctx, intent, job, "denied", reason, by)
     elif event.outcome == "expired":
-        close(turn, intent, job, "expired", "nobody answered in time", "desk")
+        close_job(ctx, intent, job, "expired", "nobody answered in time", "desk")
     else:
-        close(turn, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
+        close_job(ctx, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
 
 
-def on_compared(turn: GateTurn, event: ComparisonAnswered) -> None:
-    """The desk has said what other agents did: now the job can be judged."""
-    job = job_of(turn, event.job_id)
+def on_compared(ctx: GateContext, event: ComparisonAnswered) -> None:
+    """Store the desk's answer about other agents' jobs and resume the job."""
+    job = load_job(ctx, event.job_id)
     if job is None or job.phase != "held" or job.compared_seq != event.compared_seq:
-        turn.note("compared", "nothing waits for this answer", event.job_id, event.agent_id)
+        ctx.note("compared", "nothing waits for this answer", event.job_id, event.agent_id)
         return
-    others.answered(job, event)
-    _go_on(turn, intent_of(turn, job), job)
+    cross_agent.store_answer(job, event)
+    _resume_job(ctx, decode_intent(ctx, job), job)
 
 
-_AFTERWARDS: Final[dict[RequestKind, Callable[[GateTurn, Resolution], None]]] = {
-    "break_glass": on_review,
+_NON_BLOCKING_HANDLERS: Final[dict[RequestKind, Callable[[GateContext, Resolution], None]]] = {
+    "break_glass": on_break_glass_review,
     "second_review": on_second_review,
     "level": trust.on_sign_off,
     "audit": audits.on_finding,
@@ -227,41 +240,47 @@ _AFTERWARDS: Final[dict[RequestKind, Callable[[GateTurn, Resolution], None]]] = 
 """The resolutions for which no job waits."""
 
 
-def _permit_as_edited(turn: GateTurn, intent: Intent, job: Job, event: Resolution) -> None:
+def _grant_with_edits(ctx: GateContext, intent: Intent, job: Job, event: Resolution) -> None:
     """Grant an approved job. If a person edited it, the edited job is judged again and only that is granted."""
     try:
-        now = edited(turn, intent, event)
+        new_intent = get_edited_intent(ctx, intent, event)
     except KeyErased:
-        close_erased(turn, intent, job)
+        close_erased(ctx, intent, job)
         return
-    if isinstance(now, str):
-        close(turn, intent, job, "denied", now, "gate")
+    if isinstance(new_intent, str):
+        close_job(ctx, intent, job, "denied", new_intent, "gate")
         return
-    if now is not intent:
-        job.edited_hash, job.intent, job.digest = now.job_hash, turn.codec.encode(now), ""
-        give_title(turn, now, job)
-    permit(turn, now, job)
-    if now is not intent:
-        send_edited_title(turn, event.request_id)
+    if new_intent is not intent:
+        job.edited_hash, job.intent, job.digest = new_intent.job_hash, ctx.codec.encode(new_intent), ""
+        give_title(ctx, new_intent, job)
+    grant_next_attempt(ctx, new_intent, job)
+    if new_intent is not intent:
+        send_edited_title(ctx, event.request_id)
 
 
-def on_result(turn: GateTurn, event: Result) -> None:
-    """The job has its reviewed result: it is over."""
-    job = job_of(turn, event.job_id)
+def on_result(ctx: GateContext, event: Result) -> None:
+    """Close a job that has its reviewed result, and update the agent's history and trust."""
+    job = load_job(ctx, event.job_id)
     if job is None or job.phase != "granted" or job.grant_id != event.grant_id:
-        turn.note("result", "not the current attempt", event.job_id, event.agent_id)
+        ctx.note("result", "not the current attempt", event.job_id, event.agent_id)
         return
-    learn(past_of(turn), event.topic, job, clean=event.output_safety_decision in CLEAN, succeeded=event.succeeded)
-    remember_marks(past_of(turn), event.mark_contexts)
-    turn.card.reports += job.by_agent
-    _score(turn, event, job)
-    intent = intent_of(turn, job)
+    update_baseline(
+        get_history(ctx),
+        event.topic,
+        job,
+        clean=event.output_safety_decision in CLEAN_DECISIONS,
+        succeeded=event.succeeded,
+    )
+    remember_marks(get_history(ctx), event.mark_contexts)
+    ctx.state.reports += job.by_agent
+    _score_job(ctx, event, job)
+    intent = decode_intent(ctx, job)
     outcome: JobOutcome = "succeeded" if event.succeeded else "failed"
-    audits.finished(turn, intent, job, outcome, event)
-    close(turn, intent, job, outcome, None, CLOSED_BY_REVIEW)
+    audits.draw_audit(ctx, intent, job, outcome, event)
+    close_job(ctx, intent, job, outcome, None, CLOSED_BY_REVIEW)
 
 
-def _score(turn: GateTurn, event: Result, job: Job) -> None:
+def _score_job(ctx: GateContext, event: Result, job: Job) -> None:
     """Count a finished job in its agent's trust: as a success, an error, or neither.
 
     A destroyed output is always an error. A late job earns nothing, because it may have overrun its time.
@@ -270,109 +289,111 @@ def _score(turn: GateTurn, event: Result, job: Job) -> None:
     if job.violated or ((event.interrupted or job.overdue) and not is_destroyed):
         return
     if is_destroyed or (job.failures_count and not event.succeeded):
-        trust.happened(turn, "failed", job.scored, job.domain, event.job_id)
+        trust.record_event(ctx, "failed", job.scored, job.domain, event.job_id)
         return
     if not event.succeeded or event.output is None:
         return
     if job.labelled:  # a person approved it: that counts before the success does
-        trust.happened(turn, "found_correct", job.scored, job.domain, event.job_id)
-    trust.happened(turn, "succeeded", job.scored, job.domain, event.job_id)
+        trust.record_event(ctx, "found_correct", job.scored, job.domain, event.job_id)
+    trust.record_event(ctx, "succeeded", job.scored, job.domain, event.job_id)
 
 
-def on_late_report(turn: GateTurn, event: AttemptReopened) -> None:
+def on_late_report(ctx: GateContext, event: AttemptReopened) -> None:
     """Output review has accepted a late report: the job is open again until its result comes."""
-    unreported.forgive(turn, event.job_id)
-    job = job_of(turn, event.job_id)
+    unreported.clear_missing_report(ctx, event.job_id)
+    job = load_job(ctx, event.job_id)
     if job is None or not job.overdue or job.outcome != "unknown" or job.grant_id != event.grant_id:
-        turn.note("late_report", "not the current attempt", event.job_id, event.agent_id)
+        ctx.note("late_report", "not the current attempt", event.job_id, event.agent_id)
         return
     job.phase, job.outcome, job.forget_at_ms = "granted", None, 0
-    count(turn, job)
-    turn.put(entry_name(event.job_id), job)
-    turn.journal(Reopened, **submission_of(event, job), attempt=job.attempt)
+    mark_in_flight(ctx, job)
+    ctx.put(entry_name(event.job_id), job)
+    ctx.journal(Reopened, **submission_of(event, job), attempt=job.attempt)
 
 
-def on_breach(turn: GateTurn, event: Quarantined) -> None:
-    """An attempt broke a constraint, or tried to. That counts now, whatever people decide about its output."""
-    job = job_of(turn, event.job_id)
+def on_breach(ctx: GateContext, event: Quarantined) -> None:
+    """Count an attempt's breach of a constraint, even a prevented one, whatever people decide about its output."""
+    job = load_job(ctx, event.job_id)
     if job is None or job.phase != "granted" or job.grant_id != event.grant_id:
-        turn.note("breach", "not the current attempt", event.job_id, event.agent_id)
+        ctx.note("breach", "not the current attempt", event.job_id, event.agent_id)
         return
-    turn.journal(BreachRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=event.reason)
-    _violates(turn, event.job_id, job)
-    turn.put(entry_name(event.job_id), job)
+    ctx.journal(BreachRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=event.reason)
+    _record_violation(ctx, event.job_id, job)
+    ctx.put(entry_name(event.job_id), job)
 
 
-def _violates(turn: GateTurn, job_id: str, job: Job) -> None:
+def _record_violation(ctx: GateContext, job_id: str, job: Job) -> None:
     job.violated = True
-    trust.lowered(turn, "policy_violation", job_id)
+    trust.record_violation(ctx, "policy_violation", job_id)
 
 
-def on_attempt_ended(turn: GateTurn, event: AttemptEnded) -> None:
-    """An attempt ended without an output: grant the next one, ask a person, or close the job."""
-    job = job_of(turn, event.job_id)
+def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
+    """Handle an attempt that ended without an output: grant the next one, ask a person, or close the job."""
+    job = load_job(ctx, event.job_id)
     if job is None or job.phase != "granted" or job.grant_id != event.grant_id:
-        turn.note("attempt", "not the current attempt", event.job_id, event.agent_id)
+        ctx.note("attempt", "not the current attempt", event.job_id, event.agent_id)
         return
-    intent = intent_of(turn, job)
+    intent = decode_intent(ctx, job)
     if event.outcome == "revoked":
-        if not revoked(turn, intent, job):
-            close(turn, intent, job, "withdrawn", event.detail or "revoked", "worker")
+        if not close_if_revoked(ctx, intent, job):
+            close_job(ctx, intent, job, "withdrawn", event.detail or "revoked", "worker")
         return
     if event.outcome in ("overran", "exceeded"):
-        _violates(turn, event.job_id, job)
-        audits.finished(turn, intent, job, "failed")
-        close(turn, intent, job, "failed", event.detail or event.outcome, "worker")
+        _record_violation(ctx, event.job_id, job)
+        audits.draw_audit(ctx, intent, job, "failed")
+        close_job(ctx, intent, job, "failed", event.detail or event.outcome, "worker")
         return
     if job.by_agent:
-        _left_by_agent(turn, intent, job, event)
+        _handle_abandoned_attempt(ctx, intent, job, event)
         return
     job.lost = job.lost or event.outcome == "lost"
-    last = job.attempt >= turn.control.settings.attempts_max
-    if event.outcome == "lapsed" and last:
-        why = f": {event.detail}" if event.detail else ""
-        close(turn, intent, job, "lapsed", f"no worker started it after {job.attempt} grants{why}", "gate")
-    elif event.outcome == "lapsed" or (turn.control.policy.action(intent.topic).retry_safe and not last):
-        permit(turn, intent, job)
+    is_last_attempt = job.attempt >= ctx.control.settings.attempts_max
+    if event.outcome == "lapsed" and is_last_attempt:
+        suffix = f": {event.detail}" if event.detail else ""
+        close_job(ctx, intent, job, "lapsed", f"no worker started it after {job.attempt} grants{suffix}", "gate")
+    elif event.outcome == "lapsed" or (ctx.control.policy.get_action(intent.topic).retry_safe and not is_last_attempt):
+        grant_next_attempt(ctx, intent, job)
     else:
         reason = "the worker was lost while the job ran, so its effect is unknown"
         rule = RuleRef(layer="gate", id="lost-attempt", content_hash="", decision="REQUIRE_APPROVAL", reason=reason)
-        request_id = ask_people(
-            turn, intent, job, kind="lost_attempt", rules=[rule], reason=reason, ceiling=job.constraints, facts=[]
+        request_id = open_request(
+            ctx, intent, job, kind="lost_attempt", rules=[rule], reason=reason, ceiling=job.constraints, facts=[]
         )
-        turn.journal(AttemptLost, **submission_of(intent, job), request_id=request_id)
-        save(turn, intent, job)
+        ctx.journal(AttemptLost, **submission_of(intent, job), request_id=request_id)
+        save_job(ctx, intent, job)
 
 
-def _left_by_agent(turn: GateTurn, intent: Intent, job: Job, event: AttemptEnded) -> None:
-    """The agent was to run the job itself, and has not reported it, or has not come for its permission.
+def _handle_abandoned_attempt(ctx: GateContext, intent: Intent, job: Job, event: AttemptEnded) -> None:
+    """Handle an agent-run job whose agent did not report it, or never collected its permission.
 
     A parked run may come back late, so the permission is renewed for as long as a request would wait for a person.
     """
-    settings = turn.control.settings
+    settings = ctx.control.settings
     if event.outcome == "lost":
         job.overdue = True
-        unreported.remember(turn, event.job_id, job)
-        close(turn, intent, job, "unknown", UNREPORTED, "gate")
+        unreported.record_missing_report(ctx, event.job_id, job)
+        close_job(ctx, intent, job, "unknown", UNREPORTED_REASON, "gate")
     elif job.attempt * settings.start_within_sec < settings.request_timeout_sec:
-        permit(turn, intent, job)
+        grant_next_attempt(ctx, intent, job)
     else:
-        close(turn, intent, job, "withdrawn", "the agent did not come back for its permission, so nothing ran", "gate")
+        close_job(
+            ctx, intent, job, "withdrawn", "the agent did not come back for its permission, so nothing ran", "gate"
+        )
 
 
-def on_incident(turn: GateTurn, event: Incident) -> None:
+def on_incident(ctx: GateContext, event: Incident) -> None:
     """Record an incident that an operator or monitor reports, and lower the agent's level."""
-    checked = turn.checked()
+    checked = ctx.verify_input()
     code, message = checked.code, checked.message
     if code is None and (checked.principal is None or checked.principal.kind not in ("operator", "monitor")):
         code, message = "wrong_signer", "only a monitor or an operator can report an incident"
-    elif code is None and turn.key != event.agent_id:
-        code, message = "misrouted", f"written under key `{turn.key}`; the key of an incident is its agent's id"
-    elif code is None and turn.get(f"incident/{event.incident_id}", Job) is not None:
+    elif code is None and ctx.key != event.agent_id:
+        code, message = "misrouted", f"written under key `{ctx.key}`; the key of an incident is its agent's id"
+    elif code is None and ctx.get(f"incident/{event.incident_id}", Job) is not None:
         code, message = "repeated", f"incident `{event.incident_id}` was already reported"
     if code is not None:
         principal = None if checked.principal is None else checked.principal.key_id
-        turn.refuse(
+        ctx.refuse(
             agent_id=event.agent_id,
             subject="incident",
             code=code,
@@ -382,67 +403,69 @@ def on_incident(turn: GateTurn, event: Incident) -> None:
             ref=event.incident_id,
         )
         return
-    forget_at_ms = turn.at_ms + REMEMBERED_MS  # a replay after that is stale
-    turn.put(f"incident/{event.incident_id}", Job(phase="closed", job_hash="", forget_at_ms=forget_at_ms))
-    turn.retire(f"incident/{event.incident_id}", forget_at_ms)
-    turn.journal(IncidentRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=f"{event.kind}: {event.note}")
+    forget_at_ms = ctx.at_ms + ENTRY_RETENTION_MS  # a replay after that is stale
+    ctx.put(f"incident/{event.incident_id}", Job(phase="closed", job_hash="", forget_at_ms=forget_at_ms))
+    ctx.schedule_deletion(f"incident/{event.incident_id}", forget_at_ms)
+    ctx.journal(IncidentRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=f"{event.kind}: {event.note}")
     by = None if checked.principal is None else checked.principal.key_id
-    trust.lowered(turn, "safety_incident", event.job_id, by)
+    trust.record_violation(ctx, "safety_incident", event.job_id, by)
 
 
-def on_timer(turn: GateTurn, event: TimerFired) -> None:
-    """The timer of a held job has fired: judge the job again, or hold it on if its scope is still paused."""
+def on_timer(ctx: GateContext, event: TimerFired) -> None:
+    """Judge a held job again when its timer fires, or keep holding it if its scope is still paused."""
     job_id = event.timer_id.removeprefix("hold/")
-    job = job_of(turn, job_id)
+    job = load_job(ctx, job_id)
     if job is None or job.phase != "held" or event.fire_at_ms != job.hold_until_ms:
-        turn.note("timer", "not armed", job_id, turn.key)
+        ctx.note("timer", "not armed", job_id, ctx.key)
         return
-    if turn.at_ms < job.hold_until_ms:
-        turn.note("timer", "early", job_id, turn.key)
-        turn.arm(timer_name(job_id), job.hold_until_ms)
+    if ctx.at_ms < job.hold_until_ms:
+        ctx.note("timer", "early", job_id, ctx.key)
+        ctx.set_timer(timer_name(job_id), job.hold_until_ms)
         return
-    _go_on(turn, intent_of(turn, job), job)
+    _resume_job(ctx, decode_intent(ctx, job), job)
 
 
-def _go_on(turn: GateTurn, intent: Intent, job: Job) -> None:
+def _resume_job(ctx: GateContext, intent: Intent, job: Job) -> None:
     """Grant or judge a job that has waited, unless it is revoked or paused meanwhile."""
-    if revoked(turn, intent, job):
+    if close_if_revoked(ctx, intent, job):
         return
-    scope = paused(turn, intent)
+    scope = find_paused_scope(ctx, intent)
     if scope is not None:
-        hold(turn, intent, job, scope)
+        hold_job(ctx, intent, job, scope)
     elif job.permitted:
-        permit(turn, intent, job)
+        grant_next_attempt(ctx, intent, job)
     else:
-        judge(turn, intent, job, again_after=job.again_after)
+        judge(ctx, intent, job, again_after=job.again_after)
 
 
-def unprocessable(turn: GateTurn, event: Event | None, code: str, message: str) -> None:
+def unprocessable(ctx: GateContext, event: Event | None, code: str, message: str) -> None:
     """Refuse an input that cannot be processed. The agent and its run are told if they can be identified."""
-    checked = turn.checked()
-    own = checked.principal is not None and checked.principal.kind == "agent" and checked.principal.id == turn.key
+    checked = ctx.verify_input()
+    is_authenticated = (
+        checked.principal is not None and checked.principal.kind == "agent" and checked.principal.id == ctx.key
+    )
     intent = event if isinstance(event, Intent) else None
-    subject = dict(turn.record.headers).get("ce_subject", b"").decode("utf-8", errors="replace")
-    job_id = subject[:CHARS_MAX] if intent is None else intent.job_id
-    turn.refuse(
-        job_id=job_id if own else "",
-        agent_id=turn.key,
-        subject="intent" if turn.record.topic == "job.intents" else "input",
+    subject = dict(ctx.record.headers).get("ce_subject", b"").decode("utf-8", errors="replace")
+    job_id = subject[:NAME_CHARS_MAX] if intent is None else intent.job_id
+    ctx.refuse(
+        job_id=job_id if is_authenticated else "",
+        agent_id=ctx.key,
+        subject="intent" if ctx.record.topic == "job.intents" else "input",
         code=code,
         message=message,
-        authenticated=own,
+        authenticated=is_authenticated,
         principal=checked.principal.key_id if checked.principal else None,
-        run_id=intent.run_id if own and intent is not None else None,
+        run_id=intent.run_id if is_authenticated and intent is not None else None,
     )
 
 
-def finish(turn: GateTurn) -> None:
+def finish(ctx: GateContext) -> None:
     """End a turn: say how the agent's score has changed, and tell a workflow run about its job."""
-    trust.journal_scores(turn)
-    tell_run(turn)
+    trust.journal_scores(ctx)
+    forward_to_run(ctx)
 
 
-HANDLERS: Final[Handlers[GateCard]] = {
+HANDLERS: Final[Handlers[GateState]] = {
     ("job.intents", Intent): on_intent,
     ("job.intents", Withdrawal): on_withdrawal,
     ("job.intents", Answer): on_answer,
@@ -459,7 +482,7 @@ HANDLERS: Final[Handlers[GateCard]] = {
 PROCESSOR: Final = Processor(
     "gate",
     "job.decisions",
-    GateCard,
+    GateState,
     HANDLERS,
     addressed=addressed,
     finish=finish,

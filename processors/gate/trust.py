@@ -13,11 +13,12 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.policies.people.requests import Asked
-from sluicegate.policies.trust.autonomy import Change, Happened, Job, Score, Word, move
-from sluicegate.processors.gate.state import GateTurn
-from sluicegate.processors.turn.requests import request_by, send_request, withdraw
-from sluicegate.processors.turn.turn import said_by
+from sluicegate.policies.people.requests import RequestedAction
+from sluicegate.policies.trust.autonomy import LevelTransition, ScoredJob, TrustEvent, TrustEventKind, set_score_level
+from sluicegate.policies.trust.autonomy import TrustScore as Score
+from sluicegate.processors.base.context import get_decider
+from sluicegate.processors.base.requests import build_request, send_request, withdraw_request
+from sluicegate.processors.gate.state import GateContext
 from sluicegate.schemas.events import (
     Closed,
     Finding,
@@ -30,7 +31,7 @@ from sluicegate.schemas.events import (
     ScoreSlice,
     TrustScore,
 )
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.payload import SALT_BYTES, job_hash, seal
 from sluicegate.streams.contract.topics import AUTONOMY
 
@@ -40,16 +41,16 @@ ERRORS_FOUND_MAX: Final = 10
 SIGN_OFF_SEC: Final = 24 * 3600
 """How long people have to sign off a promotion. After that it counts as refused."""
 TOPIC: Final = AUTONOMY
-_FOUND: Final[dict[FindingWord, Word]] = {
+_FINDING_EVENTS: Final[dict[FindingWord, TrustEventKind]] = {
     "correct": "found_correct",
     "wrong": "found_wrong",
     "harmful": "found_harmful",
 }
-OWN_LAYERS: Final = frozenset({"default", "actions", "mode", "ask", "gate"})
+BUILT_IN_LAYERS: Final = frozenset({"default", "actions", "mode", "ask", "gate"})
 """The gate's own layers. A denial by them alone is no policy violation."""
 
 
-class Found(msgspec.Struct, array_like=True):
+class FindingSummary(msgspec.Struct, array_like=True):
     """One finding, as the request for a promotion lists it."""
 
     at_ms: int
@@ -59,8 +60,8 @@ class Found(msgspec.Struct, array_like=True):
     severity: str | None
 
 
-class Standing(msgspec.Struct):
-    """The part of `Trust` that tells the level. Every intent reads it."""
+class LevelView(msgspec.Struct):
+    """The fields of `Trust` that give the level. Every intent decodes only these."""
 
     level: int = 0
     version: str = ""
@@ -72,7 +73,7 @@ class Trust(Score, kw_only=True):
 
     found: dict[str, int] = msgspec.field(default_factory=dict)
     """The number of audit findings of each kind at this level."""
-    errors_found: list[Found] = msgspec.field(default_factory=list)
+    errors_found: list[FindingSummary] = msgspec.field(default_factory=list)
     """The last wrong or harmful ones."""
 
     version: str = ""
@@ -81,98 +82,111 @@ class Trust(Score, kw_only=True):
     request_id: str | None = None
 
 
-def level(turn: GateTurn, topic: str) -> int | None:
-    """The agent's current level for a topic; None if the policy has no autonomy document."""
-    policy = turn.control.policy
+def get_level(ctx: GateContext, topic: str) -> int | None:
+    """Return the agent's current level for a topic; None if the policy has no autonomy document."""
+    policy = ctx.control.policy
     if policy.autonomy is None:
         return None
-    domain = policy.domain(topic)
-    standing = turn.get(_entry(domain), Standing)
-    if standing is not None and not _news(turn, standing, domain):
-        return standing.level
-    found = _trust(turn, domain)
-    return None if found is None else found.level
+    domain = policy.get_domain(topic)
+    stored = ctx.get(_entry_name(domain), LevelView)
+    if stored is not None and not _is_outdated(ctx, stored, domain):
+        return stored.level
+    trust = _load_trust(ctx, domain)
+    return None if trust is None else trust.level
 
 
-def lowered(turn: GateTurn, word: Word, job_id: str | None, by: str | None = None) -> None:
+def record_violation(ctx: GateContext, kind: TrustEventKind, job_id: str | None, by: str | None = None) -> None:
     """Count a violation or an incident, which lowers the level in every domain."""
-    terms = turn.control.policy.autonomy
+    terms = ctx.control.policy.autonomy
     for domain in () if terms is None else terms.domains:
-        happened(turn, word, None, domain, job_id, by)
+        record_event(ctx, kind, None, domain, job_id, by)
 
 
-def counted_in(turn: GateTurn, topic: str) -> str | None:
-    """The domain in which a job of this topic counts; None if it does not count."""
-    terms = turn.control.policy.autonomy
-    return None if terms is None or not terms.counts(topic) else terms.domain(topic)
+def get_counted_domain(ctx: GateContext, topic: str) -> str | None:
+    """Return the domain in which a job of this topic counts; None if it does not count."""
+    terms = ctx.control.policy.autonomy
+    return None if terms is None or not terms.is_counted(topic) else terms.get_domain(topic)
 
 
-def happened(
-    turn: GateTurn, word: Word, job: Job | None, domain: str | None, job_id: str | None, by: str | None = None
+def record_event(
+    ctx: GateContext,
+    kind: TrustEventKind,
+    job: ScoredJob | None,
+    domain: str | None,
+    job_id: str | None,
+    by: str | None = None,
 ) -> None:
-    """Count what happened to the agent or one of its jobs, in a domain. None counts nowhere."""
+    """Count an event about the agent or one of its jobs in a domain. Do nothing if ``domain`` is None."""
     if domain is None:
         return
-    domain = _known(turn, domain)
-    trust = _trust(turn, domain)
+    domain = _resolve_domain(ctx, domain)
+    trust = _load_trust(ctx, domain)
     if trust is not None:
-        _weigh(turn, trust, domain, word, job, job_id, by)
+        _apply_event(ctx, trust, domain, kind, job, job_id, by)
 
 
-def _weigh(
-    turn: GateTurn, trust: Trust, domain: str, word: Word, job: Job | None, job_id: str | None, by: str | None
+def _apply_event(
+    ctx: GateContext,
+    trust: Trust,
+    domain: str,
+    kind: TrustEventKind,
+    job: ScoredJob | None,
+    job_id: str | None,
+    by: str | None,
 ) -> None:
-    """Count it, change the level if that follows, and write the entry."""
-    terms = turn.control.policy.autonomy
-    changes = [] if terms is None else terms.weigh(trust, Happened(turn.at_ms * 1_000, word), job, terms.grain)
+    """Apply an event to the score, journal the resulting level changes, and write the entry."""
+    terms = ctx.control.policy.autonomy
+    changes = (
+        [] if terms is None else terms.apply_event(trust, TrustEvent(ctx.at_ms * 1_000, kind), job, terms.slice_micros)
+    )
     for change in changes:
-        _changed(turn, trust, domain, change, job_id=job_id, by=by)
-    turn.put(_entry(domain), trust)
+        _journal_level_change(ctx, trust, domain, change, job_id=job_id, by=by)
+    ctx.put(_entry_name(domain), trust)
 
 
-def standing(turn: GateTurn, domain: str | None) -> tuple[int, str]:
-    """How often the agent's level in a domain has changed, and the agent's version."""
-    trust = None if domain is None else _trust(turn, _known(turn, domain))
+def get_level_marker(ctx: GateContext, domain: str | None) -> tuple[int, str]:
+    """Return the number of level changes of the agent in a domain, and the agent's version."""
+    trust = None if domain is None else _load_trust(ctx, _resolve_domain(ctx, domain))
     return (0, "") if trust is None else (trust.moves, trust.version)
 
 
-def on_finding(turn: GateTurn, domain: str | None, finding: Finding, job: Job, stood: tuple[int, str]) -> None:
-    """Count an audit finding. ``stood`` is what `standing` said when the job ended.
+def on_finding(ctx: GateContext, domain: str | None, finding: Finding, job: ScoredJob, marker: tuple[int, str]) -> None:
+    """Count an audit finding. ``marker`` is what `get_level_marker` returned when the job ended.
 
     A finding about another version of the agent does not count. Errors always count, but a correct job counts only at
     the level at which it ran.
     """
     if domain is None:
         return
-    moves, version = stood
-    domain = _known(turn, domain)
-    trust = _trust(turn, domain)
+    moves, version = marker
+    domain = _resolve_domain(ctx, domain)
+    trust = _load_trust(ctx, domain)
     if trust is None or trust.version != version:
         return
     trust.found[finding.finding] = trust.found.get(finding.finding, 0) + 1
     if finding.finding != "correct":
-        said = Found(turn.at_ms, finding.job_id, finding.finding, finding.error_class, finding.severity)
-        trust.errors_found = [*trust.errors_found, said][-ERRORS_FOUND_MAX:]
+        summary = FindingSummary(ctx.at_ms, finding.job_id, finding.finding, finding.error_class, finding.severity)
+        trust.errors_found = [*trust.errors_found, summary][-ERRORS_FOUND_MAX:]
     if finding.finding != "correct" or trust.moves == moves:
-        _weigh(turn, trust, domain, _FOUND[finding.finding], job, finding.job_id, finding.by)
+        _apply_event(ctx, trust, domain, _FINDING_EVENTS[finding.finding], job, finding.job_id, finding.by)
     else:
-        turn.put(_entry(domain), trust)
+        ctx.put(_entry_name(domain), trust)
 
 
-def journal_scores(turn: GateTurn) -> None:
+def journal_scores(ctx: GateContext) -> None:
     """Write each score that this turn has changed into its `Closed` event, or else into an event of their own."""
-    terms = turn.control.policy.autonomy
+    terms = ctx.control.policy.autonomy
     for domain in () if terms is None else terms.domains:
-        before, after = turn.change_of(_entry(domain), Trust)
+        before, after = ctx.change_of(_entry_name(domain), Trust)
         if after is None:
             continue
         before = before or Trust()
         score = _score_since(before, after, domain)
         if score == _score_since(before, before, domain):
             continue
-        closed = next((event for _, _, event, _ in turn.outs if isinstance(event, Closed) and not event.score), None)
+        closed = next((event for _, _, event, _ in ctx.outs if isinstance(event, Closed) and not event.score), None)
         if closed is None:
-            turn.journal(ScoreChanged, agent_id=turn.key, score=score)
+            ctx.journal(ScoreChanged, agent_id=ctx.key, score=score)
         else:  # most changes: they cost no record of their own
             closed.score = score
 
@@ -196,114 +210,120 @@ def _score_since(before: Trust, after: Trust, domain: str) -> TrustScore:
     )
 
 
-def violated(rules: list[RuleRef]) -> bool:
-    """Whether a policy rule denied the job, not only one of the gate's own."""
-    return any(rule.decision == "DENY" and rule.layer not in OWN_LAYERS for rule in rules)
+def is_policy_violation(rules: list[RuleRef]) -> bool:
+    """Return whether a policy rule denied the job, and not only one of the gate's built-in rules."""
+    return any(rule.decision == "DENY" and rule.layer not in BUILT_IN_LAYERS for rule in rules)
 
 
-def on_sign_off(turn: GateTurn, event: Resolution) -> None:
+def on_sign_off(ctx: GateContext, event: Resolution) -> None:
     """Apply or drop a promotion, as a person decided, if its request is still open."""
-    terms = turn.control.policy.autonomy
-    found = [(domain, _trust(turn, domain)) for domain in (() if terms is None else terms.domains)]
-    asked = [(domain, trust) for domain, trust in found if trust is not None and trust.request_id == event.request_id]
-    if not asked:
-        _note(turn, "not the open request")
+    terms = ctx.control.policy.autonomy
+    by_domain = [(domain, _load_trust(ctx, domain)) for domain in (() if terms is None else terms.domains)]
+    matches = [
+        (domain, trust) for domain, trust in by_domain if trust is not None and trust.request_id == event.request_id
+    ]
+    if not matches:
+        _note(ctx, "not the open request")
         return
-    domain, trust = asked[0]
+    domain, trust = matches[0]
     trust.request_id = None
-    before = turn.card.level_changes
-    by = said_by(event)
+    changes_before = ctx.state.level_changes
+    by = get_decider(event)
     if event.outcome == "withdrawn":
-        turn.put(_entry(domain), trust)
-        _note(turn, "withdrawn")
+        ctx.put(_entry_name(domain), trust)
+        _note(ctx, "withdrawn")
     elif event.outcome == "approved" and by is not None:
-        _weigh(turn, trust, domain, "signed_off", None, None, by)
-        _note(turn, "signed off" if turn.card.level_changes > before else "signed off, but no longer earned")
+        _apply_event(ctx, trust, domain, "signed_off", None, None, by)
+        _note(ctx, "signed off" if ctx.state.level_changes > changes_before else "signed off, but no longer earned")
     else:
-        _weigh(turn, trust, domain, "sign_off_refused", None, None, by)
-        _note(turn, "refused" if event.outcome == "denied" else "nobody signed it off in time")
+        _apply_event(ctx, trust, domain, "sign_off_refused", None, None, by)
+        _note(ctx, "refused" if event.outcome == "denied" else "nobody signed it off in time")
 
 
-def _note(turn: GateTurn, detail: str) -> None:
-    turn.note("level", detail, None, turn.key)
+def _note(ctx: GateContext, detail: str) -> None:
+    ctx.note("level", detail, None, ctx.key)
 
 
-def _known(turn: GateTurn, domain: str) -> str:
-    """The domain, or the default one if the policy no longer has it."""
-    terms = turn.control.policy.autonomy
+def _resolve_domain(ctx: GateContext, domain: str) -> str:
+    """Return the domain, or the default one if the policy no longer has it."""
+    terms = ctx.control.policy.autonomy
     return domain if terms is not None and domain in terms.domains else ""
 
 
-def _entry(domain: str) -> str:
+def _entry_name(domain: str) -> str:
     return f"{ENTRY}/{domain}" if domain else ENTRY
 
 
-def _trust(turn: GateTurn, domain: str) -> Trust | None:
-    """The agent's trust in a domain, after a new version or a `set_level` command was applied."""
-    policy = turn.control.policy
+def _load_trust(ctx: GateContext, domain: str) -> Trust | None:
+    """Load the agent's trust in a domain, first applying a new agent version or `set_level` command."""
+    policy = ctx.control.policy
     terms = policy.autonomy
     if terms is None:
         return None
-    trust = turn.get(_entry(domain), Trust)
-    if trust is not None and not _news(turn, trust, domain):
+    trust = ctx.get(_entry_name(domain), Trust)
+    if trust is not None and not _is_outdated(ctx, trust, domain):
         return trust
-    version, first = turn.control.version(turn.key), policy.level(turn.key, domain) or 0
+    version, initial_level = ctx.control.get_agent_version(ctx.key), policy.get_initial_level(ctx.key, domain) or 0
     if trust is None:
-        trust = Trust(level=first, version=version)
+        trust = Trust(level=initial_level, version=version)
     elif trust.version != version:
-        _begin_anew(turn, trust, domain, version, first)
-    said = turn.control.state.level_set(turn.key, domain)
-    if said is not None and said.offset > trust.set_offset:
-        trust.set_offset = said.offset
-        for change in terms.weigh(trust, Happened(turn.at_ms * 1_000, "level_set", said.level), None, terms.grain):
-            reason = change.reason if said.reason is None else said.reason
-            _changed(turn, trust, domain, msgspec.structs.replace(change, reason=reason), by=said.by)
-    turn.put(_entry(domain), trust)
+        _reset_for_version(ctx, trust, domain, version, initial_level)
+    command = ctx.control.state.find_level_override(ctx.key, domain)
+    if command is not None and command.offset > trust.set_offset:
+        trust.set_offset = command.offset
+        for change in terms.apply_event(
+            trust, TrustEvent(ctx.at_ms * 1_000, "level_set", command.level), None, terms.slice_micros
+        ):
+            reason = change.reason if command.reason is None else command.reason
+            _journal_level_change(ctx, trust, domain, msgspec.structs.replace(change, reason=reason), by=command.by)
+    ctx.put(_entry_name(domain), trust)
     return trust
 
 
-def _news(turn: GateTurn, known: Standing | Trust, domain: str) -> bool:
-    """Whether there is a new version or a new `set_level` command."""
-    said = turn.control.state.level_set(turn.key, domain)
-    is_set = said is not None and said.offset > known.set_offset
-    return is_set or known.version != turn.control.version(turn.key)
+def _is_outdated(ctx: GateContext, stored: LevelView | Trust, domain: str) -> bool:
+    """Return whether there is a new agent version or a new `set_level` command to apply."""
+    command = ctx.control.state.find_level_override(ctx.key, domain)
+    is_set = command is not None and command.offset > stored.set_offset
+    return is_set or stored.version != ctx.control.get_agent_version(ctx.key)
 
 
-def _begin_anew(turn: GateTurn, trust: Trust, domain: str, version: str, first: int) -> None:
+def _reset_for_version(ctx: GateContext, trust: Trust, domain: str, version: str, initial_level: int) -> None:
     """Start again at the level in `agents.yaml`: a new version counts as a new agent."""
-    former, trust.version = trust.version, version
-    change = Change("set", first, f"version `{version}` after `{former}`", move(trust, first))
-    _changed(turn, trust, domain, change, word="anew")
+    old_version, trust.version = trust.version, version
+    change = LevelTransition(
+        "set", initial_level, f"version `{version}` after `{old_version}`", set_score_level(trust, initial_level)
+    )
+    _journal_level_change(ctx, trust, domain, change, kind="anew")
 
 
-def _changed(
-    turn: GateTurn,
+def _journal_level_change(
+    ctx: GateContext,
     trust: Trust,
     domain: str,
-    change: Change,
+    change: LevelTransition,
     *,
-    word: LevelWord | None = None,
+    kind: LevelWord | None = None,
     job_id: str | None = None,
     by: str | None = None,
 ) -> None:
     """Journal one change of level. Withdraw an open request for a promotion, and open a new one if needed."""
     reason, before = change.reason, change.before
     if trust.request_id is not None:
-        withdraw(turn, trust.request_id, reason)
+        withdraw_request(ctx, trust.request_id, reason)
         trust.request_id = None
     if change.change != "requested":
         trust.found, trust.errors_found = {}, []
-    turn.card.level_changes += 1
-    number = turn.card.level_changes
+    ctx.state.level_changes += 1
+    number = ctx.state.level_changes
     if change.change == "requested":
-        trust.request_id = derived_id("level", turn.key, number, turn.card.seq)
-        _ask(turn, trust, domain, change)
+        trust.request_id = derive_id("level", ctx.key, number, ctx.state.seq)
+        _request_promotion(ctx, trust, domain, change)
     event = LevelChanged(
-        **turn.stamp(),
+        **ctx.build_journal_fields(),
         number=number,
-        agent_id=turn.key,
+        agent_id=ctx.key,
         agent_version=trust.version,
-        change=change.change if word is None else word,
+        change=change.change if kind is None else kind,
         level_before=before.level,
         level=change.level,
         reason=reason,
@@ -315,44 +335,46 @@ def _changed(
         request_id=trust.request_id,
         by=by,
         domain=domain or None,
-        policy_snapshot=turn.control.policy.snapshot_name,
+        policy_snapshot=ctx.control.policy.snapshot_name,
     )
-    turn.send(TOPIC, turn.key, event, f"gate/{turn.key}/level/{number}")
+    ctx.send(TOPIC, ctx.key, event, f"gate/{ctx.key}/level/{number}")
 
 
-def _ask(turn: GateTurn, trust: Trust, domain: str, change: Change) -> None:
+def _request_promotion(ctx: GateContext, trust: Trust, domain: str, change: LevelTransition) -> None:
     """Ask a person to sign off a promotion, and show the agent's record."""
     before = change.before
-    policy = turn.control.policy
-    case = {
-        "agent_id": turn.key,
+    policy = ctx.control.policy
+    evidence = {
+        "agent_id": ctx.key,
         "agent_version": trust.version,
         "level": before.level,
         "level_asked_for": change.level,
         **({"domain": domain} if domain else {}),
-        **({} if policy.autonomy is None else policy.autonomy.case(before)),
-        "findings": {word: trust.found.get(word, 0) for word in _FOUND},
-        "errors_found": [msgspec.structs.asdict(each) for each in trust.errors_found],
+        **({} if policy.autonomy is None else policy.autonomy.summarize_evidence(before)),
+        "findings": {kind: trust.found.get(kind, 0) for kind in _FINDING_EVENTS},
+        "errors_found": [msgspec.structs.asdict(error) for error in trust.errors_found],
     }
-    action = policy.action(TOPIC)
-    queue, tier = policy.requests.placed(action, Asked(turn.key, TOPIC, frozenset(action.risk_tags), {}))
-    content, salt = json.dumps(case, sort_keys=True).encode(), bytes(SALT_BYTES)
-    request = request_by(
-        turn,
+    action = policy.get_action(TOPIC)
+    queue, tier = policy.requests.choose_queue_and_tier(
+        action, RequestedAction(ctx.key, TOPIC, frozenset(action.risk_tags), {})
+    )
+    content, salt = json.dumps(evidence, sort_keys=True).encode(), bytes(SALT_BYTES)
+    request = build_request(
+        ctx,
         SIGN_OFF_SEC,
         request_id=trust.request_id or "",
         kind="level",
         queue=queue,
         tier=tier,
         job_id="",
-        agent_id=turn.key,
+        agent_id=ctx.key,
         agent_version=trust.version,
         topic=TOPIC,
         payload=seal(content, salt),
-        job_hash=job_hash(content, TOPIC, turn.key, [], salt),
+        job_hash=job_hash(content, TOPIC, ctx.key, [], salt),
         reason=f"promotion to level {change.level}{f' in {domain}' if domain else ''}: {change.reason}",
         attempt=0,
         level=before.level,
         domain=domain or None,
     )
-    send_request(turn, request)
+    send_request(ctx, request)

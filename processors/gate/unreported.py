@@ -1,7 +1,7 @@
-"""Tell a habit of not reporting from a closed laptop, a crash, or an outage of ours. Pure.
+"""Detect agents that repeatedly fail to report, as opposed to a closed laptop, a crash or a Sluicegate outage. Pure.
 
-A missing report is weighed at the agent's next intent, before that is judged. Only then is it sure that the agent can
-reach us, and by then an agent that only slept has reported.
+A missing report is evaluated at the agent's next intent, before that is judged. Only then is it sure that the agent can
+reach Sluicegate, and by then an agent that was only suspended has reported.
 """
 
 from __future__ import annotations
@@ -9,44 +9,44 @@ from __future__ import annotations
 from typing import Final
 
 from sluicegate.processors.gate import trust
-from sluicegate.processors.gate.state import GateTurn, Job, Unreported
+from sluicegate.processors.gate.state import GateContext, Job, MissingReport
 from sluicegate.schemas.events import Intent
 
-HABIT_OCCASIONS: Final = 3
-HABIT_JOBS: Final = 20
-"""A habit is so many occasions, or so many jobs. Jobs that were open together are one occasion."""
-FORGIVEN_AFTER_REPORTS: Final = 100
-FORGIVEN_AFTER_MS: Final = 7 * 86_400_000
+VIOLATION_OCCASIONS: Final = 3
+VIOLATION_JOBS: Final = 20
+"""This many occasions or this many jobs count as a violation. Jobs that were open together are one occasion."""
+EXPIRES_AFTER_REPORTS: Final = 100
+EXPIRES_AFTER_MS: Final = 7 * 86_400_000
 
 
-def remember(turn: GateTurn, job_id: str, job: Job) -> None:
-    """Note that the time for a job's report is over."""
-    missing = Unreported(job_id, job.granted_at_ms, turn.at_ms, turn.card.reports)
-    turn.card.unreported = [*turn.card.unreported, missing][-HABIT_JOBS:]
+def record_missing_report(ctx: GateContext, job_id: str, job: Job) -> None:
+    """Record that a job's report is overdue."""
+    missing = MissingReport(job_id, job.granted_at_ms, ctx.at_ms, ctx.state.reports)
+    ctx.state.unreported = [*ctx.state.unreported, missing][-VIOLATION_JOBS:]
 
 
-def forgive(turn: GateTurn, job_id: str) -> None:
-    """Forget a job whose report has come after all."""
-    turn.card.unreported = [missing for missing in turn.card.unreported if missing.job_id != job_id]
+def clear_missing_report(ctx: GateContext, job_id: str) -> None:
+    """Remove a job whose report has arrived late."""
+    ctx.state.unreported = [missing for missing in ctx.state.unreported if missing.job_id != job_id]
 
 
-def weigh(turn: GateTurn, intent: Intent) -> None:
-    """Drop the missing reports that are old or may be our fault. If the rest is a habit, count one violation."""
-    card = turn.card
-    card.unreported = [
+def check_missing_reports(ctx: GateContext, intent: Intent) -> None:
+    """Drop missing reports that are old or may be due to an outage. If too many remain, count one violation."""
+    state = ctx.state
+    state.unreported = [
         missing
-        for missing in card.unreported
-        if (missing.is_confirmed or intent.door_fault_at_ms < missing.granted_at_ms)
-        and card.reports - missing.reports_before < FORGIVEN_AFTER_REPORTS
-        and turn.at_ms - missing.overdue_at_ms < FORGIVEN_AFTER_MS
+        for missing in state.unreported
+        if (missing.is_confirmed or intent.api_fault_at_ms < missing.granted_at_ms)
+        and state.reports - missing.reports_before < EXPIRES_AFTER_REPORTS
+        and ctx.at_ms - missing.overdue_at_ms < EXPIRES_AFTER_MS
     ]
     occasions = occasion_end_ms = 0
-    for missing in card.unreported:
+    for missing in state.unreported:
         missing.is_confirmed = True
         if missing.granted_at_ms >= occasion_end_ms:
             occasions, occasion_end_ms = occasions + 1, missing.overdue_at_ms
-    if occasions >= HABIT_OCCASIONS or len(card.unreported) >= HABIT_JOBS:
-        job_id = card.unreported[-1].job_id
-        turn.note("unreported", f"{len(card.unreported)} recent jobs were never reported", job_id, turn.key)
-        card.unreported = []
-        trust.lowered(turn, "policy_violation", job_id)
+    if occasions >= VIOLATION_OCCASIONS or len(state.unreported) >= VIOLATION_JOBS:
+        job_id = state.unreported[-1].job_id
+        ctx.note("unreported", f"{len(state.unreported)} recent jobs were never reported", job_id, ctx.key)
+        state.unreported = []
+        trust.record_violation(ctx, "policy_violation", job_id)

@@ -12,19 +12,19 @@ from collections.abc import Callable, Collection
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
-from sluicegate.processors.keys.ledger import KeyEvent, Ledger
-from sluicegate.processors.keys.service import KeyAnswers, KeyService
-from sluicegate.processors.turn.turn import DEFAULT_DESK
+from sluicegate.processors.base.context import DEFAULT_DESK
+from sluicegate.processors.keys.ledger import KeyEvent, KeyManager
+from sluicegate.processors.keys.service import KeyResponder, KeyService
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.events import KeyIssued, KeysErased, KeysMade
 from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.topics import KEY_EVENTS
-from sluicegate.streams.kafka.client import Publisher, Tail, event_headers
+from sluicegate.streams.kafka.client import Publisher, Tail, build_event_headers
 from sluicegate.streams.keys.folder import load_master
-from sluicegate.streams.keys.identity import Keys
-from sluicegate.streams.keys.store import KeyStore, key_store_path
-from sluicegate.streams.keys.tls import server_context
+from sluicegate.streams.keys.identity import VerifierLookup
+from sluicegate.streams.keys.store import KeyStore, get_key_store_path
+from sluicegate.streams.keys.tls import create_server_context
 from sluicegate.streams.process.network import Network
 from sluicegate.streams.views.follower import Follower
 from sluicegate.streams.views.request_sink import RequestsSink
@@ -38,11 +38,11 @@ log = logging.getLogger(__name__)
 WATCH_SEC: Final = 0.5
 CATCH_UP_SEC_MAX: Final = 5.0
 USER: Final = "keys"
-KMS_AGAIN_SEC: Final = 2.0
+KMS_RETRY_SEC: Final = 2.0
 
 
-class Requests:
-    """What the log says of requests, read by one thread and asked by many."""
+class RequestIndex:
+    """The key ids and views of approval requests, from the log. One thread updates it; many query it."""
 
     def __init__(self, settings: Settings) -> None:
         self._view = RequestsView("key_ids")
@@ -54,16 +54,16 @@ class Requests:
         """Whether the log was read to its end at least once."""
         return self._follower.lag_ms is not None
 
-    def carried(self, request_id: str) -> Collection[str]:
-        """The names of the keys of what a request carries; none for one that is not in the log, or has expired."""
+    def get_key_ids(self, request_id: str) -> Collection[str]:
+        """Return the key ids of a request's encrypted fields; empty if the request is not in the log."""
         with self._follower.changed:
             state = self._wait_for(request_id, lambda state: state.asked is not None)
             if state is None or state.of_request_id is not None:  # a second review names the first request
                 return frozenset()
             return frozenset(envelope.key_id for envelope in state.envelopes if envelope.key_id)
 
-    def viewed(self, request_id: str, person_id: str) -> bool:
-        """Whether the desk has committed that this person viewed this request."""
+    def has_viewed(self, request_id: str, person_id: str) -> bool:
+        """Check whether the desk has committed that this person viewed this request."""
         return self._wait_for(request_id, lambda state: person_id in state.viewers) is not None
 
     def _wait_for(self, request_id: str, condition: Callable[[RequestState], bool]) -> RequestState | None:
@@ -104,23 +104,25 @@ class KafkaKeyLog:
         for records in self._tail.read_to(stall_sec=CATCH_UP_SEC_MAX):
             events = [self._codec.decode_or_none(record.value) for record in records]
             self._unread += [event for event in events if isinstance(event, (KeysMade, KeysErased))]
-        found, self._unread = self._unread, []
-        return found
+        unread, self._unread = self._unread, []
+        return unread
 
     def write(self, event: KeyEvent | KeyIssued) -> None:
         """As `KeyLog.write`."""
         publisher, self._publisher = self._publisher or Publisher(self._settings, USER), None
-        headers = event_headers(event, f"sluicegate/{self._settings.tenant}/{USER}", event.proof)
+        headers = build_event_headers(event, f"sluicegate/{self._settings.tenant}/{USER}", event.proof)
         publisher.publish(KEY_EVENTS, event.agent_id.encode(), self._codec.encode(event), headers)
         self._publisher = publisher  # one that has failed is not used again
 
     def was_used(self) -> bool:
-        """Whether the log may hold something encrypted. That of an older version has intents, but no key events."""
+        """Check whether the log may hold encrypted data. An older version wrote intents, but no key events."""
         topics = (KEY_EVENTS,) if self._settings.sealing == NONE else (KEY_EVENTS, "job.intents")
-        places = [
-            (topic, at) for topic in topics for at in range(self._settings.partitions if topic != KEY_EVENTS else 1)
+        partitions = [
+            (topic, partition)
+            for topic in topics
+            for partition in range(self._settings.partitions if topic != KEY_EVENTS else 1)
         ]
-        return any(self._tail.span(*place)[1] for place in places)
+        return any(self._tail.fetch_offset_range(*topic_partition)[1] for topic_partition in partitions)
 
     def close(self) -> None:
         """Close the connections."""
@@ -130,31 +132,31 @@ class KafkaKeyLog:
 def serve(
     settings: Settings,
     codec: Codec,
-    published: Keys,
+    public_keys: VerifierLookup,
     stop: threading.Event,
     announce: Callable[[Callable[[], dict[str, int]]], None],
 ) -> None:
-    """Answer until told to stop. ``published`` finds the keys of those who ask; ``announce`` gets the health report.
+    """Answer until told to stop. ``public_keys`` finds the callers' public keys; ``announce`` gets the health report.
 
     Raises what ended it: BadInput if the key store of a used log is gone, NotPermitted, Unavailable.
     """
-    network = Network(settings.keys_host, server_context(settings, "keys")) if settings.keys_host else None
-    with closing(KafkaKeyLog(settings, codec)) as events, closing(_store(settings, events)) as store:
-        if not _unlocked(store, settings.keys_kms, stop):
+    network = Network(settings.keys_host, create_server_context(settings, "keys")) if settings.keys_host else None
+    with closing(KafkaKeyLog(settings, codec)) as events, closing(_open_store(settings, events)) as store:
+        if not _wait_until_unlocked(store, settings.keys_kms, stop):
             return
-        ledger = Ledger(store, events, settings.tenant, load_master(settings))
-        ledger.compare()
-        with closing(Requests(settings)) as requests:
-            answers = KeyAnswers(ledger, settings.tenant, published, requests.viewed, requests.carried)
-            with KeyService(answers, settings.run_dir, settings.keys_port, network) as service:
+        manager = KeyManager(store, events, settings.tenant, load_master(settings))
+        manager.sync_if_changed()
+        with closing(RequestIndex(settings)) as requests:
+            responder = KeyResponder(manager, settings.tenant, public_keys, requests.has_viewed, requests.get_key_ids)
+            with KeyService(responder, settings.run_dir, settings.keys_port, network) as service:
                 service.start()
-                announce(lambda: {"ready": requests.caught_up, "missing_units": ledger.status().missing_units})
+                announce(lambda: {"ready": requests.caught_up, "missing_units": manager.status().missing_units})
                 requests.run(stop)
 
 
-def _store(settings: Settings, events: KafkaKeyLog) -> KeyStore:
-    """The key store; a new one only for a new log."""
-    path = key_store_path(settings)
+def _open_store(settings: Settings, events: KafkaKeyLog) -> KeyStore:
+    """Open the key store; create one only if the log is new."""
+    path = get_key_store_path(settings)
     if not (path.exists() and path.stat().st_size) and events.was_used():
         raise BadInput(
             f"there is no key store `{path}`, but the log has used one; mount its volume, or run "
@@ -165,7 +167,7 @@ def _store(settings: Settings, events: KafkaKeyLog) -> KeyStore:
     return store
 
 
-def _unlocked(store: KeyStore, kms: str, stop: threading.Event) -> bool:
+def _wait_until_unlocked(store: KeyStore, kms: str, stop: threading.Event) -> bool:
     """Wait until the KMS, if there is one, has opened the store. False if told to stop before."""
     while True:
         try:
@@ -174,5 +176,5 @@ def _unlocked(store: KeyStore, kms: str, stop: threading.Event) -> bool:
             log.warning("not ready: %s", error)
         else:
             return True
-        if stop.wait(KMS_AGAIN_SEC):
+        if stop.wait(KMS_RETRY_SEC):
             return False

@@ -24,12 +24,18 @@ from typing import Any, Final, Protocol
 import aiohttp
 import msgspec
 
-from sluicegate.processors.notify.news import News
-from sluicegate.processors.notify.slack import message
+from sluicegate.processors.notify.notifications import Notification
+from sluicegate.processors.notify.slack import build_message
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.records import NoticeWord
 from sluicegate.schemas.safe_text import strip_to_line
-from sluicegate.streams.process.notify_file import MailEntry, NotifyDocument, SlackEntry, WebhookEntry, webhook_key
+from sluicegate.streams.process.notify_file import (
+    MailEntry,
+    NotifyDocument,
+    SlackEntry,
+    WebhookEntry,
+    parse_webhook_key,
+)
 
 CONNECT_SEC_MAX: Final = 4.0
 SEND_SEC_MAX: Final = 8.0
@@ -37,13 +43,13 @@ SEND_SEC_MAX: Final = 8.0
 ANSWER_BYTES_MAX: Final = 65_536
 DETAIL_CHARS_MAX: Final = 300
 RETRY_SEC_MAX: Final = 600.0
-PERHAPS_DONE: Final = frozenset(("fatal_error", "internal_error"))
+AMBIGUOUS_SLACK_ERRORS: Final = frozenset(("fatal_error", "internal_error"))
 """Errors after which Slack may still have done part of the work."""
 _CLEAR_REFUSALS: Final = frozenset((429, 503))
 """Status codes from 500 on that are a clear refusal, like all from 400 to 499."""
 
 
-class Answer(msgspec.Struct, frozen=True):
+class SendResult(msgspec.Struct, frozen=True):
     """The outcome of one send. ``ref`` is the id of the message there, ``retry_sec`` the pause that it asked for."""
 
     word: NoticeWord
@@ -57,12 +63,12 @@ class Channel(Protocol):
 
     changes_messages: bool
 
-    async def send(self, news: News, notice_id: str, ref: str | None) -> Answer:
+    async def send(self, notification: Notification, notice_id: str, ref: str | None) -> SendResult:
         """Send a message, or update the message ``ref``. Errors of the other side are returned, not raised."""
         ...
 
 
-class Posted(msgspec.Struct, frozen=True):
+class HttpResult(msgspec.Struct, frozen=True):
     """An HTTP answer. Without one, ``status`` is 0, and ``left`` says whether the request may have arrived."""
 
     status: int
@@ -72,46 +78,48 @@ class Posted(msgspec.Struct, frozen=True):
     failure: str = ""
 
 
-async def post(url: str, body: bytes, headers: Mapping[str, str]) -> Posted:
+async def post(url: str, body: bytes, headers: Mapping[str, str]) -> HttpResult:
     """Post once, on a new connection, without redirects or retries."""
-    times = aiohttp.ClientTimeout(total=None, connect=CONNECT_SEC_MAX, sock_read=SEND_SEC_MAX)
+    timeouts = aiohttp.ClientTimeout(total=None, connect=CONNECT_SEC_MAX, sock_read=SEND_SEC_MAX)
     connector = aiohttp.TCPConnector(force_close=True)
     try:
         async with (
             asyncio.timeout(SEND_SEC_MAX),
-            aiohttp.ClientSession(connector=connector, timeout=times, trust_env=True) as session,
-            session.post(url, data=body, headers=headers, allow_redirects=False) as answer,
+            aiohttp.ClientSession(connector=connector, timeout=timeouts, trust_env=True) as session,
+            session.post(url, data=body, headers=headers, allow_redirects=False) as response,
         ):
-            said = bytearray()
+            content = bytearray()
             with suppress(aiohttp.ClientError, OSError):  # the status is known, which is usually enough
-                async for part in answer.content.iter_chunked(ANSWER_BYTES_MAX):
-                    said += part
-                    if len(said) >= ANSWER_BYTES_MAX:
+                async for chunk in response.content.iter_chunked(ANSWER_BYTES_MAX):
+                    content += chunk
+                    if len(content) >= ANSWER_BYTES_MAX:
                         break
-            return Posted(answer.status, bytes(said), _seconds(answer.headers.get("Retry-After", "")))
+            return HttpResult(
+                response.status, bytes(content), _parse_retry_after(response.headers.get("Retry-After", ""))
+            )
     except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, aiohttp.ClientHttpProxyError) as error:
-        return Posted(0, left=False, failure=f"no connection ({type(error).__name__})")
+        return HttpResult(0, left=False, failure=f"no connection ({type(error).__name__})")
     except aiohttp.InvalidURL:
-        return Posted(0, left=False, failure="the address is not valid")
+        return HttpResult(0, left=False, failure="the address is not valid")
     except TimeoutError:
-        return Posted(0, failure=f"no answer within {SEND_SEC_MAX:g} s")
+        return HttpResult(0, failure=f"no answer within {SEND_SEC_MAX:g} s")
     except (aiohttp.ClientError, OSError) as error:
-        return Posted(0, failure=f"the answer was cut off ({type(error).__name__})")
+        return HttpResult(0, failure=f"the answer was cut off ({type(error).__name__})")
 
 
-def _seconds(text: str) -> float:
+def _parse_retry_after(text: str) -> float:
     return min(float(text), RETRY_SEC_MAX) if text.isascii() and text.isdigit() else 0.0
 
 
-def judged(posted: Posted) -> Answer:
-    """The outcome by the HTTP status."""
-    if posted.status == 0:
-        return Answer("unknown" if posted.left else "refused", posted.failure)
-    if 200 <= posted.status < 300:
-        return Answer("sent", f"HTTP {posted.status}")
+def classify_response(response: HttpResult) -> SendResult:
+    """Derive the outcome of a send from the HTTP status."""
+    if response.status == 0:
+        return SendResult("unknown" if response.left else "refused", response.failure)
+    if 200 <= response.status < 300:
+        return SendResult("sent", f"HTTP {response.status}")
     # Redirects are not followed, so nothing was delivered. A server error may come after the work was done.
-    refused = posted.status < 500 or posted.status in _CLEAR_REFUSALS
-    return Answer("refused" if refused else "unknown", f"HTTP {posted.status}", retry_sec=posted.retry_sec)
+    refused = response.status < 500 or response.status in _CLEAR_REFUSALS
+    return SendResult("refused" if refused else "unknown", f"HTTP {response.status}", retry_sec=response.retry_sec)
 
 
 class SlackChannel:
@@ -122,32 +130,32 @@ class SlackChannel:
     def __init__(self, entry: SlackEntry, channel: str) -> None:
         self._url, self._channel = entry.url.rstrip("/"), channel
         self._token = entry.token.read("the token of Slack")
-        self._in_place = entry.signing_secret is not None
+        self._interactive = entry.signing_secret is not None
 
-    async def send(self, news: News, notice_id: str, ref: str | None) -> Answer:
-        body: dict[str, Any] = {"channel": self._channel, **message(news, in_place=self._in_place)}
+    async def send(self, notification: Notification, notice_id: str, ref: str | None) -> SendResult:
+        body: dict[str, Any] = {"channel": self._channel, **build_message(notification, in_place=self._interactive)}
         method = "chat.postMessage"
         if ref is not None:
             method = "chat.update"
             body["channel"], _, body["ts"] = ref.partition("/")
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json; charset=utf-8"}
-        posted = await post(f"{self._url}/{method}", json.dumps(body).encode(), headers)
-        answer = judged(posted)
-        if answer.word != "sent":
-            return answer
-        return _slack_answer(posted.body, ref)
+        response = await post(f"{self._url}/{method}", json.dumps(body).encode(), headers)
+        result = classify_response(response)
+        if result.word != "sent":
+            return result
+        return _parse_slack_response(response.body, ref)
 
 
-def _slack_answer(body: bytes, ref: str | None) -> Answer:
-    """Slack always answers `200`; the body says whether it worked."""
+def _parse_slack_response(body: bytes, ref: str | None) -> SendResult:
+    """Derive the outcome from the body, because Slack answers `200` for errors, too."""
     try:
-        said = json.loads(body)
-        if said["ok"] is True:
-            return Answer("sent", ref=ref or f"{said['channel']}/{said['ts']}")
-        error = strip_to_line(str(said["error"]), DETAIL_CHARS_MAX)
+        response = json.loads(body)
+        if response["ok"] is True:
+            return SendResult("sent", ref=ref or f"{response['channel']}/{response['ts']}")
+        error = strip_to_line(str(response["error"]), DETAIL_CHARS_MAX)
     except (ValueError, KeyError, TypeError):
-        return Answer("unknown", "the answer is not from Slack")
-    return Answer("unknown" if error in PERHAPS_DONE else "refused", error)
+        return SendResult("unknown", "the answer is not from Slack")
+    return SendResult("unknown" if error in AMBIGUOUS_SLACK_ERRORS else "refused", error)
 
 
 class WebhookChannel:
@@ -156,27 +164,31 @@ class WebhookChannel:
     changes_messages = False
 
     def __init__(self, entry: WebhookEntry, name: str) -> None:
-        what = f"the secret of the webhook `{name}`"
-        self._url, self._key = entry.url, webhook_key(entry.secret.read(what), what)
+        description = f"the secret of the webhook `{name}`"
+        self._url, self._key = entry.url, parse_webhook_key(entry.secret.read(description), description)
 
-    async def send(self, news: News, notice_id: str, ref: str | None) -> Answer:
+    async def send(self, notification: Notification, notice_id: str, ref: str | None) -> SendResult:
         now = time.time()
-        word = "alarm" if news.subject == "alarm" else f"request.{news.subject}"
-        said = {"type": word, "timestamp": datetime.fromtimestamp(now, UTC).isoformat(), "data": _data(news)}
-        body, timestamp = json.dumps(said, ensure_ascii=False).encode(), str(int(now))
-        signed = hmac.digest(self._key, f"{notice_id}.{timestamp}.".encode() + body, "sha256")
+        event_type = "alarm" if notification.subject == "alarm" else f"request.{notification.subject}"
+        payload = {
+            "type": event_type,
+            "timestamp": datetime.fromtimestamp(now, UTC).isoformat(),
+            "data": _to_webhook_data(notification),
+        }
+        body, timestamp = json.dumps(payload, ensure_ascii=False).encode(), str(int(now))
+        signature = hmac.digest(self._key, f"{notice_id}.{timestamp}.".encode() + body, "sha256")
         headers = {
             "Content-Type": "application/json",
             "webhook-id": notice_id,
             "webhook-timestamp": timestamp,
-            "webhook-signature": f"v1,{base64.b64encode(signed).decode()}",
+            "webhook-signature": f"v1,{base64.b64encode(signature).decode()}",
         }
-        return judged(await post(self._url, body, headers))
+        return classify_response(await post(self._url, body, headers))
 
 
-def _data(news: News) -> dict[str, Any]:
-    found: dict[str, Any] = msgspec.to_builtins(news)
-    return {name: value for name, value in found.items() if value is not None and name != "subject"}
+def _to_webhook_data(notification: Notification) -> dict[str, Any]:
+    fields: dict[str, Any] = msgspec.to_builtins(notification)
+    return {name: value for name, value in fields.items() if value is not None and name != "subject"}
 
 
 class MailChannel:
@@ -188,66 +200,68 @@ class MailChannel:
         self._entry, self._to = entry, to
         self._password = None if entry.password is None else entry.password.read("the password of the mail server")
 
-    async def send(self, news: News, notice_id: str, ref: str | None) -> Answer:
-        mail = self.mail(news, notice_id)
+    async def send(self, notification: Notification, notice_id: str, ref: str | None) -> SendResult:
+        mail = self.build_mail(notification, notice_id)
         sending = asyncio.to_thread(self._send, mail)
         try:
             return await asyncio.wait_for(sending, SEND_SEC_MAX)
         except TimeoutError:
-            return Answer("unknown", f"no answer within {SEND_SEC_MAX:g} s")
+            return SendResult("unknown", f"no answer within {SEND_SEC_MAX:g} s")
 
-    def mail(self, news: News, notice_id: str) -> EmailMessage:
-        """The mail. All mails about one request form a thread."""
-        found, domain = EmailMessage(), self._entry.sender.partition("@")[2]
+    def build_mail(self, notification: Notification, notice_id: str) -> EmailMessage:
+        """Build the mail. All mails about one request form a thread."""
+        mail, domain = EmailMessage(), self._entry.sender.partition("@")[2]
         # `=?` begins an encoded word (RFC 2047), with which a value could write any character.
-        found["Subject"] = strip_to_line(news.heading, 200).replace("=?", "= ?")
-        found["From"], found["To"] = self._entry.sender, ", ".join(self._to)
-        found["Message-ID"] = f"<{notice_id}@{domain}>"
-        if news.request_id:
-            found["References"] = f"<{strip_to_line(news.request_id, 200).replace(' ', '')}@{domain}>"
-        found["Auto-Submitted"] = "auto-generated"
-        lines = [f"{name}: {value}" for name, value in news.lines()]
-        found.set_content("\n".join([news.title, "", *lines, *(["", news.url] if news.url else [])]) + "\n")
-        return found
+        mail["Subject"] = strip_to_line(notification.heading, 200).replace("=?", "= ?")
+        mail["From"], mail["To"] = self._entry.sender, ", ".join(self._to)
+        mail["Message-ID"] = f"<{notice_id}@{domain}>"
+        if notification.request_id:
+            mail["References"] = f"<{strip_to_line(notification.request_id, 200).replace(' ', '')}@{domain}>"
+        mail["Auto-Submitted"] = "auto-generated"
+        lines = [f"{name}: {value}" for name, value in notification.list_details()]
+        mail.set_content(
+            "\n".join([notification.title, "", *lines, *(["", notification.url] if notification.url else [])]) + "\n"
+        )
+        return mail
 
-    def _send(self, mail: EmailMessage) -> Answer:
-        """Step by step: until the server has the whole text nothing is delivered; after that only its answer counts."""
+    def _send(self, mail: EmailMessage) -> SendResult:
+        """Send step by step: a failure before the server has the whole text is a refusal; later its reply decides."""
         try:
-            server = self._connected()
+            server = self._connect()
         except (OSError, smtplib.SMTPException) as error:
-            return Answer("refused", _said(error))
+            return SendResult("refused", _describe_smtp_error(error))
         try:
-            refused = self._addressed(server)
+            refused = self._send_envelope(server)
             if refused is None:
-                return Answer("refused", "the server refused all addresses")
-            return self._told(server, mail, refused)
+                return SendResult("refused", "the server refused all addresses")
+            return self._send_data(server, mail, refused)
         except (OSError, smtplib.SMTPException) as error:
-            return Answer("refused", _said(error))
+            return SendResult("refused", _describe_smtp_error(error))
         finally:
             server.close()
 
-    def _addressed(self, server: smtplib.SMTP) -> int | None:
-        """How many addresses the server refuses; None if it refuses all of them or the sender."""
+    def _send_envelope(self, server: smtplib.SMTP) -> int | None:
+        """Send sender and recipients. Return how many were refused; None if all were, or the sender."""
         if server.mail(self._entry.sender)[0] != 250:
             return None
         refused = [address for address in self._to if server.rcpt(address)[0] not in (250, 251)]
         return None if len(refused) == len(self._to) else len(refused)
 
-    def _told(self, server: smtplib.SMTP, mail: EmailMessage, refused: int) -> Answer:
+    def _send_data(self, server: smtplib.SMTP, mail: EmailMessage, refused: int) -> SendResult:
         try:
-            code, said = server.data(mail.as_bytes(policy=SMTP))
+            code, reply = server.data(mail.as_bytes(policy=SMTP))
         except smtplib.SMTPDataError as error:
-            return Answer("refused", _said(error))
+            return SendResult("refused", _describe_smtp_error(error))
         except (OSError, smtplib.SMTPException) as error:
-            return Answer("unknown", _said(error))
+            return SendResult("unknown", _describe_smtp_error(error))
         with suppress(OSError, smtplib.SMTPException):
             server.quit()
-        detail = strip_to_line(f"{code} {said.decode(errors='replace')}", DETAIL_CHARS_MAX)
+        detail = strip_to_line(f"{code} {reply.decode(errors='replace')}", DETAIL_CHARS_MAX)
         if refused:
             detail = f"{refused} of {len(self._to)} addresses refused; {detail}"
-        return Answer("sent" if code == 250 else "refused", detail)
+        return SendResult("sent" if code == 250 else "refused", detail)
 
-    def _connected(self) -> smtplib.SMTP:
+    def _connect(self) -> smtplib.SMTP:
         entry, context = self._entry, ssl.create_default_context()
         if entry.security == "tls":
             server: smtplib.SMTP = smtplib.SMTP_SSL(entry.host, entry.port, timeout=CONNECT_SEC_MAX, context=context)
@@ -265,24 +279,24 @@ class MailChannel:
         return server
 
 
-def _said(error: Exception) -> str:
-    """The answer of the mail server, without our commands, which may contain the password."""
+def _describe_smtp_error(error: Exception) -> str:
+    """Return the answer of the mail server, without our commands, which may contain the password."""
     if isinstance(error, smtplib.SMTPResponseException):
         text = error.smtp_error.decode(errors="replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
         return strip_to_line(f"{error.smtp_code} {text}", DETAIL_CHARS_MAX)
     return f"no connection, or it was interrupted ({type(error).__name__})"
 
 
-def channels_of(document: NotifyDocument) -> dict[str, Channel]:
-    """All channels, with their secrets. Raises BadInput if something is missing."""
-    found: dict[str, Channel] = {}
+def build_channels(document: NotifyDocument) -> dict[str, Channel]:
+    """Build all channels and read their secrets. Raises BadInput if something is missing."""
+    channels: dict[str, Channel] = {}
     for name, entry in document.channels.items():
         if entry.slack is not None and document.slack is not None:
-            found[name] = SlackChannel(document.slack, entry.slack)
+            channels[name] = SlackChannel(document.slack, entry.slack)
         elif entry.webhook is not None:
-            found[name] = WebhookChannel(entry.webhook, name)
+            channels[name] = WebhookChannel(entry.webhook, name)
         elif entry.mail is not None and document.mail is not None:
-            found[name] = MailChannel(document.mail, entry.mail)
+            channels[name] = MailChannel(document.mail, entry.mail)
         else:
             raise BadInput(f"channel `{name}` has no target; add `slack`, `webhook` or `mail`")
-    return found
+    return channels

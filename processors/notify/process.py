@@ -4,11 +4,11 @@ Nobody can know for sure whether another system got a message. So notify writes 
 send, and the outcome after it. If it crashes in between, the outcome is recorded as `unknown` at the next start, and
 the message is not sent again.
 
-1. Each channel has a lane that sends one event after the other. A lane that fails pauses, longer each time, and does
+1. Each channel has an outbox that sends one event at a time. A channel that fails backs off exponentially, and does
    not block the others.
-2. An event's offset is acknowledged when all lanes have finished it. After a crash it is read again, and the recorded
-   notices (`sluicegate.processors.notify.ledger`) say what was already sent.
-3. When partitions are revoked, running sends finish first; then the process restarts from its record.
+2. An event's offset is acknowledged once all channels are done. After a crash it is read again, and the recorded
+   notices (`sluicegate.processors.notify.delivery_state`) say what was already sent.
+3. When partitions are revoked, running sends finish first; then the process restarts from the recorded notices.
 """
 
 from __future__ import annotations
@@ -24,33 +24,39 @@ import faust
 import msgspec
 from faust.types import EventT
 
-from sluicegate.processors.notify.channels import Answer, Channel, channels_of
-from sluicegate.processors.notify.ledger import BEGIN, CHANNEL, WARNING, Ledger, notice_id
-from sluicegate.processors.notify.news import News, Newsroom
-from sluicegate.processors.notify.titles import NewsTitles
-from sluicegate.processors.turn.turn import DEFAULT_DESK
+from sluicegate.processors.base.context import DEFAULT_DESK
+from sluicegate.processors.notify.channels import Channel, SendResult, build_channels
+from sluicegate.processors.notify.delivery_state import BEGIN, CHANNEL, WARNING, DeliveryState, derive_notice_id
+from sluicegate.processors.notify.notifications import Notification, NotificationBuilder
+from sluicegate.processors.notify.titles import TitleResolver
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable, Undecodable
 from sluicegate.schemas.events import Cause, Notice
 from sluicegate.schemas.records import NoticeWord
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.contract.native_paths import make_plain
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import APPLICATIONS, APPROVAL_EVENTS, NOTICES, physical
+from sluicegate.streams.contract.native_paths import make_plain_path
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import APPLICATIONS, APPROVAL_EVENTS, NOTICES, to_kafka_name
 from sluicegate.streams.engines.faust_app import (
     SEND_SEC_MAX,
     SESSION_TIMEOUT_SEC,
     FaustConfig,
-    faust_credentials,
+    build_faust_credentials,
     make_app,
 )
 from sluicegate.streams.engines.faust_process import STOP_SEC_MAX, serve
-from sluicegate.streams.kafka.client import Tail, event_headers
+from sluicegate.streams.kafka.client import Tail, build_event_headers
 from sluicegate.streams.kafka.connection import await_broker
-from sluicegate.streams.keys.folder import service_signer
-from sluicegate.streams.keys.logins import kafka_config
-from sluicegate.streams.keys.titles import title_reader
-from sluicegate.streams.process.notify_file import ChannelEntry, NotifyDocument, RetryEntry, load_notify, notify_path
+from sluicegate.streams.keys.folder import load_service_signer
+from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.streams.keys.titles import create_title_reader
+from sluicegate.streams.process.notify_file import (
+    ChannelEntry,
+    NotifyDocument,
+    RetryEntry,
+    get_notify_path,
+    load_notify,
+)
 from sluicegate.streams.views.request_sink import find_open_since_ms
 
 if TYPE_CHECKING:
@@ -64,7 +70,7 @@ WAITING_MAX: Final = 20_000
 INBOX_MAX: Final = 1_000
 FAILURES_MAX: Final = 3
 """After this many failed sends in a row there is an alarm for the channel."""
-RECORD_DAYS: Final = 14
+LOOK_BACK_DAYS: Final = 14
 """How far back notify reads at a start. After a longer pause it starts with new events."""
 RENEW_SEC: Final = 24 * 3_600.0
 """How often the position of each channel is written again."""
@@ -88,59 +94,64 @@ class NotifyStatus(msgspec.Struct, frozen=True):
     unknown_total: int
 
 
-class Receipt:
-    """An event until all lanes have finished it."""
+class PendingAck:
+    """Acknowledges an event once all channels have finished it."""
 
-    def __init__(self, event: EventT[Any], lanes: int) -> None:
-        self._event, self._lanes = event, lanes
-        if lanes == 0:
+    def __init__(self, event: EventT[Any], channel_count: int) -> None:
+        self._event, self._remaining = event, channel_count
+        if channel_count == 0:
             event.ack()
 
-    def by_one(self) -> None:
-        """One more lane has finished."""
-        self._lanes -= 1
-        if self._lanes == 0:
+    def count_down(self) -> None:
+        """Record that one more channel has finished."""
+        self._remaining -= 1
+        if self._remaining == 0:
             self._event.ack()
 
 
-class Lane:
+class ChannelOutbox:
     """One channel, its waiting events, and its failures."""
 
     def __init__(self, name: str, channel: Channel, entry: ChannelEntry, retry: RetryEntry) -> None:
         self.name, self.channel, self._entry, self._retry = name, channel, entry, retry
-        self.queue: asyncio.Queue[tuple[News, str, Receipt | None]] = asyncio.Queue(WAITING_MAX)
-        self.turn = asyncio.Lock()
+        self.queue: asyncio.Queue[tuple[Notification, str, PendingAck | None]] = asyncio.Queue(WAITING_MAX)
+        self.send_lock = asyncio.Lock()
         """Held from writing an intention to writing its outcome."""
         self.wants_titles = entry.titles
         self.failures = 0
         self.trouble = ""
-        self._rest_sec = 0.0
+        self._backoff_sec = 0.0
         self._next_at = 0.0
 
-    def wants(self, news: News) -> bool:
-        """Whether this channel wants this notification, by its configuration."""
-        return self._entry.fits(news.subject, news.queue, news.tier)
+    def is_subscribed(self, notification: Notification) -> bool:
+        """Check whether this channel wants this notification, by its configuration."""
+        return self._entry.matches(notification.subject, notification.queue, notification.tier)
 
-    def takes(self, news: News) -> bool:
-        """Whether this lane must process it: also outcomes, to update earlier messages."""
-        return self.wants(news) or (news.subject == "resolved" and self.channel.changes_messages)
+    def must_handle(self, notification: Notification) -> bool:
+        """Check whether this channel must process it: that includes outcomes, to update earlier messages."""
+        return self.is_subscribed(notification) or (
+            notification.subject == "resolved" and self.channel.changes_messages
+        )
 
-    async def rested(self) -> None:
+    async def wait_for_backoff(self) -> None:
         """Wait until the channel may be tried again."""
         await asyncio.sleep(max(0.0, self._next_at - time.monotonic()))
 
-    def note(self, answer: Answer) -> None:
+    def update_backoff(self, result: SendResult) -> None:
         """Pause longer after each failure, and at least as long as the other side asks."""
-        if answer.word == "sent":
-            self.failures, self._rest_sec = 0, 0.0
+        if result.word == "sent":
+            self.failures, self._backoff_sec = 0, 0.0
             return
         self.failures += 1
-        self._rest_sec = min(max(self._retry.first_sec, 2 * self._rest_sec), self._retry.rest_sec_max)
-        self._next_at = time.monotonic() + max(self._rest_sec, answer.retry_sec)
+        self._backoff_sec = min(max(self._retry.first_sec, 2 * self._backoff_sec), self._retry.rest_sec_max)
+        self._next_at = time.monotonic() + max(self._backoff_sec, result.retry_sec)
 
 
-class Notify:
-    """One instance, on a Faust application that is not started yet. ``read`` restores the state; see `read_record`."""
+class NotifyService:
+    """One instance, on a Faust application that is not started yet.
+
+    ``read`` restores the state; see `restore_state`.
+    """
 
     name = "notify"
 
@@ -151,37 +162,38 @@ class Notify:
         tenant: str,
         document: NotifyDocument,
         channels: Mapping[str, Channel],
-        newsroom: Newsroom,
-        read: Callable[[Ledger, Newsroom], dict[int, int]],
-        titles: NewsTitles,
+        builder: NotificationBuilder,
+        restore: Callable[[DeliveryState, NotificationBuilder], dict[int, int]],
+        titles: TitleResolver,
     ) -> None:
         self.app, self._titles = app, titles
         self.ready = asyncio.Event()
-        self._codec, self._tenant, self._newsroom, self._read = codec, tenant, newsroom, read
+        self._codec, self._tenant, self._builder, self._restore = codec, tenant, builder, restore
         self._attempts_max = document.retry.attempts_max
-        self._ledger = Ledger(self._attempts_max)
-        self._lanes = {
-            name: Lane(name, channel, document.channels[name], document.retry) for name, channel in channels.items()
+        self._deliveries = DeliveryState(self._attempts_max)
+        self._outboxes = {
+            name: ChannelOutbox(name, channel, document.channels[name], document.retry)
+            for name, channel in channels.items()
         }
         self._counts: dict[NoticeWord, int] = {"intended": 0, "sent": 0, "refused": 0, "unknown": 0}
         self._inbox: asyncio.Queue[EventT[Any]] = asyncio.Queue(INBOX_MAX)
-        self._assigned, self._lost = asyncio.Event(), asyncio.Event()
+        self._assigned, self._revoked = asyncio.Event(), asyncio.Event()
         self._ticked_at = time.monotonic()
         self._ends: Mapping[int, int] = {}
-        self._resting = False
-        self._notices = app.topic(physical(tenant, NOTICES), key_serializer="raw", value_serializer="raw")
+        self._stopping = False
+        self._notices = app.topic(to_kafka_name(tenant, NOTICES), key_serializer="raw", value_serializer="raw")
         self._connect()
 
     def status(self) -> NotifyStatus:
-        """The status now. Thread-safe."""
-        lanes, counts = self._lanes.values(), self._counts
-        trouble = "; ".join([lane.trouble for lane in lanes if lane.trouble])
+        """Return the status now. Thread-safe."""
+        outboxes, counts = self._outboxes.values(), self._counts
+        trouble = "; ".join([outbox.trouble for outbox in outboxes if outbox.trouble])
         return NotifyStatus(
             ready=self.ready.is_set() and not trouble,
             running=self.ready.is_set(),
             trouble=trouble,
-            channels={lane.name: 0 if lane.trouble else 1 for lane in lanes},
-            waiting={lane.name: lane.queue.qsize() for lane in lanes},
+            channels={outbox.name: 0 if outbox.trouble else 1 for outbox in outboxes},
+            waiting={outbox.name: outbox.queue.qsize() for outbox in outboxes},
             sent_total=counts["sent"],
             refused_total=counts["refused"],
             unknown_total=counts["unknown"],
@@ -190,34 +202,39 @@ class Notify:
     async def run(self) -> None:
         """Send notifications until cancelled. Raises the error of a failed write; the process then restarts."""
         await self._assigned.wait()
-        await self._recover(await asyncio.to_thread(self._read, self._ledger, self._newsroom))
+        await self._recover(await asyncio.to_thread(self._restore, self._deliveries, self._builder))
         self.ready.set()
         try:
             async with asyncio.TaskGroup() as tasks:
-                for work in (self._keep_time(), self._keep_places(), self._end_when_lost(), self._route()):
+                for work in (
+                    self._detect_suspension(),
+                    self._renew_positions(),
+                    self._fail_when_revoked(),
+                    self._route(),
+                ):
                     tasks.create_task(work)
-                for lane in self._lanes.values():
-                    tasks.create_task(self._serve(lane), name=f"notify.{lane.name}")
+                for outbox in self._outboxes.values():
+                    tasks.create_task(self._serve_channel(outbox), name=f"notify.{outbox.name}")
         except BaseExceptionGroup as failures:
             raise failures.exceptions[0] from None
 
-    async def finish(self, turns: asyncio.Task[None]) -> None:
-        """End ``turns``, the task of `run`, between two sends: an interrupted one would have an unknown outcome."""
-        await self._come_to_rest()
-        turns.cancel()
+    async def finish(self, task: asyncio.Task[None]) -> None:
+        """End ``task``, the task of `run`, between two sends: an interrupted one would have an unknown outcome."""
+        await self._stop_sending()
+        task.cancel()
 
-    async def _come_to_rest(self) -> None:
-        if self._resting:
+    async def _stop_sending(self) -> None:
+        if self._stopping:
             return
-        self._resting = True
+        self._stopping = True
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(STOP_SEC_MAX):
-                for lane in self._lanes.values():
-                    await lane.turn.acquire()  # never released: nothing is sent from here on
+                for outbox in self._outboxes.values():
+                    await outbox.send_lock.acquire()  # never released: nothing is sent from here on
 
     def _connect(self) -> None:
         events = self.app.topic(
-            physical(self._tenant, EVENTS), key_serializer="raw", value_serializer="raw", value_type=bytes
+            to_kafka_name(self._tenant, EVENTS), key_serializer="raw", value_serializer="raw", value_type=bytes
         )
 
         @self.app.agent(events, name="notify.events")
@@ -233,43 +250,45 @@ class Notify:
 
     async def _on_revoked(self, *_sender: Any, **_signal: Any) -> None:
         if self._assigned.is_set():  # ignore signals before the first assignment
-            await self._come_to_rest()
-            self._lost.set()
+            await self._stop_sending()
+            self._revoked.set()
 
-    async def _end_when_lost(self) -> None:
-        await self._lost.wait()
+    async def _fail_when_revoked(self) -> None:
+        await self._revoked.wait()
         raise Unavailable("Kafka has revoked partitions; notify restarts")
 
-    async def _keep_time(self) -> None:
+    async def _detect_suspension(self) -> None:
         while True:
-            self._check_time()
+            self._check_not_suspended()
             self._ticked_at = time.monotonic()
             await asyncio.sleep(_TICK_SEC)
 
-    def _check_time(self) -> None:
+    def _check_not_suspended(self) -> None:
         if time.monotonic() - self._ticked_at > SESSION_TIMEOUT_SEC:
             raise Unavailable("the process was suspended for longer than its Kafka session; it restarts")
 
     async def _recover(self, ends: Mapping[int, int]) -> None:
         """Record what a crash interrupted, and start new channels at the end: they get no old events."""
         self._ticked_at = time.monotonic()
-        for notice in self._ledger.interrupted():
+        for notice in self._deliveries.list_interrupted():
             detail = "notify stopped while sending; it is unknown whether this arrived, and it is not sent again"
             await self._write(msgspec.structs.replace(notice, word="unknown", detail=detail))
         self._ends = ends
-        await self._write_places()
+        await self._write_positions()
 
-    async def _write_places(self) -> None:
-        for lane in self._lanes.values():
+    async def _write_positions(self) -> None:
+        for outbox in self._outboxes.values():
             for partition, end in self._ends.items():
-                known = self._ledger.next_place(lane.name, partition)
-                cause = Cause(topic=EVENTS, partition=partition, offset=end if known is None else known)
-                await self._write(self._notice(lane, notice_id(lane.name, cause, BEGIN), BEGIN, "sent", 0, cause))
+                next_offset = self._deliveries.get_next_offset(outbox.name, partition)
+                cause = Cause(topic=EVENTS, partition=partition, offset=end if next_offset is None else next_offset)
+                await self._write(
+                    self._build_notice(outbox, derive_notice_id(outbox.name, cause, BEGIN), BEGIN, "sent", 0, cause)
+                )
 
-    async def _keep_places(self) -> None:
+    async def _renew_positions(self) -> None:
         while True:
             await asyncio.sleep(RENEW_SEC)
-            await self._write_places()
+            await self._write_positions()
 
     async def _route(self) -> None:
         while True:
@@ -277,88 +296,106 @@ class Notify:
             message = event.message
             cause = Cause(topic=EVENTS, partition=message.partition, offset=message.offset)
             try:
-                news = self._newsroom.news(self._codec.decode(message.value or b""), cause)
+                notification = self._builder.build(self._codec.decode(message.value or b""), cause)
             except Undecodable as error:  # an event of a newer version
                 log.warning("skipped an event that this version cannot read: %s", error)
-                news = None
-            lanes = [lane for lane in self._lanes.values() if news is not None and lane.takes(news)]
-            receipt = Receipt(event, len(lanes))
-            for lane in lanes:
-                if news is not None:
-                    await lane.queue.put((news, news.subject, receipt))
+                notification = None
+            outboxes = [
+                outbox
+                for outbox in self._outboxes.values()
+                if notification is not None and outbox.must_handle(notification)
+            ]
+            pending_ack = PendingAck(event, len(outboxes))
+            for outbox in outboxes:
+                if notification is not None:
+                    await outbox.queue.put((notification, notification.subject, pending_ack))
 
-    async def _serve(self, lane: Lane) -> None:
+    async def _serve_channel(self, outbox: ChannelOutbox) -> None:
         while True:
-            news, subject, receipt = await lane.queue.get()
-            for found_id, ref in self._plan(lane, news, subject):
-                await self._tell(lane, news, subject, found_id, ref)
-            if receipt is not None:
-                receipt.by_one()
+            notification, subject, pending_ack = await outbox.queue.get()
+            for delivery_id, ref in self._plan_notices(outbox, notification, subject):
+                await self._send_with_retries(outbox, notification, subject, delivery_id, ref)
+            if pending_ack is not None:
+                pending_ack.count_down()
 
-    def _plan(self, lane: Lane, news: News, subject: str) -> list[tuple[str, str | None]]:
-        """The notices for an event, and the message that each updates: an outcome updates earlier messages."""
-        cause = news.cause
+    def _plan_notices(
+        self, outbox: ChannelOutbox, notification: Notification, subject: str
+    ) -> list[tuple[str, str | None]]:
+        """Return the notice ids for an event, each with the message to update: an outcome updates earlier ones."""
+        cause = notification.cause
         if subject == WARNING:
-            return [(notice_id(lane.name, cause, f"{WARNING}/{news.title}"), None)]
-        own = notice_id(lane.name, cause)
-        if news.subject == "resolved" and news.request_id is not None:
-            refs = self._ledger.messages(lane.name, news.request_id)
+            return [(derive_notice_id(outbox.name, cause, f"{WARNING}/{notification.title}"), None)]
+        default_id = derive_notice_id(outbox.name, cause)
+        if notification.subject == "resolved" and notification.request_id is not None:
+            refs = self._deliveries.get_message_refs(outbox.name, notification.request_id)
             if refs:
-                return [(notice_id(lane.name, cause, ref), ref) for ref in refs]
-            begun = self._ledger.begun(lane.name, cause)
-            if begun and own not in begun:
+                return [(derive_notice_id(outbox.name, cause, ref), ref) for ref in refs]
+            started_ids = self._deliveries.get_started_ids(outbox.name, cause)
+            if started_ids and default_id not in started_ids:
                 return []  # all messages were updated before a crash
-        return [(own, None)] if lane.wants(news) else []
+        return [(default_id, None)] if outbox.is_subscribed(notification) else []
 
-    async def _tell(self, lane: Lane, news: News, subject: str, found_id: str, ref: str | None) -> None:
-        attempt = 0 if subject == WARNING else self._ledger.attempts(lane.name, news.cause, found_id)
+    async def _send_with_retries(
+        self, outbox: ChannelOutbox, notification: Notification, subject: str, delivery_id: str, ref: str | None
+    ) -> None:
+        attempt = (
+            0 if subject == WARNING else self._deliveries.count_attempts(outbox.name, notification.cause, delivery_id)
+        )
         while attempt is not None and attempt < self._attempts_max:
             attempt += 1
-            await lane.rested()
-            told = await self._titles.added(news) if lane.wants_titles else news
-            async with lane.turn:
-                notice = self._notice(lane, found_id, subject, "intended", attempt, news.cause)
-                notice = msgspec.structs.replace(notice, request_id=news.request_id, ref=ref)
+            await outbox.wait_for_backoff()
+            outgoing = await self._titles.add_title(notification) if outbox.wants_titles else notification
+            async with outbox.send_lock:
+                notice = self._build_notice(outbox, delivery_id, subject, "intended", attempt, notification.cause)
+                notice = msgspec.structs.replace(notice, request_id=notification.request_id, ref=ref)
                 await self._write(notice)
-                self._check_time()  # after a suspension, another instance may be sending it, too
-                answer = await lane.channel.send(told, found_id, ref)
+                self._check_not_suspended()  # after a suspension, another instance may be sending it, too
+                result = await outbox.channel.send(outgoing, delivery_id, ref)
                 outcome = msgspec.structs.replace(
-                    notice, word=answer.word, detail=answer.detail, ref=answer.ref or notice.ref
+                    notice, word=result.word, detail=result.detail, ref=result.ref or notice.ref
                 )
                 await self._write(outcome)
-            lane.note(answer)
-            await self._watch_over(lane, answer, news.cause)
-            if answer.word != "refused":
+            outbox.update_backoff(result)
+            await self._update_channel_health(outbox, result, notification.cause)
+            if result.word != "refused":
                 return
 
-    async def _watch_over(self, lane: Lane, answer: Answer, cause: Cause) -> None:
+    async def _update_channel_health(self, outbox: ChannelOutbox, result: SendResult, cause: Cause) -> None:
         """Raise an alarm if a channel fails: in the log, on the health page, and through the other channels."""
-        found_id = notice_id(lane.name, cause, CHANNEL)
-        if answer.word == "sent" and lane.trouble:
-            lane.trouble = ""
-            log.warning("channel `%s` works again", lane.name)
-            await self._write(self._notice(lane, found_id, CHANNEL, "sent", 0, cause))
-        elif lane.failures >= FAILURES_MAX:
-            fresh = not lane.trouble
-            lane.trouble = f"channel `{lane.name}` fails: {answer.detail}"
-            if not fresh:
+        delivery_id = derive_notice_id(outbox.name, cause, CHANNEL)
+        if result.word == "sent" and outbox.trouble:
+            outbox.trouble = ""
+            log.warning("channel `%s` works again", outbox.name)
+            await self._write(self._build_notice(outbox, delivery_id, CHANNEL, "sent", 0, cause))
+        elif outbox.failures >= FAILURES_MAX:
+            is_new_failure = not outbox.trouble
+            outbox.trouble = f"channel `{outbox.name}` fails: {result.detail}"
+            if not is_new_failure:
                 return
-            log.error("%s; its people get no notifications about requests", lane.trouble)
-            await self._write(self._notice(lane, found_id, CHANNEL, "refused", lane.failures, cause, answer.detail))
-            title = f"Channel {lane.name} fails"
-            reason = f"Its people get no notifications about requests: {answer.detail}"
-            warning = News(subject="alarm", cause=cause, title=title, reason=reason)
-            for other in self._lanes.values():
-                if other is not lane and other.wants(warning) and not other.queue.full():
+            log.error("%s; its people get no notifications about requests", outbox.trouble)
+            await self._write(
+                self._build_notice(outbox, delivery_id, CHANNEL, "refused", outbox.failures, cause, result.detail)
+            )
+            title = f"Channel {outbox.name} fails"
+            reason = f"Its people get no notifications about requests: {result.detail}"
+            warning = Notification(subject="alarm", cause=cause, title=title, reason=reason)
+            for other in self._outboxes.values():
+                if other is not outbox and other.is_subscribed(warning) and not other.queue.full():
                     other.queue.put_nowait((warning, WARNING, None))
 
     @staticmethod
-    def _notice(
-        lane: Lane, found_id: str, subject: str, word: NoticeWord, attempt: int, cause: Cause, detail: str | None = None
+    def _build_notice(
+        outbox: ChannelOutbox,
+        delivery_id: str,
+        subject: str,
+        word: NoticeWord,
+        attempt: int,
+        cause: Cause,
+        detail: str | None = None,
     ) -> Notice:
         return Notice(
-            notice_id=found_id,
-            channel=lane.name,
+            notice_id=delivery_id,
+            channel=outbox.name,
             subject=subject,
             word=word,
             attempt=attempt,
@@ -369,7 +406,7 @@ class Notify:
     async def _write(self, notice: Notice) -> None:
         """Write a notice, wait for Kafka, and update the state."""
         record_id = f"{notice.notice_id}/{notice.attempt}/{notice.word}"
-        headers = dict(event_headers(notice, f"sluicegate/{self._tenant}/notify", record_id))
+        headers = dict(build_event_headers(notice, f"sluicegate/{self._tenant}/notify", record_id))
         try:
             async with asyncio.timeout(SEND_SEC_MAX):
                 key, value = notice.channel.encode(), self._codec.encode(notice)
@@ -378,34 +415,36 @@ class Notify:
             raise Unavailable(
                 f"Kafka did not answer within {SEND_SEC_MAX:g} s; check that `sluicegate up` is running"
             ) from None
-        self._ledger.fold(notice)
+        self._deliveries.fold(notice)
         if notice.subject not in (BEGIN, CHANNEL):
             self._counts[notice.word] += 1
 
 
-def read_record(settings: Settings, codec: Codec, ledger: Ledger, newsroom: Newsroom) -> dict[int, int]:
+def restore_state(
+    settings: Settings, codec: Codec, deliveries: DeliveryState, builder: NotificationBuilder
+) -> dict[int, int]:
     """Restore the state from recent notices and requests; returns the end offset of each partition of events.
 
     Raises Unavailable if they cannot be read completely, because notifications could then be sent twice.
     """
-    since_ms = wall_clock.now_ms() - RECORD_DAYS * 24 * 3_600_000
-    _fold_all(settings, NOTICES, lambda value: _fold_notice(codec, ledger, value), since_ms)
+    since_ms = wall_clock.now_ms() - LOOK_BACK_DAYS * 24 * 3_600_000
+    _fold_topic(settings, NOTICES, lambda value: _fold_notice(codec, deliveries, value), since_ms)
     since_ms = min(since_ms, find_open_since_ms(settings, "notify", DEFAULT_DESK))
-    return _fold_all(settings, EVENTS, lambda value: _see(codec, newsroom, value), since_ms)
+    return _fold_topic(settings, EVENTS, lambda value: _remember_event(codec, builder, value), since_ms)
 
 
-def _fold_notice(codec: Codec, ledger: Ledger, value: bytes) -> None:
+def _fold_notice(codec: Codec, deliveries: DeliveryState, value: bytes) -> None:
     event = codec.decode(value)
     if isinstance(event, Notice):
-        ledger.fold(event)
+        deliveries.fold(event)
 
 
-def _see(codec: Codec, newsroom: Newsroom, value: bytes) -> None:
+def _remember_event(codec: Codec, builder: NotificationBuilder, value: bytes) -> None:
     with contextlib.suppress(Undecodable):
-        newsroom.see(codec.decode(value))
+        builder.remember(codec.decode(value))
 
 
-def _fold_all(settings: Settings, topic: str, fold: Callable[[bytes], None], since_ms: int) -> dict[int, int]:
+def _fold_topic(settings: Settings, topic: str, fold: Callable[[bytes], None], since_ms: int) -> dict[int, int]:
     """Read a topic from a time to its current end; returns the end of each partition."""
     with contextlib.closing(Tail(settings, "notify", (topic,), start="end")) as tail:
         ends = tail.positions()
@@ -416,31 +455,31 @@ def _fold_all(settings: Settings, topic: str, fold: Callable[[bytes], None], sin
         return {partition: end for (_, partition), end in ends.items()}
 
 
-def main(settings: Settings, instance: str, on_start: Callable[[Notify], None] | None = None) -> None:
+def main(settings: Settings, instance: str, on_start: Callable[[NotifyService], None] | None = None) -> None:
     """Run one instance until SIGTERM or SIGINT.
 
     Raises BadInput if `notify.yaml` or a secret is invalid, and LoginRefused or Unavailable if Kafka cannot be used.
     """
-    document = load_notify(notify_path(settings))
-    channels = channels_of(document)
-    await_broker(kafka_config(settings, "notify"))
+    document = load_notify(get_notify_path(settings))
+    channels = build_channels(document)
+    await_broker(build_kafka_config(settings, "notify"))
     config = FaustConfig(
         application=APPLICATIONS["notify"],
         instance=instance,
         bootstrap=settings.servers,
-        state_dir=make_plain(settings.run_dir) / "state" / "notify" / instance,
-        credentials=faust_credentials(settings, "notify"),
+        state_dir=make_plain_path(settings.run_dir) / "state" / "notify" / instance,
+        credentials=build_faust_credentials(settings, "notify"),
         tenant=settings.tenant,
     )
-    codec = Codec(registry_for(settings.registry_url))
+    codec = Codec(get_registry(settings.registry_url))
 
-    def make() -> Notify:
-        newsroom = Newsroom(settings.web_url)
-        titles = NewsTitles(newsroom, title_reader(settings, lambda: service_signer(settings, "notify")))
+    def make() -> NotifyService:
+        builder = NotificationBuilder(settings.web_url)
+        titles = TitleResolver(builder, create_title_reader(settings, lambda: load_service_signer(settings, "notify")))
 
-        def read(ledger: Ledger, room: Newsroom) -> dict[int, int]:
-            return read_record(settings, codec, ledger, room)
+        def read(deliveries: DeliveryState, restored_builder: NotificationBuilder) -> dict[int, int]:
+            return restore_state(settings, codec, deliveries, restored_builder)
 
-        return Notify(make_app(config), codec, settings.tenant, document, channels, newsroom, read, titles)
+        return NotifyService(make_app(config), codec, settings.tenant, document, channels, builder, read, titles)
 
     asyncio.run(serve(make, on_start))

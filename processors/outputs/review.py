@@ -12,26 +12,26 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.policies.output.review import Review
-from sluicegate.policies.people.requests import Asked
-from sluicegate.processors.outputs.reviewed import (
+from sluicegate.policies.people.requests import RequestedAction
+from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED, get_decider
+from sluicegate.processors.base.replies import get_run_owners
+from sluicegate.processors.base.requests import build_request, send_request
+from sluicegate.processors.outputs.content_review import (
     RELEASE_REDACTED,
-    Reviewed,
+    ReviewedOutput,
     request_id,
-    reviewed,
+    review_output,
 )
 from sluicegate.processors.outputs.state import (
     DESTROY,
     Attempt,
-    OutputsTurn,
+    OutputsContext,
+    end_attempt,
     entry_name,
-    ids_of,
-    over,
+    get_attempt_ids,
     refuse,
-    runs_no_more,
+    untrack_lease,
 )
-from sluicegate.processors.turn.replies import beginners
-from sluicegate.processors.turn.requests import request_by, send_request
-from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED, said_by
 from sluicegate.schemas.errors import InvariantBroken, KeyErased
 from sluicegate.schemas.events import (
     ApprovalRequest,
@@ -44,14 +44,14 @@ from sluicegate.schemas.events import (
     SafetyWord,
     Sealed,
 )
-from sluicegate.schemas.key_ids import key_fault, parse_key_id
+from sluicegate.schemas.key_ids import check_key_id, parse_key_id
 from sluicegate.schemas.payload import NONE
 
 RELEASE: Final = "release"
 
 
-class Kept(msgspec.Struct, kw_only=True):
-    """What is known about a held output. The raw and the redacted output are entries of their own."""
+class HeldOutput(msgspec.Struct, kw_only=True):
+    """Metadata of a held output. The raw and the redacted output are separate entries."""
 
     request_id: str
     succeeded: bool
@@ -65,7 +65,7 @@ class Kept(msgspec.Struct, kw_only=True):
     mark_contexts: list[int] = []
 
 
-class KeptOutput(msgspec.Struct):
+class StoredEnvelope(msgspec.Struct):
     """An envelope in the state."""
 
     sealed: Sealed
@@ -79,164 +79,166 @@ def _redacted_name(job_id: str) -> str:
     return f"redacted/{job_id}"
 
 
-def _kept_name(job_id: str) -> str:
+def _held_name(job_id: str) -> str:
     return f"kept/{job_id}"
 
 
-def on_output(turn: OutputsTurn, event: Output, attempt: Attempt) -> None:
+def on_output(ctx: OutputsContext, event: Output, attempt: Attempt) -> None:
     """Review the first output of a started attempt. Refuse any other as late."""
     if attempt.phase != "started" or event.worker_id != attempt.worker_id:
         message = "the attempt is over or belongs to another worker, so this output does not count"
-        refuse(turn, event, "late", message, incident=False)
+        refuse(ctx, event, "late", message, incident=False)
         return
     fault = None
     if event.output.algorithm != NONE:
-        fault = key_fault(event.output.key_id, turn.control.tenant, event.agent_id, event.job_id)
-    elif turn.control.settings.sealing != NONE:
+        fault = check_key_id(event.output.key_id, ctx.control.tenant, event.agent_id, event.job_id)
+    elif ctx.control.settings.sealing != NONE:
         fault = "outputs must be encrypted here; use the same `sealing` setting as the gate"
     if fault is not None:
-        refuse(turn, event, "malformed", fault)
+        refuse(ctx, event, "malformed", fault)
         return
-    found = reviewed(turn, event, attempt)
-    if isinstance(found, tuple):
-        refuse(turn, event, *found)
-    elif found.raw is not None:
-        _hold(turn, event, attempt, found)
+    reviewed_output = review_output(ctx, event, attempt)
+    if isinstance(reviewed_output, tuple):
+        refuse(ctx, event, *reviewed_output)
+    elif reviewed_output.raw is not None:
+        _hold_output(ctx, event, attempt, reviewed_output)
     else:
-        over(turn, event.job_id, attempt)
-        fields = _reviewed_fields(turn, event, attempt, found.review) | {"interrupted": event.interrupted}
-        if (observed := found.review.observed) is not None:
+        end_attempt(ctx, event.job_id, attempt)
+        fields = _build_review_fields(ctx, event, attempt, reviewed_output.review) | {"interrupted": event.interrupted}
+        if (observed := reviewed_output.review.observed) is not None:
             fields |= {"observed_decision": observed.decision, "observed_details": list(observed.details)}
-        reason = found.review.reason if found.leaves is None else None
-        turn.journal(Result, **fields, output=found.leaves, result_hash=found.result_hash, reason=reason)
+        reason = reviewed_output.review.reason if reviewed_output.leaves is None else None
+        ctx.journal(
+            Result, **fields, output=reviewed_output.leaves, result_hash=reviewed_output.result_hash, reason=reason
+        )
 
 
-def _reviewed_fields(turn: OutputsTurn, event: Output, attempt: Attempt, found: Review) -> dict[str, Any]:
-    """The fields that a result and a quarantine have in common."""
+def _build_review_fields(ctx: OutputsContext, event: Output, attempt: Attempt, review: Review) -> dict[str, Any]:
+    """Return the fields that a result and a quarantine have in common."""
     return {
-        **ids_of(event, attempt),
+        **get_attempt_ids(event, attempt),
         "topic": attempt.topic,
         "succeeded": event.succeeded,
-        "output_safety_decision": found.decision,
-        "rule": found.rule,
-        "original_fields_redacted": len(found.details),
-        "redaction_details": list(found.details),
-        "policy_snapshot": turn.control.policy.snapshot_name,
+        "output_safety_decision": review.decision,
+        "rule": review.rule,
+        "original_fields_redacted": len(review.details),
+        "redaction_details": list(review.details),
+        "policy_snapshot": ctx.control.policy.snapshot_name,
         "output_hash": event.output_hash,
         "worker_id": event.worker_id,
         "run_id": attempt.run_id,
         "correlation_id": attempt.correlation_id,
-        "classes": list(found.classes),
-        "mark_contexts": list(found.mark_contexts),
+        "classes": list(review.classes),
+        "mark_contexts": list(review.mark_contexts),
     }
 
 
-# --- what is held
+# --- held outputs
 
 
-def _hold(turn: OutputsTurn, event: Output, attempt: Attempt, found: Reviewed) -> None:
+def _hold_output(ctx: OutputsContext, event: Output, attempt: Attempt, reviewed_output: ReviewedOutput) -> None:
     """Hold the output and ask people."""
-    job_id, told = event.job_id, found.review
-    if found.raw is None or found.shown is None:
+    job_id, review = event.job_id, reviewed_output.review
+    if reviewed_output.raw is None or reviewed_output.shown is None:
         raise InvariantBroken(f"the output of job `{job_id}` must be held but has no envelope; report this bug")
-    kept = Kept(
+    held = HeldOutput(
         request_id=request_id(event),
         succeeded=event.succeeded,
-        rule=told.rule,
+        rule=review.rule,
         output_hash=event.output_hash,
         worker_id=event.worker_id,
-        classes=list(told.classes),
-        redacted_details=list(told.redacted_details),
-        reason=told.reason,
+        classes=list(review.classes),
+        redacted_details=list(review.redacted_details),
+        reason=review.reason,
         interrupted=event.interrupted,
-        mark_contexts=list(told.mark_contexts),
+        mark_contexts=list(review.mark_contexts),
     )
     attempt.phase = "held"
-    runs_no_more(turn, job_id)
-    turn.put(entry_name(job_id), attempt)
-    turn.put(_kept_name(job_id), kept)
-    turn.put(_raw_name(job_id), KeptOutput(found.raw))
-    if found.redacted is not None:
-        turn.put(_redacted_name(job_id), KeptOutput(found.redacted))
-    turn.journal(
+    untrack_lease(ctx, job_id)
+    ctx.put(entry_name(job_id), attempt)
+    ctx.put(_held_name(job_id), held)
+    ctx.put(_raw_name(job_id), StoredEnvelope(reviewed_output.raw))
+    if reviewed_output.redacted is not None:
+        ctx.put(_redacted_name(job_id), StoredEnvelope(reviewed_output.redacted))
+    ctx.journal(
         Quarantined,
-        **_reviewed_fields(turn, event, attempt, told),
-        reason=told.reason,
-        request_id=kept.request_id,
-        expires_at_ms=turn.at_ms + turn.control.settings.request_timeout_sec * 1000,
+        **_build_review_fields(ctx, event, attempt, review),
+        reason=review.reason,
+        request_id=held.request_id,
+        expires_at_ms=ctx.at_ms + ctx.control.settings.request_timeout_sec * 1000,
     )
-    request = _request(turn, event, attempt, kept, found.raw, found.shown)
-    request.choices = [RELEASE, DESTROY] if found.redacted is None else [RELEASE, RELEASE_REDACTED, DESTROY]
-    send_request(turn, request)
+    request = _build_request(ctx, event, attempt, held, reviewed_output.raw, reviewed_output.shown)
+    request.choices = [RELEASE, DESTROY] if reviewed_output.redacted is None else [RELEASE, RELEASE_REDACTED, DESTROY]
+    send_request(ctx, request)
 
 
-def _request(
-    turn: OutputsTurn, event: Output, attempt: Attempt, kept: Kept, raw: Sealed, shown: Sealed
+def _build_request(
+    ctx: OutputsContext, event: Output, attempt: Attempt, held: HeldOutput, raw: Sealed, preview: Sealed
 ) -> ApprovalRequest:
-    policy = turn.control.policy
-    action = policy.action(attempt.topic)
-    unknown = dict.fromkeys(
+    policy = ctx.control.policy
+    action = policy.get_action(attempt.topic)
+    unknown_facts = dict.fromkeys(
         action.facts
     )  # the payload is not known here, and an unknown amount must not count as small
-    asked = Asked(event.agent_id, attempt.topic, frozenset(action.risk_tags), unknown)
-    queue, tier = policy.requests.placed(action, asked)
-    return request_by(
-        turn,
-        turn.control.settings.request_timeout_sec,
-        request_id=kept.request_id,
+    subject = RequestedAction(event.agent_id, attempt.topic, frozenset(action.risk_tags), unknown_facts)
+    queue, tier = policy.requests.choose_queue_and_tier(action, subject)
+    return build_request(
+        ctx,
+        ctx.control.settings.request_timeout_sec,
+        request_id=held.request_id,
         kind="output",
         queue=queue,
         tier=tier,
         job_id=event.job_id,
         agent_id=event.agent_id,
         submission_seq=attempt.submission_seq,
-        agent_version=turn.control.version(event.agent_id),
+        agent_version=ctx.control.get_agent_version(event.agent_id),
         topic=attempt.topic,
         risk_tags=sorted(action.risk_tags),
         title=attempt.title,
-        payload=shown,
+        payload=preview,
         job_hash=attempt.job_hash,
         rules=[
             RuleRef(
-                layer="output-policy", id=kept.rule, content_hash="", decision="REQUIRE_APPROVAL", reason=kept.reason
+                layer="output-policy", id=held.rule, content_hash="", decision="REQUIRE_APPROVAL", reason=held.reason
             )
         ],
-        reason=kept.reason,
+        reason=held.reason,
         attempt=event.attempt,
         run_id=attempt.run_id,
         correlation_id=attempt.correlation_id,
-        excluded=beginners(turn, attempt.began_by),
+        excluded=get_run_owners(ctx, attempt.began_by),
         raw=raw,
-        redaction_details=kept.redacted_details,
-        output_hash=kept.output_hash,
+        redaction_details=held.redacted_details,
+        output_hash=held.output_hash,
     )
 
 
-def on_resolution(turn: OutputsTurn, event: Resolution) -> None:
+def on_resolution(ctx: OutputsContext, event: Resolution) -> None:
     """Release a held output as people decided: whole, redacted or not at all."""
-    attempt = turn.get(entry_name(event.job_id), Attempt)
-    kept = turn.get(_kept_name(event.job_id), Kept)
-    if attempt is None or kept is None or attempt.phase != "held" or kept.request_id != event.request_id:
+    attempt = ctx.get(entry_name(event.job_id), Attempt)
+    held = ctx.get(_held_name(event.job_id), HeldOutput)
+    if attempt is None or held is None or attempt.phase != "held" or held.request_id != event.request_id:
         detail = "not the open request"
-        turn.note("resolution", detail, event.job_id, event.agent_id)
+        ctx.note("resolution", detail, event.job_id, event.agent_id)
         return
-    raw = turn.get(_raw_name(event.job_id), KeptOutput)
-    redacted = turn.get(_redacted_name(event.job_id), KeptOutput)
+    raw = ctx.get(_raw_name(event.job_id), StoredEnvelope)
+    redacted = ctx.get(_redacted_name(event.job_id), StoredEnvelope)
     if raw is None:
         raise InvariantBroken(f"the state has lost the held output of job `{event.job_id}`; run `sluicegate verify`")
-    for name in (_kept_name, _raw_name, _redacted_name):
-        turn.drop(name(event.job_id))
-    over(turn, event.job_id, attempt)
+    for name in (_held_name, _raw_name, _redacted_name):
+        ctx.delete(name(event.job_id))
+    end_attempt(ctx, event.job_id, attempt)
     choice = event.choice if event.outcome == "approved" else DESTROY if event.outcome == "denied" else None
     sealed = None if redacted is None else redacted.sealed
-    rule, reason = kept.rule, _reason(event, kept, event.verdicts[-1].reason if event.verdicts else None)
+    rule, reason = held.rule, _build_reason(event, held, event.verdicts[-1].reason if event.verdicts else None)
     try:
-        decision, leaves, result_hash = turn.control.read(released, turn, event, choice, raw.sealed, sealed)
+        decision, output, result_hash = ctx.control.read_sealed(release_output, ctx, event, choice, raw.sealed, sealed)
     except KeyErased:
-        decision, leaves, result_hash = "QUARANTINE", None, ""
-        rule, reason = PAYLOAD_ERASED, ERASED
-    details = kept.redacted_details if decision == "REDACT" else []
-    turn.journal(
+        decision, output, result_hash = "QUARANTINE", None, ""
+        rule, reason = PAYLOAD_ERASED, ERASED_REASON
+    details = held.redacted_details if decision == "REDACT" else []
+    ctx.journal(
         Result,
         job_id=event.job_id,
         agent_id=event.agent_id,
@@ -244,51 +246,51 @@ def on_resolution(turn: OutputsTurn, event: Resolution) -> None:
         grant_id=attempt.grant_id,
         attempt=attempt.attempt,
         topic=attempt.topic,
-        succeeded=kept.succeeded,
-        interrupted=kept.interrupted,
+        succeeded=held.succeeded,
+        interrupted=held.interrupted,
         output_safety_decision=decision,
         rule=rule,
         original_fields_redacted=len(details),
         redaction_details=details,
         policy_snapshot=event.policy_snapshot,  # the policy that reviewed it
-        output=leaves,
-        output_hash=kept.output_hash,
-        result_hash=kept.output_hash if decision == "ALLOW" else result_hash,
-        worker_id=kept.worker_id,
+        output=output,
+        output_hash=held.output_hash,
+        result_hash=held.output_hash if decision == "ALLOW" else result_hash,
+        worker_id=held.worker_id,
         run_id=attempt.run_id,
         correlation_id=attempt.correlation_id,
-        classes=kept.classes,
-        mark_contexts=kept.mark_contexts if decision == "REDACT" else [],
+        classes=held.classes,
+        mark_contexts=held.mark_contexts if decision == "REDACT" else [],
         reason=reason,
         request_id=event.request_id,
         choice=choice,
-        by=said_by(event),
+        by=get_decider(event),
     )
 
 
-Released = tuple[SafetyWord, Sealed | None, str]
-"""The decision, what leaves, and the hash of a redacted output."""
+ReleaseResult = tuple[SafetyWord, Sealed | None, str]
+"""The decision, the released output, and the hash of a redacted output."""
 
 
-def released(
-    turn: OutputsTurn, event: Resolution, choice: str | None, raw: Sealed, redacted: Sealed | None
-) -> Released:
-    """What leaves after people decided. Raises KeyErased."""
-    keys = turn.control.keys
+def release_output(
+    ctx: OutputsContext, event: Resolution, choice: str | None, raw: Sealed, redacted: Sealed | None
+) -> ReleaseResult:
+    """Return the decision, output and hash that follow from the reviewers' choice. Raises KeyErased."""
+    keys = ctx.control.keys
     if choice == RELEASE:
         content, salt = keys.open(raw)
-        return "ALLOW", keys.seal(content, salt, released_key(raw), event.request_id), ""
+        return "ALLOW", keys.seal(content, salt, get_release_key_id(raw), event.request_id), ""
     if choice == RELEASE_REDACTED and redacted is not None:
         return "REDACT", redacted, hashlib.sha256(keys.open(redacted)[0]).hexdigest()
     return "QUARANTINE", None, ""
 
 
-def released_key(raw: Sealed) -> str:
-    """The id of the job's own key, under which a released output is sealed again."""
+def get_release_key_id(raw: Sealed) -> str:
+    """Return the id of the job's own key, under which a released output is sealed again."""
     return "" if raw.algorithm == NONE else msgspec.structs.replace(parse_key_id(raw.key_id), request="").text
 
 
-def _reason(event: Resolution, kept: Kept, said: str | None) -> str:
+def _build_reason(event: Resolution, held: HeldOutput, verdict_reason: str | None) -> str:
     if event.outcome in ("approved", "denied"):
-        return said or kept.reason
-    return f"{kept.reason}; nobody answered in time" if event.outcome == "expired" else kept.reason
+        return verdict_reason or held.reason
+    return f"{held.reason}; nobody answered in time" if event.outcome == "expired" else held.reason

@@ -6,7 +6,7 @@ from typing import Final, Literal, TypedDict
 
 import msgspec
 
-from sluicegate.processors.turn.turn import REMEMBERED_MS, Card, Turn
+from sluicegate.processors.base.context import ENTRY_RETENTION_MS, ProcessorState, StepContext
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     Breached,
@@ -34,8 +34,8 @@ BREACHES_MAX: Final = 20
 """How many different broken constraints of one attempt are kept."""
 
 
-class OutputsCard(Card, kw_only=True):
-    """One per agent, of bounded size. ``granted_seq`` is the last event read from the gate's journal of this agent."""
+class OutputsState(ProcessorState, kw_only=True):
+    """Per-agent state of bounded size. ``granted_seq`` is the last event read from the gate's journal of this agent."""
 
     granted_seq: int = 0
     parked: int = 0
@@ -45,7 +45,7 @@ class OutputsCard(Card, kw_only=True):
     """When that timer fires; 0 if there is none."""
 
 
-OutputsTurn = Turn[OutputsCard]
+OutputsContext = StepContext[OutputsState]
 
 
 class Attempt(msgspec.Struct, kw_only=True):
@@ -80,7 +80,7 @@ class Attempt(msgspec.Struct, kw_only=True):
 
 
 def entry_name(job_id: str) -> str:
-    """The name of a job's entry."""
+    """Return the name of a job's entry."""
     return f"job/{job_id}"
 
 
@@ -94,7 +94,7 @@ class AttemptIds(TypedDict):
     attempt: int
 
 
-def ids_of(event: WorkerEvent | Granted, attempt: Attempt) -> AttemptIds:
+def get_attempt_ids(event: WorkerEvent | Granted, attempt: Attempt) -> AttemptIds:
     """The ids of the attempt that an input is about."""
     return {
         "job_id": event.job_id,
@@ -105,9 +105,9 @@ def ids_of(event: WorkerEvent | Granted, attempt: Attempt) -> AttemptIds:
     }
 
 
-def refuse(turn: OutputsTurn, event: WorkerEvent, code: str, message: str, *, incident: bool = True) -> None:
+def refuse(ctx: OutputsContext, event: WorkerEvent, code: str, message: str, *, incident: bool = True) -> None:
     """Refuse a worker's event, or record the incident that it reports."""
-    turn.refuse(
+    ctx.refuse(
         job_id=event.job_id,
         agent_id=event.agent_id,
         subject=SUBJECTS.get(type(event).__name__, "start"),
@@ -119,16 +119,16 @@ def refuse(turn: OutputsTurn, event: WorkerEvent, code: str, message: str, *, in
     )
 
 
-def runs_no_more(turn: OutputsTurn, job_id: str) -> None:
-    """The worker is done with the job: no lease needs to be watched."""
-    turn.card.leases = tuple(each for each in turn.card.leases if each != job_id)
+def untrack_lease(ctx: OutputsContext, job_id: str) -> None:
+    """Remove a job from those that share the lease timer."""
+    ctx.state.leases = tuple(leased_id for leased_id in ctx.state.leases if leased_id != job_id)
 
 
-def over(turn: OutputsTurn, job_id: str, attempt: Attempt) -> None:
+def end_attempt(ctx: OutputsContext, job_id: str, attempt: Attempt) -> None:
     """End the attempt. Later events about it are late."""
-    runs_no_more(turn, job_id)
+    untrack_lease(ctx, job_id)
     attempt.phase = "ended"
     attempt.title = attempt.title if attempt.overdue else None
-    attempt.forget_at_ms = turn.at_ms + (LATE_REPORT_MS_MAX if attempt.overdue else REMEMBERED_MS)
-    turn.put(entry_name(job_id), attempt)
-    turn.retire(entry_name(job_id), attempt.forget_at_ms)
+    attempt.forget_at_ms = ctx.at_ms + (LATE_REPORT_MS_MAX if attempt.overdue else ENTRY_RETENTION_MS)
+    ctx.put(entry_name(job_id), attempt)
+    ctx.schedule_deletion(entry_name(job_id), attempt.forget_at_ms)

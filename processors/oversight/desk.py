@@ -10,21 +10,26 @@ import logging
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
-from sluicegate.processors.oversight.alarms import Alarms, disagreements, late_queues, unserved_queues
-from sluicegate.processors.oversight.rebalancing import moves
+from sluicegate.processors.base.context import DEFAULT_DESK
+from sluicegate.processors.oversight.alarms import (
+    AlarmTracker,
+    find_disagreements,
+    find_late_queues,
+    find_unserved_queues,
+)
+from sluicegate.processors.oversight.rebalancing import plan_moves
 from sluicegate.processors.oversight.service_levels import DAY_MS, ServiceLevels
 from sluicegate.processors.oversight.staff import Staff
-from sluicegate.processors.turn.turn import DEFAULT_DESK
 from sluicegate.schemas.events import Alarm, Command, Event, Handling
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS, VERDICTS
-from sluicegate.streams.control.fold import is_used
-from sluicegate.streams.control.scopes import job_scope
+from sluicegate.streams.control.fold import is_duplicate_command
+from sluicegate.streams.control.scopes import format_job_scope
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.views.request_sink import find_open_since_ms
 
 if TYPE_CHECKING:
-    from sluicegate.processors.turn.control import Control
+    from sluicegate.processors.base.control import Control
     from sluicegate.schemas.codec import Codec
     from sluicegate.streams.settings import Settings
 
@@ -35,7 +40,7 @@ LOOK_BACK_MS: Final = 2 * DAY_MS
 """How far back the journal is read at the start, for waits and disagreements; further if a request is older."""
 ANSWER_MS_MAX: Final = 60_000
 """How long to wait for the desk's answer before sending more."""
-AGAIN_MS: Final = 60_000
+RETRY_MS: Final = 60_000
 """The pause after a revocation that was not accepted."""
 
 
@@ -44,41 +49,41 @@ class DeskOversight:
 
     def __init__(
         self,
-        say: Callable[[Alarm | Handling, str], int],
-        command: Callable[[Command], int],
+        send_to_desk: Callable[[Alarm | Handling, str], int],
+        send_command: Callable[[Command], int],
         signed_by: str,
-        answered_to: int = -1,
+        awaited_offset: int = -1,
     ) -> None:
-        """``say`` and ``command`` send an event and return its offset; ``answered_to`` needs an answer first."""
+        """Both callbacks send an event and return its offset. The desk must first answer ``awaited_offset``."""
         self.levels = ServiceLevels()
-        self._alarms = Alarms()
-        self._say, self._command, self._by = say, command, signed_by
-        self._answered = -1
-        self._said_to, self._said_ms = answered_to, 0
-        self._revoked: dict[str, int] = {}
+        self._alarms = AlarmTracker()
+        self._send_to_desk, self._send_command, self._signed_by = send_to_desk, send_command, signed_by
+        self._answered_offset = -1
+        self._sent_offset, self._sent_at_ms = awaited_offset, 0
+        self._revoked_at: dict[str, int] = {}
 
-    def see(self, event: Event) -> None:
+    def apply(self, event: Event) -> None:
         """Process one event of the desk's journal."""
         cause = getattr(event, "cause", None)
         if cause is not None and cause.topic == VERDICTS:
-            self._answered = max(self._answered, cause.offset)
-        self.levels.see(event)
+            self._answered_offset = max(self._answered_offset, cause.offset)
+        self.levels.apply(event)
 
     def tick(self, control: Control, now_ms: int) -> None:
         """Do everything that is due. The journal must have been read to its end."""
         self._revoke(control, now_ms)
-        self._said_ms = self._said_ms or now_ms
-        if self._answered < self._said_to and now_ms - self._said_ms < ANSWER_MS_MAX:
+        self._sent_at_ms = self._sent_at_ms or now_ms
+        if self._answered_offset < self._sent_offset and now_ms - self._sent_at_ms < ANSWER_MS_MAX:
             return
         terms = control.desk
         staff = Staff(terms, self.levels, now_ms)
-        late = late_queues(self.levels, terms, now_ms)
-        wrong = [*late, *unserved_queues(self.levels, staff, now_ms), *disagreements(self.levels)]
-        for alarm in self._alarms.due(wrong, self.levels, DEFAULT_DESK, now_ms):
+        late = find_late_queues(self.levels, terms, now_ms)
+        problems = [*late, *find_unserved_queues(self.levels, staff, now_ms), *find_disagreements(self.levels)]
+        for alarm in self._alarms.collect_due(problems, self.levels, DEFAULT_DESK, now_ms):
             self._write(alarm, alarm.alarm_id, now_ms)
-            self._alarms.said(alarm, now_ms)
-        behind = {each.queue for each in late}
-        for move in moves(self.levels, staff, behind, control.owner, now_ms):
+            self._alarms.mark_sent(alarm, now_ms)
+        behind = {problem.queue for problem in late}
+        for move in plan_moves(self.levels, staff, behind, control.get_agent_owner, now_ms):
             handling = Handling(
                 handling_id=move.handling_id,
                 request_id=move.request_id,
@@ -90,30 +95,37 @@ class DeskOversight:
             self._write(handling, move.handling_id, now_ms)
 
     def _write(self, event: Alarm | Handling, record_id: str, now_ms: int) -> None:
-        self._said_to, self._said_ms = self._say(event, record_id), now_ms
+        self._sent_offset, self._sent_at_ms = self._send_to_desk(event, record_id), now_ms
 
     def _revoke(self, control: Control, now_ms: int) -> None:
         """Revoke jobs that a second reviewer has denied, if they have not started."""
-        for each in self.levels.disagreements.values():
-            if each.at_ms <= now_ms - DAY_MS or self._revoked.get(each.request_id, -AGAIN_MS) + AGAIN_MS > now_ms:
+        for disagreement in self.levels.disagreements.values():
+            if (
+                disagreement.at_ms <= now_ms - DAY_MS
+                or self._revoked_at.get(disagreement.request_id, -RETRY_MS) + RETRY_MS > now_ms
+            ):
                 continue
             command = Command(
-                command_id=derived_id("command", "disagreement", each.request_id),
+                command_id=derive_id("command", "disagreement", disagreement.request_id),
                 kind="revoke",
-                scope=job_scope(each.agent_id, each.job_id),
-                by=self._by,
-                reason=f"a second reviewer denied it in request {each.request_id}",
+                scope=format_job_scope(disagreement.agent_id, disagreement.job_id),
+                by=self._signed_by,
+                reason=f"a second reviewer denied it in request {disagreement.request_id}",
             )
-            if is_used(control.state, command):
+            if is_duplicate_command(control.state, command):
                 continue
-            if each.request_id in self._revoked:
-                log.warning("the revocation of job `%s` was not accepted; trying again", each.job_id)
-            self._revoked[each.request_id] = now_ms
-            self._command(command)
-        self._revoked = {name: at_ms for name, at_ms in self._revoked.items() if name in self.levels.disagreements}
+            if disagreement.request_id in self._revoked_at:
+                log.warning("the revocation of job `%s` was not accepted; trying again", disagreement.job_id)
+            self._revoked_at[disagreement.request_id] = now_ms
+            self._send_command(command)
+        self._revoked_at = {
+            request_id: at_ms
+            for request_id, at_ms in self._revoked_at.items()
+            if request_id in self.levels.disagreements
+        }
 
 
-class DeskJournal:
+class DeskJournalReader:
     """Reads the journal of the desk from its oldest open request on, and at least that of the last days."""
 
     def __init__(self, settings: Settings, codec: Codec, user: str, now_ms: int) -> None:
@@ -125,14 +137,14 @@ class DeskJournal:
             self._end = self._tail.positions()
             (partition,) = (partition for _, partition in self._end)
             # Inputs and journal have the same partitions, so the key has the same number in both.
-            self.inputs_end = self._tail.span(VERDICTS, partition)[1]
+            self.inputs_end = self._tail.fetch_offset_range(VERDICTS, partition)[1]
             self._tail.rewind_to(min(now_ms - LOOK_BACK_MS, find_open_since_ms(settings, user, DEFAULT_DESK)))
         except BaseException:
             self._tail.close()
             raise
 
     def read(self, wait_sec: float) -> Iterable[Event]:
-        """New events; waits at most this long."""
+        """Yield new events, waiting at most ``wait_sec``."""
         for record in self._tail.poll(wait_sec):
             event = self._codec.decode_or_none(record.value)
             if event is not None and record.key == DEFAULT_DESK.encode():

@@ -18,22 +18,22 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from sluicegate.policies.trust.sampling import AuditTerms
-from sluicegate.processors.oversight.desk import DeskJournal, DeskOversight
+from sluicegate.processors.base.context import DEFAULT_DESK
+from sluicegate.processors.oversight.desk import DeskJournalReader, DeskOversight
 from sluicegate.processors.oversight.queue_metrics import QueueMetrics
-from sluicegate.processors.turn.turn import DEFAULT_DESK
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Alarm, AuditDrawn, Command, Event, Handling
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.topics import AUDITS, COMMANDS, VERDICTS
-from sluicegate.streams.control.epochs import REVEAL_AFTER_MS, Epoch, commitment_of, epoch_key
+from sluicegate.streams.control.epochs import REVEAL_AFTER_MS, Epoch, compute_commitment, derive_epoch_key
 from sluicegate.streams.control.scopes import EVERYTHING
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Publisher, Tail
-from sluicegate.streams.keys.identity import without_member
+from sluicegate.streams.keys.identity import strip_member
 from sluicegate.streams.process.metrics import METRICS
 
 if TYPE_CHECKING:
-    from sluicegate.processors.turn.control import Control
+    from sluicegate.processors.base.control import Control
     from sluicegate.streams.contract.engine import ControlSource
     from sluicegate.streams.keys.identity import Signer
     from sluicegate.streams.settings import Settings
@@ -44,39 +44,39 @@ USER: Final = "oversight"
 TICK_SEC: Final = 1.0
 MARGIN_MS: Final = 5_000
 """A safety margin before an epoch's key is revealed, because clocks differ."""
-AGAIN_MS: Final = 60_000
+RETRY_MS: Final = 60_000
 """The pause after a refused command."""
-ONE: Final = "1"
+UNSCALED: Final = "1"
 
 
-class Due(msgspec.Struct, frozen=True):
+class DueCommand(msgspec.Struct, frozen=True):
     """The command that is due: start an epoch, or reveal the key of one."""
 
     begins: int | None = None
     tells: int | None = None
 
 
-def due(state: ControlState, now_ms: int, epoch_sec: int, master: bytes) -> Due | None:
-    """The command that is due. Keys are revealed first; an epoch of another master key is ended at once."""
-    for each in state.epochs[:-1]:
-        over = now_ms >= each.ended_at_ms + REVEAL_AFTER_MS + MARGIN_MS
-        if over and is_ours(each, master):
-            return Due(tells=each.number)
+def find_due_command(state: ControlState, now_ms: int, epoch_sec: int, master: bytes) -> DueCommand | None:
+    """Return the command that is due. Keys are revealed first; an epoch of another master key is ended at once."""
+    for epoch in state.epochs[:-1]:
+        can_reveal = now_ms >= epoch.ended_at_ms + REVEAL_AFTER_MS + MARGIN_MS
+        if can_reveal and is_derived_from(epoch, master):
+            return DueCommand(tells=epoch.number)
     current = state.epoch
     if current is None:
-        return Due(begins=1)
-    if not is_ours(current, master) or now_ms >= current.began_at_ms + epoch_sec * 1_000:
-        return Due(begins=current.number + 1)
+        return DueCommand(begins=1)
+    if not is_derived_from(current, master) or now_ms >= current.began_at_ms + epoch_sec * 1_000:
+        return DueCommand(begins=current.number + 1)
     return None
 
 
-def is_ours(epoch: Epoch, master: bytes) -> bool:
-    """Whether an epoch's key derives from this master key."""
-    return commitment_of(epoch_key(master, epoch.number)) == epoch.commitment
+def is_derived_from(epoch: Epoch, master: bytes) -> bool:
+    """Check whether an epoch's key derives from this master key."""
+    return compute_commitment(derive_epoch_key(master, epoch.number)) == epoch.commitment
 
 
-def mix_of(events: Iterable[Event], number: int) -> Counter[str]:
-    """The number of jobs per stratum in an epoch, without mandatory ones, whose rate is not scaled."""
+def count_strata(events: Iterable[Event], number: int) -> Counter[str]:
+    """Count the jobs per stratum in an epoch, without mandatory ones, whose rate is not scaled."""
     return Counter(
         event.stratum
         for event in events
@@ -84,7 +84,7 @@ def mix_of(events: Iterable[Event], number: int) -> Counter[str]:
     )
 
 
-class Oversight:
+class EpochScheduler:
     """Writes the commands that are due, one at a time, and waits until each was processed."""
 
     def __init__(
@@ -93,18 +93,18 @@ class Oversight:
         master: bytes,
         epoch_sec: int,
         write: Callable[[Command], int],
-        mix: Callable[[Epoch], Counter[str]],
+        count_jobs: Callable[[Epoch], Counter[str]],
         signed_by: str,
     ) -> None:
-        """``write`` sends a command and returns its offset; ``mix`` counts the jobs of an epoch by stratum."""
+        """``write`` sends a command and returns its offset; ``count_jobs`` counts the jobs of an epoch by stratum."""
         self._control = control
         self._master = master
         self._epoch_sec = epoch_sec
         self._write = write
-        self._mix = mix
-        self._by = signed_by
-        self._written = -1
-        self._quiet_until_ms = 0
+        self._count_strata = count_jobs
+        self._signed_by = signed_by
+        self._written_offset = -1
+        self._paused_until_ms = 0
         self.ready = False
         """Whether the current epoch uses a key that is known here."""
 
@@ -112,38 +112,51 @@ class Oversight:
         """Write the command that is due, if any."""
         control = self._control()
         state = control.state
-        self.ready = state.epoch is not None and is_ours(state.epoch, self._master)
-        if state.offset < self._written or now_ms < self._quiet_until_ms:
+        self.ready = state.epoch is not None and is_derived_from(state.epoch, self._master)
+        if state.offset < self._written_offset or now_ms < self._paused_until_ms:
             return None
-        found = due(state, now_ms, self._epoch_sec, self._master)
-        if found is None:
+        due_command = find_due_command(state, now_ms, self._epoch_sec, self._master)
+        if due_command is None:
             return None
-        command = self._command(control, found)
-        self._written = self._write(command)
+        command = self._build_command(control, due_command)
+        self._written_offset = self._write(command)
         return command
 
-    def heed(self, state: ControlState, now_ms: int) -> None:
+    def back_off_if_refused(self, state: ControlState, now_ms: int) -> None:
         """Pause if the last command was refused."""
         last = state.last
-        if state.offset == self._written and last is not None and not last.accepted:
+        if state.offset == self._written_offset and last is not None and not last.accepted:
             log.warning("command %s was refused (%s)", last.command_id, last.code)
-            self._quiet_until_ms = now_ms + AGAIN_MS
-            self._written = -1
+            self._paused_until_ms = now_ms + RETRY_MS
+            self._written_offset = -1
 
-    def _command(self, control: Control, found: Due) -> Command:
+    def _build_command(self, control: Control, due_command: DueCommand) -> Command:
         fields: dict[str, Any] = {}
-        if found.tells is not None:
-            fields = {"kind": "reveal", "epoch": found.tells, "revealed": epoch_key(self._master, found.tells).hex()}
-        elif found.begins is not None:
-            commitment = commitment_of(epoch_key(self._master, found.begins))
-            fields = {"kind": "epoch", "epoch": found.begins, "commitment": commitment, "scale": self._scale(control)}
-        return Command(command_id=f"command-{uuid.uuid4().hex}", scope=EVERYTHING, by=self._by, **fields)
+        if due_command.tells is not None:
+            fields = {
+                "kind": "reveal",
+                "epoch": due_command.tells,
+                "revealed": derive_epoch_key(self._master, due_command.tells).hex(),
+            }
+        elif due_command.begins is not None:
+            commitment = compute_commitment(derive_epoch_key(self._master, due_command.begins))
+            fields = {
+                "kind": "epoch",
+                "epoch": due_command.begins,
+                "commitment": commitment,
+                "scale": self._compute_scale(control),
+            }
+        return Command(command_id=f"command-{uuid.uuid4().hex}", scope=EVERYTHING, by=self._signed_by, **fields)
 
-    def _scale(self, control: Control) -> str:
-        """The scale of the next epoch's sampling rates, from the jobs of the current one."""
+    def _compute_scale(self, control: Control) -> str:
+        """Return the scale of the next epoch's sampling rates, from the jobs of the current one."""
         terms: AuditTerms | None = control.policy.audit
         ending = control.state.epoch
-        return ONE if terms is None or not terms.normalised or ending is None else str(terms.scale(self._mix(ending)))
+        return (
+            UNSCALED
+            if terms is None or not terms.normalised or ending is None
+            else str(terms.compute_scale(self._count_strata(ending)))
+        )
 
 
 def serve(
@@ -153,7 +166,7 @@ def serve(
     signer: Signer,
     master: bytes,
     stop: threading.Event,
-    on_start: Callable[[Oversight], None],
+    on_start: Callable[[EpochScheduler], None],
 ) -> None:
     """Run until told to stop. Raises NotPermitted, LoginRefused, StaleControl or Unavailable."""
     publisher = Publisher(settings, USER)
@@ -162,34 +175,34 @@ def serve(
         key = command.scope.encode()
         return publisher.publish_signed(signer, codec, COMMANDS, key, command, command.command_id).offset
 
-    def say(event: Alarm | Handling, record_id: str) -> int:
+    def send_to_desk(event: Alarm | Handling, record_id: str) -> int:
         return publisher.publish_signed(signer, codec, VERDICTS, DEFAULT_DESK.encode(), event, record_id).offset
 
-    oversight = Oversight(
+    scheduler = EpochScheduler(
         control.current,
         master,
         settings.audit_epoch_sec,
         write,
-        lambda epoch: mix_of(_drawn_since(settings, codec, epoch.began_at_ms), epoch.number),
-        without_member(signer.key_id),
+        lambda epoch: count_strata(_read_audit_events(settings, codec, epoch.began_at_ms), epoch.number),
+        strip_member(signer.key_id),
     )
-    with closing(publisher), closing(DeskJournal(settings, codec, USER, wall_clock.now_ms())) as journal:
-        desk = DeskOversight(say, write, without_member(signer.key_id), journal.inputs_end - 1)
+    with closing(publisher), closing(DeskJournalReader(settings, codec, USER, wall_clock.now_ms())) as journal:
+        desk = DeskOversight(send_to_desk, write, strip_member(signer.key_id), journal.inputs_end - 1)
         METRICS.register(queues := QueueMetrics(desk.levels, wall_clock.now_ms))
-        on_start(oversight)
+        on_start(scheduler)
         while not stop.is_set():
             now_ms = wall_clock.now_ms()
-            oversight.heed(control.current().state, now_ms)
-            oversight.tick(now_ms)
+            scheduler.back_off_if_refused(control.current().state, now_ms)
+            scheduler.tick(now_ms)
             if journal.caught_up:
                 queues.complete = True
                 desk.tick(control.current(), now_ms)
             for event in journal.read(TICK_SEC):
-                desk.see(event)
+                desk.apply(event)
 
 
-def _drawn_since(settings: Settings, codec: Codec, since_ms: int) -> Iterable[Event]:
-    """The events in `agent.audits` since a time. Raises Unavailable."""
+def _read_audit_events(settings: Settings, codec: Codec, since_ms: int) -> Iterable[Event]:
+    """Yield the events in `agent.audits` since a time. Raises Unavailable."""
     with closing(Tail(settings, USER, (AUDITS,), start="end")) as tail:
         tail.rewind_to(since_ms)
         for records in tail.read_to():

@@ -10,7 +10,7 @@ from typing import Final
 from prometheus_client import Metric
 from prometheus_client.core import GaugeMetricFamily
 
-from sluicegate.processors.oversight.service_levels import QUEUED_FOR, ServiceLevels
+from sluicegate.processors.oversight.service_levels import BLOCKING_KINDS, ServiceLevels
 
 AGES_SEC: Final = {"0-5m": 300, "5m-30m": 1_800, "30m-4h": 14_400, "4h+": math.inf}
 
@@ -23,19 +23,21 @@ class QueueMetrics:
         self.complete = False
 
     def collect(self) -> Iterator[Metric]:
-        """The gauges. A queue without requests has none."""
+        """Yield the gauges. A queue without requests has none."""
         counts, ages_sec, now_ms = Counter[tuple[str, str, str]](), dict[str, float](), self._now_ms()
         for request in list(self._levels.open.values()) if self.complete else ():
             queue, age_sec = request.queue, (now_ms - request.opening.at_ms) / 1000
-            counts[queue, request.opening.kind, next(name for name, most in AGES_SEC.items() if age_sec < most)] += 1
-            if request.opening.kind in QUEUED_FOR:
+            counts[
+                queue, request.opening.kind, next(name for name, limit_sec in AGES_SEC.items() if age_sec < limit_sec)
+            ] += 1
+            if request.opening.kind in BLOCKING_KINDS:
                 ages_sec[queue] = max(ages_sec.get(queue, 0), age_sec)
-        text = "Approval requests that wait for a person."
-        waiting = GaugeMetricFamily("sluicegate_open_requests", text, labels=["queue", "kind", "age"])
+        help_text = "Approval requests that wait for a person."
+        waiting = GaugeMetricFamily("sluicegate_open_requests", help_text, labels=["queue", "kind", "age"])
         for labels, count in counts.items():
             waiting.add_metric(labels, count)
-        text = "The age of the oldest open request that holds up a job."
-        oldest = GaugeMetricFamily("sluicegate_oldest_request_age_seconds", text, labels=["queue"])
+        help_text = "The age of the oldest open request that holds up a job."
+        oldest = GaugeMetricFamily("sluicegate_oldest_request_age_seconds", help_text, labels=["queue"])
         for queue, age_sec in ages_sec.items():
             oldest.add_metric([queue], age_sec)
         yield from (waiting, oldest)

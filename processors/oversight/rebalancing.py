@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sluicegate.processors.oversight.service_levels import HOUR_MS, QUEUED_FOR
-from sluicegate.schemas.ids import derived_id
+from sluicegate.processors.oversight.service_levels import BLOCKING_KINDS, HOUR_MS
+from sluicegate.schemas.ids import derive_id
 
 if TYPE_CHECKING:
     from sluicegate.processors.oversight.service_levels import ServiceLevels
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 MOVES_MAX: Final = 10
 """How many requests are moved before the desk must answer."""
-STAYS_MS: Final = HOUR_MS
+COOLDOWN_MS: Final = HOUR_MS
 """How long a request stays after a move or a refused move."""
 
 
@@ -39,85 +39,85 @@ class Move(msgspec.Struct, frozen=True):
     why: str
 
 
-def moves(
+def plan_moves(
     levels: ServiceLevels,
     staff: Staff,
     behind: Collection[str],
     owner_of: Callable[[str], str | None],
     now_ms: int,
 ) -> list[Move]:
-    """The moves to make now. ``behind`` are queues that miss their targets; ``owner_of`` returns an agent's owner."""
+    """Plan the next moves. ``behind`` are queues that miss their targets; ``owner_of`` gives an agent's owner."""
     if not staff.terms.auto_rebalance:
         return []
-    crowd = _Crowd(levels, staff, behind, now_ms)
-    found: list[Move] = []
-    for request in sorted(crowd.movable, key=lambda each: each.opening.at_ms):
-        queue = crowd.better_place(request, owner_of(request.opening.agent_id))
+    loads = _QueueLoads(levels, staff, behind, now_ms)
+    planned: list[Move] = []
+    for request in sorted(loads.movable, key=lambda candidate: candidate.opening.at_ms):
+        queue = loads.find_better_queue(request, owner_of(request.opening.agent_id))
         if queue is None:
             continue
-        handling_id = derived_id("handling", request.request_id, request.moved_at_ms)
-        if levels.refused_moves.get(handling_id, -STAYS_MS) + STAYS_MS > now_ms:
+        handling_id = derive_id("handling", request.request_id, request.moved_at_ms)
+        if levels.refused_moves.get(handling_id, -COOLDOWN_MS) + COOLDOWN_MS > now_ms:
             continue
-        found.append(Move(handling_id, request.request_id, queue, crowd.why(request.queue)))
-        if len(found) == MOVES_MAX:
+        planned.append(Move(handling_id, request.request_id, queue, loads.explain_move(request.queue)))
+        if len(planned) == MOVES_MAX:
             break
-        crowd.moved(request.queue, queue)
-    return found
+        loads.record_move(request.queue, queue)
+    return planned
 
 
-class _Crowd:
+class _QueueLoads:
     """How many requests wait in each queue, including planned moves."""
 
     def __init__(self, levels: ServiceLevels, staff: Staff, behind: Collection[str], now_ms: int) -> None:
         self._staff = staff
-        waiting = [each for each in levels.open.values() if not each.held_by(now_ms)]
-        self._waiting = Counter(each.queue for each in waiting)
-        pressed = {queue for queue in self._waiting if queue in behind or not staff.free(queue)}
+        waiting = [request for request in levels.open.values() if not request.held_by(now_ms)]
+        self._waiting = Counter(request.queue for request in waiting)
+        overloaded = {queue for queue in self._waiting if queue in behind or not staff.get_free(queue)}
         self._stuck: set[tuple[str, str, str | None, tuple[str, ...]]] = set()
-        """Kinds of requests that no queue can take; planning only fills places, so they are not checked again."""
-        self._places = [queue for queue in staff.terms.queues if queue not in behind and staff.free(queue)]
+        """Kinds of requests that no queue can take; planning only uses up capacity, so they are not checked again."""
+        self._target_queues = [queue for queue in staff.terms.queues if queue not in behind and staff.get_free(queue)]
         self.movable = [
-            each
-            for each in waiting
-            if each.queue in pressed
-            and each.opening.kind in QUEUED_FOR
-            and each.opening.tier not in (None, "high")
-            and each.expires_at_ms > now_ms
-            and (not each.moved_at_ms or each.moved_at_ms + STAYS_MS <= now_ms)
+            request
+            for request in waiting
+            if request.queue in overloaded
+            and request.opening.kind in BLOCKING_KINDS
+            and request.opening.tier not in (None, "high")
+            and request.expires_at_ms > now_ms
+            and (not request.moved_at_ms or request.moved_at_ms + COOLDOWN_MS <= now_ms)
         ]
 
-    def better_place(self, request: RequestState, owner: str | None) -> str | None:
-        """The least crowded queue that can take a request; None if it should stay.
+    def find_better_queue(self, request: RequestState, owner: str | None) -> str | None:
+        """Return the least crowded queue that can take a request; None if it should stay.
 
         Queues for escalations come last, because they are for requests that nobody else decides.
         """
-        alike = (request.queue, request.opening.queue, owner, request.voters)
-        if alike in self._stuck:
+        request_class = (request.queue, request.opening.queue, owner, request.voters)
+        if request_class in self._stuck:
             return None
-        here = self._crowding(self._waiting[request.queue], self._staff.free(request.queue))
-        above = self._staff.above(request.queue)
-        found: list[tuple[bool, float, str]] = []
-        for queue in self._places:
-            helpers = frozenset() if queue == request.queue else self._staff.helpers(request, queue, owner)
-            places, then = self._staff.places(helpers), self._waiting[queue] + 1
-            crowding = self._crowding(then, helpers)
-            if (places is None or then <= places) and crowding < here:
-                found.append((queue in above, crowding, queue))
-        if not found:
-            self._stuck.add(alike)
-        return min(found)[-1] if found else None
+        current_load = self._compute_load(self._waiting[request.queue], self._staff.get_free(request.queue))
+        escalation_queues = self._staff.list_escalation_queues(request.queue)
+        candidates: list[tuple[bool, float, str]] = []
+        for queue in self._target_queues:
+            helpers = frozenset() if queue == request.queue else self._staff.find_helpers(request, queue, owner)
+            capacity, waiting_after = self._staff.count_free_slots(helpers), self._waiting[queue] + 1
+            load = self._compute_load(waiting_after, helpers)
+            if (capacity is None or waiting_after <= capacity) and load < current_load:
+                candidates.append((queue in escalation_queues, load, queue))
+        if not candidates:
+            self._stuck.add(request_class)
+        return min(candidates)[-1] if candidates else None
 
-    def why(self, queue: str) -> str:
-        """Why requests leave a queue, as text."""
-        if self._staff.free(queue):
+    def explain_move(self, queue: str) -> str:
+        """Describe why requests leave a queue."""
+        if self._staff.get_free(queue):
             return f"queue `{queue}` misses its targets"
         return f"all reviewers of queue `{queue}` are busy"
 
-    def moved(self, before: str, queue: str) -> None:
+    def record_move(self, source: str, target: str) -> None:
         """Count a request in its new queue."""
-        self._waiting[before] -= 1
-        self._waiting[queue] += 1
+        self._waiting[source] -= 1
+        self._waiting[target] += 1
 
-    def _crowding(self, waiting: int, people: Collection[str]) -> float:
-        """How many requests wait per person."""
+    def _compute_load(self, waiting: int, people: Collection[str]) -> float:
+        """Return how many requests wait per person."""
         return waiting / len(people) if people else float("inf")

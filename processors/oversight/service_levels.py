@@ -18,7 +18,7 @@ from sluicegate.schemas.events import Alarmed, Event, Refused, Resolved
 from sluicegate.schemas.records import RequestKind
 from sluicegate.streams.views.requests import RequestsView
 
-QUEUED_FOR: Final[tuple[RequestKind, ...]] = ("intent", "lost_attempt", "output", "step")
+BLOCKING_KINDS: Final[tuple[RequestKind, ...]] = ("intent", "lost_attempt", "output", "step")
 """The kinds of requests that block something. Reviews of finished jobs, levels and second reviews do not."""
 HOUR_MS: Final = 3_600_000
 DAY_MS: Final = 24 * HOUR_MS
@@ -35,7 +35,7 @@ ALL: Final = ""
 DISAGREEMENT: Final = "disagreement"
 
 
-class Spread(msgspec.Struct, frozen=True):
+class WaitStats(msgspec.Struct, frozen=True):
     """The number of waits, their median and 95th percentile (nearest rank)."""
 
     count: int
@@ -43,16 +43,16 @@ class Spread(msgspec.Struct, frozen=True):
     p95_ms: int
 
 
-def spread_of(waits: Iterable[int]) -> Spread | None:
-    """The spread of some waits; None if there are none."""
+def compute_wait_stats(waits: Iterable[int]) -> WaitStats | None:
+    """Compute the count and percentiles of waiting times; None if there are none."""
     ranked = sorted(waits)
     if not ranked:
         return None
     count = len(ranked)
-    return Spread(count, statistics.median_low(ranked), ranked[math.ceil(count * 0.95) - 1])
+    return WaitStats(count, statistics.median_low(ranked), ranked[math.ceil(count * 0.95) - 1])
 
 
-class Waits:
+class WaitWindow:
     """How long requests of one queue waited for people."""
 
     __slots__ = ("_hour", "_last")
@@ -66,15 +66,15 @@ class Waits:
         self._last.append(waited_ms)
         self._hour.append((at_ms, waited_ms))
 
-    def last(self) -> Spread | None:
-        """Over the last decisions."""
-        return spread_of(self._last)
+    def summarize_latest(self) -> WaitStats | None:
+        """Summarize the waits of the last `LAST_COUNT` decisions."""
+        return compute_wait_stats(self._last)
 
-    def last_hour(self, now_ms: int) -> Spread | None:
-        """Over the decisions of the last hour."""
+    def summarize_last_hour(self, now_ms: int) -> WaitStats | None:
+        """Summarize the waits of the decisions in the last hour."""
         while self._hour and self._hour[0][0] <= now_ms - HOUR_MS:
             self._hour.popleft()
-        return spread_of(waited_ms for _, waited_ms in self._hour)
+        return compute_wait_stats(waited_ms for _, waited_ms in self._hour)
 
 
 class Disagreement(msgspec.Struct, frozen=True):
@@ -91,7 +91,7 @@ class ServiceLevels:
     """The state of one desk, from its journal."""
 
     def __init__(self) -> None:
-        self.waits: dict[str, Waits] = {ALL: Waits()}
+        self.waits: dict[str, WaitWindow] = {ALL: WaitWindow()}
         """By queue; `ALL` for all of them."""
         self._requests = RequestsView("journal", closed_cached_max=0)
         self.people = self._requests.people
@@ -100,52 +100,52 @@ class ServiceLevels:
         self.disagreements: OrderedDict[str, Disagreement] = OrderedDict()
         """Those of the last day, by request id."""
         self.alarmed: OrderedDict[tuple[str, str], int] = OrderedDict()
-        """When each alarm was last raised, by `alarm_subject`."""
+        """When each alarm was last raised, by `make_alarm_subject`."""
         self.refused_moves: OrderedDict[str, int] = OrderedDict()
         """When the desk refused a move, by the id of the move."""
 
-    def see(self, event: Event) -> None:
+    def apply(self, event: Event) -> None:
         """Process one event of the desk's journal."""
         self._requests.see(event)
         match event:
             case Resolved():
-                self._resolved(event)
+                self._on_resolved(event)
             case Alarmed():
-                subject = alarm_subject(event.code, event.queue, event.message)
+                subject = make_alarm_subject(event.code, event.queue, event.message)
                 _remember(self.alarmed, subject, event.at_ms)
             case Refused(subject="move", ref=str(ref)):
                 _remember(self.refused_moves, ref, event.at_ms)
             case _:
                 pass
 
-    def _resolved(self, event: Resolved) -> None:
+    def _on_resolved(self, event: Resolved) -> None:
         self._requests.expire(event.at_ms - HOUR_MS)
-        if not ended_by_person(event):
+        if not is_decided_by_person(event):
             return
         queue = event.queue or ALL
-        if event.kind in QUEUED_FOR:
+        if event.kind in BLOCKING_KINDS:
             self.waits[ALL].add(event.at_ms, event.waited_ms)
             if queue != ALL and (queue in self.waits or len(self.waits) <= QUEUES_MAX):
-                self.waits.setdefault(queue, Waits()).add(event.at_ms, event.waited_ms)
+                self.waits.setdefault(queue, WaitWindow()).add(event.at_ms, event.waited_ms)
         elif event.kind == "second_review" and event.outcome == "denied":
-            found = Disagreement(event.request_id, event.job_id, event.agent_id, queue, event.at_ms)
-            _remember(self.disagreements, event.request_id, found)
+            disagreement = Disagreement(event.request_id, event.job_id, event.agent_id, queue, event.at_ms)
+            _remember(self.disagreements, event.request_id, disagreement)
         while self.disagreements and next(iter(self.disagreements.values())).at_ms <= event.at_ms - DAY_MS:
             self.disagreements.popitem(last=False)
 
 
-def ended_by_person(event: Resolved) -> bool:
-    """Whether a person decided, and not a deadline, a rule or a withdrawal."""
+def is_decided_by_person(event: Resolved) -> bool:
+    """Check whether a person decided, and not a deadline, a rule or a withdrawal."""
     return event.outcome in ("approved", "denied") and event.by is not None and not event.by.startswith("policy:")
 
 
-def alarm_subject(code: str, queue: str | None, message: str) -> tuple[str, str]:
-    """The subject of an alarm: a queue, or a single case for disagreements."""
+def make_alarm_subject(code: str, queue: str | None, message: str) -> tuple[str, str]:
+    """Return the subject of an alarm: a queue, or a single case for disagreements."""
     return code, message if code == DISAGREEMENT else queue or ALL
 
 
-def _remember(known: OrderedDict[Any, Any], name: Any, value: Any) -> None:
-    known[name] = value
-    known.move_to_end(name)
-    if len(known) > REMEMBERED_MAX:
-        known.popitem(last=False)
+def _remember(cache: OrderedDict[Any, Any], key: Any, value: Any) -> None:
+    cache[key] = value
+    cache.move_to_end(key)
+    if len(cache) > REMEMBERED_MAX:
+        cache.popitem(last=False)

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from sluicegate.processors.oversight.working_hours import works
+from sluicegate.processors.oversight.working_hours import is_working
 
 if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
@@ -21,51 +21,53 @@ class Staff:
         self.terms = terms
         self._levels = levels
         self._now_ms = now_ms
-        self._held = Counter(person for request in levels.open.values() for person in request.held_by(now_ms))
-        self._here = frozenset(
+        self._claim_counts = Counter(person for request in levels.open.values() for person in request.held_by(now_ms))
+        self._available = frozenset(
             person.id
             for person in terms.people
-            if works(person.hours, now_ms)
+            if is_working(person.hours, now_ms)
             and not terms.is_away(person.id, now_ms)
             and not terms.must_log_in(person.id, now_ms)
             and not levels.people.rests(person.id, now_ms)
         )
-        self._serving: dict[str, frozenset[str]] = {}
+        self._available_by_queue: dict[str, frozenset[str]] = {}
 
-    def serving(self, queue: str) -> frozenset[str]:
-        """The available people who may decide requests of a queue, themselves or as a deputy."""
-        if queue not in self._serving:
-            members = self.terms.members(queue)
+    def get_available(self, queue: str) -> frozenset[str]:
+        """Return the available people who may decide requests of a queue, themselves or as a deputy."""
+        if queue not in self._available_by_queue:
+            members = self.terms.list_members(queue)
             acting = {to for member in members for to in self._levels.people.acting_for(member, queue, self._now_ms)}
-            deputies = {self.terms.deputy_of(member, self._now_ms) for member in members}
-            self._serving[queue] = self._here & {*members, *acting, *deputies}
-        return self._serving[queue]
+            deputies = {self.terms.get_deputy(member, self._now_ms) for member in members}
+            self._available_by_queue[queue] = self._available & {*members, *acting, *deputies}
+        return self._available_by_queue[queue]
 
-    def free(self, queue: str) -> frozenset[str]:
-        """Those of them who can claim one more request."""
+    def get_free(self, queue: str) -> frozenset[str]:
+        """Return the available people of a queue who can claim one more request."""
         limit = self.terms.claims_max
-        return frozenset(person for person in self.serving(queue) if limit is None or self._held[person] < limit)
+        return frozenset(
+            person for person in self.get_available(queue) if limit is None or self._claim_counts[person] < limit
+        )
 
-    def places(self, people: Iterable[str]) -> int | None:
-        """How many more requests these people can claim together; None for no limit."""
+    def count_free_slots(self, people: Iterable[str]) -> int | None:
+        """Return how many more requests these people can claim together; None for no limit."""
         limit = self.terms.claims_max
-        return None if limit is None else sum(max(0, limit - self._held[person]) for person in people)
+        return None if limit is None else sum(max(0, limit - self._claim_counts[person]) for person in people)
 
-    def above(self, queue: str) -> list[str]:
-        """The queues to which this one escalates, in order."""
-        found: list[str] = []
-        higher = self.terms.above(queue)
-        while higher is not None and higher not in found:
-            found.append(higher)
-            higher = self.terms.above(higher)
-        return found
+    def list_escalation_queues(self, queue: str) -> list[str]:
+        """Return the queues to which this one escalates, in order."""
+        queues: list[str] = []
+        higher = self.terms.get_escalation_queue(queue)
+        while higher is not None and higher not in queues:
+            queues.append(higher)
+            higher = self.terms.get_escalation_queue(higher)
+        return queues
 
-    def helpers(self, request: RequestState, queue: str, owner: str | None) -> frozenset[str]:
-        """Who in another queue could take a request, and does not see it in its current queue."""
+    def find_helpers(self, request: RequestState, queue: str, owner: str | None) -> frozenset[str]:
+        """Find who in another queue could take a request, and does not see it in its current queue."""
         return frozenset(
             person
-            for person in self.free(queue) - self.serving(request.queue)
+            for person in self.get_free(queue) - self.get_available(request.queue)
             if person != owner
             and person not in request.voters
-            and self.terms.serves(person, queue, request.opening.queue)
+            and self.terms.can_serve(person, queue, request.opening.queue)
         )

@@ -14,8 +14,8 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.policies.trust.sampling import ALL, OTHER, AuditTerms
-from sluicegate.processors.reports.samples import Drawn
+from sluicegate.policies.trust.sampling import OTHER_STRATUM, UNIFORM_STRATUM, AuditTerms
+from sluicegate.processors.reports.samples import FinishedJob
 
 _EXACT: Final = Context(prec=40)
 DIGITS: Final = 6
@@ -23,7 +23,7 @@ DIGITS: Final = 6
 _ONE: Final = Decimal(1)
 
 
-class Share(msgspec.Struct, frozen=True, kw_only=True):
+class StratumShare(msgspec.Struct, frozen=True, kw_only=True):
     """One stratum, without its mandatory jobs. ``expected`` is the number of samples in a period like this one."""
 
     stratum: str
@@ -48,7 +48,7 @@ class Allocation(msgspec.Struct, frozen=True, kw_only=True):
 
     expected: float
     mandatory: int
-    shares: list[Share]
+    shares: list[StratumShare]
     stratified: bool
     normalised: bool
     """Whether the policy normalises rates: then only the ratios of the weights matter, and the rate stays."""
@@ -56,72 +56,80 @@ class Allocation(msgspec.Struct, frozen=True, kw_only=True):
     weights: dict[str, float] | None = None
 
 
-def rates_in_force(terms: AuditTerms | None, scale: Decimal, drawn: Sequence[Drawn]) -> dict[str, Decimal]:
-    """The current sampling rate of each stratum, by the active policy, or else that of its last job."""
+def compute_current_rates(
+    terms: AuditTerms | None, scale: Decimal, finished: Sequence[FinishedJob]
+) -> dict[str, Decimal]:
+    """Return the current sampling rate of each stratum, by the active policy, or else that of its last job."""
     rates: dict[str, Decimal] = {}
-    for each in drawn:
-        if not each.event.mandatory and (each.event.epoch or each.event.stratum not in rates):
-            rates[each.event.stratum] = each.probability
+    for job in finished:
+        if not job.event.mandatory and (job.event.epoch or job.event.stratum not in rates):
+            rates[job.event.stratum] = job.probability
     if terms is None:
         return dict(sorted(rates.items()))
     if not terms.stratified:
-        rates[ALL] = terms.probability(_ONE, scale)
+        rates[UNIFORM_STRATUM] = terms.compute_probability(_ONE, scale)
     else:
-        rates.update({tag: terms.probability(weight, scale) for tag, weight in terms.weights.items()})
-        rates[OTHER] = terms.probability(_ONE, scale)
+        rates.update({tag: terms.compute_probability(weight, scale) for tag, weight in terms.weights.items()})
+        rates[OTHER_STRATUM] = terms.compute_probability(_ONE, scale)
     return dict(sorted(rates.items()))
 
 
-def neyman(jobs: Mapping[str, int], deviations: Mapping[str, Decimal], samples: Decimal) -> dict[str, Decimal]:
-    """The rate of each stratum, not rounded, that gives this number of samples in total."""
+def compute_neyman_rates(
+    jobs: Mapping[str, int], deviations: Mapping[str, Decimal], samples: Decimal
+) -> dict[str, Decimal]:
+    """Return the rate of each stratum, not rounded, that gives this number of samples in total."""
     rates: dict[str, Decimal] = {}
-    left, over = samples, dict(jobs)
-    while over:
-        weight = sum((deviations[name] * count for name, count in over.items()), Decimal(0))
-        factor = _EXACT.divide(left, weight)
-        full = [name for name in over if factor * deviations[name] >= 1]
-        if not full:
-            return {**rates, **{name: factor * deviations[name] for name in over}}
-        for name in full:
+    samples_left, uncapped = samples, dict(jobs)
+    while uncapped:
+        weight = sum((deviations[name] * count for name, count in uncapped.items()), Decimal(0))
+        factor = _EXACT.divide(samples_left, weight)
+        capped = [name for name in uncapped if factor * deviations[name] >= 1]
+        if not capped:
+            return {**rates, **{name: factor * deviations[name] for name in uncapped}}
+        for name in capped:
             rates[name] = _ONE
-            left -= over.pop(name)
+            samples_left -= uncapped.pop(name)
     return rates
 
 
-def deviation(wrong: int, judged: int) -> Decimal:
-    """The standard deviation of the findings (wrong or not) in a stratum."""
+def compute_deviation(wrong: int, judged: int) -> Decimal:
+    """Return the standard deviation of the findings (wrong or not) in a stratum."""
     share = _EXACT.divide(Decimal(wrong + 1), Decimal(judged + 2))
     return _EXACT.sqrt(_EXACT.multiply(share, 1 - share))
 
 
-def allocation_of(drawn: Sequence[Drawn], terms: AuditTerms | None, rates: Mapping[str, Decimal]) -> Allocation:
-    """The allocation over the strata, without mandatory jobs."""
-    free = [each for each in drawn if not each.event.mandatory]
-    jobs, judged, wrong = (dict.fromkeys(sorted({each.event.stratum for each in free}), 0) for _ in range(3))
-    for each in free:
-        jobs[each.event.stratum] += 1
-        judged[each.event.stratum] += each.judged
-        wrong[each.event.stratum] += each.wrong
-    deviations = {name: deviation(wrong[name], judged[name]) for name in jobs}
+def compute_allocation(
+    finished: Sequence[FinishedJob], terms: AuditTerms | None, rates: Mapping[str, Decimal]
+) -> Allocation:
+    """Return the allocation over the strata, without mandatory jobs."""
+    optional = [job for job in finished if not job.event.mandatory]
+    jobs, judged, wrong = (dict.fromkeys(sorted({job.event.stratum for job in optional}), 0) for _ in range(3))
+    for job in optional:
+        jobs[job.event.stratum] += 1
+        judged[job.event.stratum] += job.judged
+        wrong[job.event.stratum] += job.wrong
+    deviations = {name: compute_deviation(wrong[name], judged[name]) for name in jobs}
     samples = sum((rates[name] * count for name, count in jobs.items()), Decimal(0))
-    found = neyman(jobs, deviations, samples) if samples else {name: Decimal(0) for name in jobs}
-    suggested = {name: _rounded(rate) for name, rate in found.items()}
+    exact_rates = compute_neyman_rates(jobs, deviations, samples) if samples else {name: Decimal(0) for name in jobs}
+    suggested = {name: _round(rate) for name, rate in exact_rates.items()}
     stratified = terms is not None and terms.stratified
-    rate, weights = _written(terms, rates, suggested) if terms is not None and stratified and samples else (None, None)
+    rate, weights = (
+        _to_policy_values(terms, rates, suggested) if terms is not None and stratified and samples else (None, None)
+    )
     return Allocation(
-        expected=float(_rounded(samples)),
-        mandatory=len(drawn) - len(free),
+        expected=float(_round(samples)),
+        mandatory=len(finished) - len(optional),
         shares=[
-            Share(
+            StratumShare(
                 stratum=name,
                 jobs=jobs[name],
                 judged=judged[name],
                 wrong=wrong[name],
-                deviation=float(_rounded(deviations[name])),
+                deviation=float(_round(deviations[name])),
                 rate=float(rates[name]),
-                expected=float(_rounded(rates[name] * jobs[name])),
+                expected=float(_round(rates[name] * jobs[name])),
                 suggested=float(suggested[name]),
-                suggested_expected=float(_rounded(found[name] * jobs[name])),
+                suggested_expected=float(_round(exact_rates[name] * jobs[name])),
                 weight=None if weights is None else weights.get(name),
             )
             for name in jobs
@@ -133,21 +141,19 @@ def allocation_of(drawn: Sequence[Drawn], terms: AuditTerms | None, rates: Mappi
     )
 
 
-def _written(
+def _to_policy_values(
     terms: AuditTerms, rates: Mapping[str, Decimal], suggested: Mapping[str, Decimal]
 ) -> tuple[float, dict[str, float]] | tuple[None, None]:
-    """The rate and weights for the policy that give the suggested rates.
+    """Return the rate and weights for the policy that give the suggested rates.
 
     Jobs without a weighted tag always have weight 1, so their suggested rate becomes the base rate.
     """
-    base = suggested.get(OTHER) or terms.rate
+    base = suggested.get(OTHER_STRATUM) or terms.rate
     if not base:
         return None, None
-    weights = {
-        tag: float(_rounded(_EXACT.divide(suggested.get(tag, rates[tag]), base))) for tag in sorted(terms.weights)
-    }
+    weights = {tag: float(_round(_EXACT.divide(suggested.get(tag, rates[tag]), base))) for tag in sorted(terms.weights)}
     return float(terms.rate if terms.normalised else base), weights
 
 
-def _rounded(number: Decimal) -> Decimal:
+def _round(number: Decimal) -> Decimal:
     return number.quantize(Decimal(1).scaleb(-DIGITS))

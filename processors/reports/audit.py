@@ -14,11 +14,11 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.policies.trust.statistics import Sampled, actions_to_find, estimate
-from sluicegate.processors.reports.allocation import Allocation, allocation_of, rates_in_force
-from sluicegate.processors.reports.control import Broken, ControlSeen, EpochSeen, control_seen
-from sluicegate.processors.reports.impact import LISTED_MAX, ranked
-from sluicegate.processors.reports.samples import AuditLog, BreakGlassJob, Drawn, TimedOut, read_audits
+from sluicegate.policies.trust.statistics import StratumCounts, count_actions_to_detect, estimate_error_rate
+from sluicegate.processors.reports.allocation import Allocation, compute_allocation, compute_current_rates
+from sluicegate.processors.reports.control import BreakGlassCommand, ControlSummary, EpochSummary, summarize_control
+from sluicegate.processors.reports.impact import LISTED_MAX, rank_counts
+from sluicegate.processors.reports.samples import AuditLog, BreakGlassJob, FinishedJob, TimeoutApproval, read_audits
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import FindingWord
 from sluicegate.schemas.records import Severity
@@ -33,14 +33,14 @@ UNNAMED: Final = "unnamed"
 UNKNOWN: Final = "unknown"
 
 
-class GlassUse(Broken, frozen=True, kw_only=True):
+class BreakGlassUse(BreakGlassCommand, frozen=True, kw_only=True):
     """One use of emergency access, and the jobs that ran under it."""
 
     jobs_count: int
     jobs: list[BreakGlassJob]
 
 
-class Rate(msgspec.Struct, frozen=True, kw_only=True):
+class ErrorRate(msgspec.Struct, frozen=True, kw_only=True):
     """How often finished jobs are wrong or harmful; ``rate`` is None if none was reviewed.
 
     ``drawn`` are the sampled jobs, ``mandatory`` those of them that must always be reviewed. ``wrong`` includes
@@ -68,7 +68,7 @@ class Detection(msgspec.Struct, frozen=True, kw_only=True):
     jobs_by_defect: dict[str, int | None]
 
 
-class Wrong(msgspec.Struct, frozen=True, kw_only=True):
+class WrongJob(msgspec.Struct, frozen=True, kw_only=True):
     """A job that a reviewer marked as wrong or harmful."""
 
     at_ms: int
@@ -84,7 +84,7 @@ class Wrong(msgspec.Struct, frozen=True, kw_only=True):
     by: str
 
 
-class Waiting(msgspec.Struct, frozen=True, kw_only=True):
+class UnreviewedJob(msgspec.Struct, frozen=True, kw_only=True):
     """A sampled job that nobody has reviewed yet; ``waited_ms`` is up to the newest record."""
 
     request_id: str | None
@@ -100,12 +100,12 @@ class Waiting(msgspec.Struct, frozen=True, kw_only=True):
 class EpochUse(msgspec.Struct, frozen=True, kw_only=True):
     """A sampling epoch that started in the period, or with jobs in it."""
 
-    epoch: EpochSeen
+    epoch: EpochSummary
     jobs: int
     drawn: int
 
 
-class Evidence(msgspec.Struct, frozen=True, kw_only=True):
+class ReportEvidence(msgspec.Struct, frozen=True, kw_only=True):
     """The data behind the report, so that anybody can reproduce it."""
 
     from_ms: int
@@ -128,30 +128,30 @@ class AuditReport(msgspec.Struct, frozen=True, kw_only=True):
     """The whole report, most important first. Lists have at most ``listed_max`` entries; counts include everything."""
 
     timed_out_count: int
-    timed_out: list[TimedOut]
+    timed_out: list[TimeoutApproval]
     break_glass_count: int
-    break_glass: list[GlassUse]
+    break_glass: list[BreakGlassUse]
     agent_id: str | None
-    whole: Rate
-    agents: list[Rate]
-    topics: list[Rate]
-    strata: list[Rate]
+    whole: ErrorRate
+    agents: list[ErrorRate]
+    topics: list[ErrorRate]
+    strata: list[ErrorRate]
     judged_share: float | None
     """The reviewed share of the samples; None without samples."""
     detection: list[Detection]
     allocation: Allocation
     errors_count: int
-    errors: list[Wrong]
+    errors: list[WrongJob]
     errors_by_class: dict[str, int]
     errors_by_severity: dict[str, int]
     waiting_count: int
     waiting_overdue: int
-    waiting: list[Waiting]
-    evidence: Evidence
+    waiting: list[UnreviewedJob]
+    evidence: ReportEvidence
     listed_max: int = LISTED_MAX
 
 
-def report_of_log(
+def build_audit_report(
     records: Sequence[Record],
     codec: Codec,
     tenant: str,
@@ -159,100 +159,104 @@ def report_of_log(
     period: tuple[int, int],
     agent_id: str | None = None,
 ) -> AuditReport:
-    """The report on the jobs that ended in ``period`` (start inclusive, end exclusive), optionally of one agent.
+    """Return the report on the jobs that ended in ``period`` (start inclusive, end exclusive), optionally of one agent.
 
     ``operators`` are those whose commands count. Emergency access is always reported, but only with this agent's jobs.
     """
-    log, (begins, ends) = read_audits(records, codec), period
-    control = control_seen(records, codec, tenant, operators, ends)
+    log, (from_ms, to_ms) = read_audits(records, codec), period
+    control = summarize_control(records, codec, tenant, operators, to_ms)
 
-    def asked(at_ms: int, agent: str) -> bool:
-        return begins <= at_ms < ends and agent_id in (None, agent)
+    def is_selected(at_ms: int, agent: str) -> bool:
+        return from_ms <= at_ms < to_ms and agent_id in (None, agent)
 
-    drawn = [each for each in log.drawn if asked(each.event.at_ms, each.event.agent_id)]
-    timed_out = [each for each in log.timed_out if asked(each.at_ms, each.agent_id)]
-    glasses = _glasses(log, control, period, agent_id)
-    wrong = sorted([_wrong(each) for each in drawn if each.wrong], key=lambda each: (each.at_ms, each.job_id))
-    waiting = [_waiting(each, log.newest_ms) for each in drawn if each.waiting]
-    samples = sum(each.event.drawn for each in drawn)
+    finished = [job for job in log.drawn if is_selected(job.event.at_ms, job.event.agent_id)]
+    timed_out = [job for job in log.timed_out if is_selected(job.at_ms, job.agent_id)]
+    break_glass_uses = _collect_break_glass(log, control, period, agent_id)
+    wrong = sorted([_to_wrong_job(job) for job in finished if job.wrong], key=lambda job: (job.at_ms, job.job_id))
+    waiting = [_to_unreviewed_job(job, log.newest_ms) for job in finished if job.waiting]
+    samples = sum(job.event.drawn for job in finished)
     # The current rates depend on all agents.
-    everybody = [each for each in log.drawn if begins <= each.event.at_ms < ends]
-    rates = rates_in_force(control.terms, Decimal(control.scale), everybody)
+    all_finished = [job for job in log.drawn if from_ms <= job.event.at_ms < to_ms]
+    rates = compute_current_rates(control.terms, Decimal(control.scale), all_finished)
     return AuditReport(
         timed_out_count=len(timed_out),
         timed_out=timed_out[:LISTED_MAX],
-        break_glass_count=len(glasses),
-        break_glass=glasses[:LISTED_MAX],
+        break_glass_count=len(break_glass_uses),
+        break_glass=break_glass_uses[:LISTED_MAX],
         agent_id=agent_id,
-        whole=_rate("all", drawn),
-        agents=_rates(drawn, lambda each: each.event.agent_id),
-        topics=_rates(drawn, lambda each: each.event.topic),
-        strata=_rates(drawn, lambda each: each.event.stratum),
-        judged_share=round(sum(each.judged for each in drawn) / samples, 4) if samples else None,
-        detection=[_detection(stratum, rate) for stratum, rate in rates.items()],
-        allocation=allocation_of(drawn, control.terms, rates),
+        whole=_estimate_rate("all", finished),
+        agents=_estimate_rates_by(finished, lambda job: job.event.agent_id),
+        topics=_estimate_rates_by(finished, lambda job: job.event.topic),
+        strata=_estimate_rates_by(finished, lambda job: job.event.stratum),
+        judged_share=round(sum(job.judged for job in finished) / samples, 4) if samples else None,
+        detection=[_compute_detection(stratum, rate) for stratum, rate in rates.items()],
+        allocation=compute_allocation(finished, control.terms, rates),
         errors_count=len(wrong),
         errors=wrong[:LISTED_MAX],
-        errors_by_class=ranked(Counter(each.error_class or UNNAMED for each in wrong)),
-        errors_by_severity=ranked(Counter(each.severity or UNNAMED for each in wrong)),
+        errors_by_class=rank_counts(Counter(job.error_class or UNNAMED for job in wrong)),
+        errors_by_severity=rank_counts(Counter(job.severity or UNNAMED for job in wrong)),
         waiting_count=len(waiting),
-        waiting_overdue=sum(each.overdue > 0 for each in waiting),
+        waiting_overdue=sum(job.overdue > 0 for job in waiting),
         waiting=waiting[:LISTED_MAX],
-        evidence=_evidence(log, control, period, drawn),
+        evidence=_build_evidence(log, control, period, finished),
     )
 
 
 # --- rates
 
 
-def _rates(drawn: Sequence[Drawn], name_of: Callable[[Drawn], str]) -> list[Rate]:
-    groups: defaultdict[str, list[Drawn]] = defaultdict(list)
-    for each in drawn:
-        groups[name_of(each)].append(each)
-    return [_rate(name, each) for name, each in sorted(groups.items())]
+def _estimate_rates_by(finished: Sequence[FinishedJob], group_by: Callable[[FinishedJob], str]) -> list[ErrorRate]:
+    groups: defaultdict[str, list[FinishedJob]] = defaultdict(list)
+    for job in finished:
+        groups[group_by(job)].append(job)
+    return [_estimate_rate(name, jobs) for name, jobs in sorted(groups.items())]
 
 
-def _rate(name: str, drawn: Sequence[Drawn]) -> Rate:
-    sets: defaultdict[Decimal, list[Drawn]] = defaultdict(list)
-    for each in drawn:
-        sets[each.probability].append(each)
-    found = estimate([(chance, _sampled(each)) for chance, each in sorted(sets.items())], CONFIDENCE)
-    return Rate(
+def _estimate_rate(name: str, finished: Sequence[FinishedJob]) -> ErrorRate:
+    by_probability: defaultdict[Decimal, list[FinishedJob]] = defaultdict(list)
+    for job in finished:
+        by_probability[job.probability].append(job)
+    estimated = estimate_error_rate(
+        [(probability, _count_sample(group)) for probability, group in sorted(by_probability.items())], CONFIDENCE
+    )
+    return ErrorRate(
         name=name,
-        jobs=found.population,
-        mandatory=sum(each.event.mandatory for each in drawn),
-        drawn=sum(each.event.drawn for each in drawn),
-        judged=found.judged,
-        waiting=found.waiting,
-        wrong=found.wrong,
-        harmful=sum(each.harmful for each in drawn),
-        rate=None if found.rate is None else float(found.rate),
-        low=float(found.low),
-        high=float(found.high),
+        jobs=estimated.population,
+        mandatory=sum(job.event.mandatory for job in finished),
+        drawn=sum(job.event.drawn for job in finished),
+        judged=estimated.judged,
+        waiting=estimated.waiting,
+        wrong=estimated.wrong,
+        harmful=sum(job.harmful for job in finished),
+        rate=None if estimated.rate is None else float(estimated.rate),
+        low=float(estimated.low),
+        high=float(estimated.high),
     )
 
 
-def _sampled(drawn: Sequence[Drawn]) -> Sampled:
-    return Sampled(
-        population=len(drawn),
-        judged=sum(each.judged for each in drawn),
-        wrong=sum(each.wrong for each in drawn),
-        waiting=sum(each.waiting for each in drawn),
+def _count_sample(finished: Sequence[FinishedJob]) -> StratumCounts:
+    return StratumCounts(
+        population=len(finished),
+        judged=sum(job.judged for job in finished),
+        wrong=sum(job.wrong for job in finished),
+        waiting=sum(job.waiting for job in finished),
     )
 
 
-def _detection(stratum: str, rate: Decimal) -> Detection:
-    found = {str(float(defect)): actions_to_find(defect, Fraction(rate), CONFIDENCE) for defect in DEFECTS}
-    return Detection(stratum=stratum, rate=float(rate), jobs_by_defect=found)
+def _compute_detection(stratum: str, rate: Decimal) -> Detection:
+    jobs_by_defect = {
+        str(float(defect)): count_actions_to_detect(defect, Fraction(rate), CONFIDENCE) for defect in DEFECTS
+    }
+    return Detection(stratum=stratum, rate=float(rate), jobs_by_defect=jobs_by_defect)
 
 
-# --- one by one
+# --- single jobs
 
 
-def _wrong(each: Drawn) -> Wrong:
-    finding, event = each.finding, each.event
+def _to_wrong_job(job: FinishedJob) -> WrongJob:
+    finding, event = job.finding, job.event
     assert finding is not None
-    return Wrong(
+    return WrongJob(
         at_ms=finding.at_ms,
         ended_at_ms=event.at_ms,
         job_id=event.job_id,
@@ -267,9 +271,9 @@ def _wrong(each: Drawn) -> Wrong:
     )
 
 
-def _waiting(each: Drawn, newest_ms: int) -> Waiting:
-    event = each.event
-    return Waiting(
+def _to_unreviewed_job(job: FinishedJob, newest_ms: int) -> UnreviewedJob:
+    event = job.event
+    return UnreviewedJob(
         request_id=event.request_id,
         job_id=event.job_id,
         agent_id=event.agent_id,
@@ -277,42 +281,54 @@ def _waiting(each: Drawn, newest_ms: int) -> Waiting:
         queue=event.queue,
         ended_at_ms=event.at_ms,
         waited_ms=max(0, newest_ms - event.at_ms),
-        overdue=each.overdue,
+        overdue=job.overdue,
     )
 
 
-def _glasses(log: AuditLog, control: ControlSeen, period: tuple[int, int], agent_id: str | None) -> list[GlassUse]:
-    """Emergency access that was active in the period, or under which a job was allowed in it, with all its jobs.
+def _collect_break_glass(
+    log: AuditLog, control: ControlSummary, period: tuple[int, int], agent_id: str | None
+) -> list[BreakGlassUse]:
+    """Collect emergency access that was active in the period, or allowed a job in it, with all its jobs.
 
     A command that the gates did not accept is only included if a decision refers to it.
     """
-    begins, ends = period
-    found = []
-    for command in sorted({*control.broken, *log.glass_jobs}):
-        glass, jobs = control.broken.get(command), log.glass_jobs.get(command, [])
-        within = glass is not None and glass.counted and (glass.at_ms or 0) < ends and (glass.until_ms or 0) > begins
-        if within or any(begins <= each.at_ms < ends for each in jobs):
-            found.append(_glass_use(command, glass, [each for each in jobs if agent_id in (None, each.agent_id)]))
-    return sorted(found, key=lambda each: (each.at_ms or 0, each.command_id))
+    from_ms, to_ms = period
+    uses = []
+    for command_id in sorted({*control.broken, *log.glass_jobs}):
+        access, jobs = control.broken.get(command_id), log.glass_jobs.get(command_id, [])
+        in_period = (
+            access is not None and access.counted and (access.at_ms or 0) < to_ms and (access.until_ms or 0) > from_ms
+        )
+        if in_period or any(from_ms <= job.at_ms < to_ms for job in jobs):
+            uses.append(
+                _build_break_glass_use(command_id, access, [job for job in jobs if agent_id in (None, job.agent_id)])
+            )
+    return sorted(uses, key=lambda use: (use.at_ms or 0, use.command_id))
 
 
-def _glass_use(command: str, glass: Broken | None, jobs: list[BreakGlassJob]) -> GlassUse:
-    gone = Broken(command_id=command, by=UNKNOWN, scope=UNKNOWN, reason="the command is not in the log any more")
-    return GlassUse(**msgspec.structs.asdict(glass or gone), jobs_count=len(jobs), jobs=jobs[:LISTED_MAX])
+def _build_break_glass_use(
+    command_id: str, access: BreakGlassCommand | None, jobs: list[BreakGlassJob]
+) -> BreakGlassUse:
+    placeholder = BreakGlassCommand(
+        command_id=command_id, by=UNKNOWN, scope=UNKNOWN, reason="the command is not in the log any more"
+    )
+    return BreakGlassUse(**msgspec.structs.asdict(access or placeholder), jobs_count=len(jobs), jobs=jobs[:LISTED_MAX])
 
 
-def _evidence(log: AuditLog, control: ControlSeen, period: tuple[int, int], drawn: Sequence[Drawn]) -> Evidence:
-    jobs = Counter(each.event.epoch for each in drawn)
-    samples = Counter(each.event.epoch for each in drawn if each.event.drawn)
-    begins, ends = period
+def _build_evidence(
+    log: AuditLog, control: ControlSummary, period: tuple[int, int], finished: Sequence[FinishedJob]
+) -> ReportEvidence:
+    jobs = Counter(job.event.epoch for job in finished)
+    samples = Counter(job.event.epoch for job in finished if job.event.drawn)
+    from_ms, to_ms = period
     epochs = [
         EpochUse(epoch=epoch, jobs=jobs[number], drawn=samples[number])
         for number, epoch in sorted(control.epochs.items())
-        if jobs[number] or begins <= epoch.began_at_ms < ends
+        if jobs[number] or from_ms <= epoch.began_at_ms < to_ms
     ]
-    return Evidence(
-        from_ms=begins,
-        to_ms=ends,
+    return ReportEvidence(
+        from_ms=from_ms,
+        to_ms=to_ms,
         newest_ms=log.newest_ms,
         records=log.records,
         ends=log.ends,

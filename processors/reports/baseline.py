@@ -12,19 +12,19 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.policies.rules.anomaly import COLD_START_EVENTS, Sketch, baseline_document, pool
+from sluicegate.policies.rules.anomaly import COLD_START_EVENTS, Sketch, build_baseline_document, build_pooled_sketch
 from sluicegate.policies.rules.features import Bins
-from sluicegate.processors.gate.step import CLEAN
+from sluicegate.processors.gate.step import CLEAN_DECISIONS
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Closed, Decision, Result
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import DECISIONS, RESULTS
 
-NEEDED: Final = (DECISIONS, RESULTS)
+REQUIRED_TOPICS: Final = (DECISIONS, RESULTS)
 """The topics that this needs."""
 
 
-class Learned(msgspec.Struct, frozen=True, kw_only=True):
+class LearnedBaseline(msgspec.Struct, frozen=True, kw_only=True):
     """A baseline, and the number of events behind it by topic."""
 
     document: dict[str, Any]
@@ -37,7 +37,7 @@ class Learned(msgspec.Struct, frozen=True, kw_only=True):
     """Jobs with features in another format."""
 
 
-class _Finished(msgspec.Struct, frozen=True, order=True):
+class _FinishedJob(msgspec.Struct, frozen=True, order=True):
     at_ms: int
     agent_id: str
     seq: int
@@ -45,8 +45,8 @@ class _Finished(msgspec.Struct, frozen=True, order=True):
     features: tuple[int, ...]
 
 
-def baseline_of(records: Iterable[Record], codec: Codec, since_ms: int = 0) -> Learned:
-    """The baseline from jobs that ended since a time. The order of the records does not matter."""
+def learn_baseline(records: Iterable[Record], codec: Codec, since_ms: int = 0) -> LearnedBaseline:
+    """Learn the baseline from jobs that ended since a time. The order of the records does not matter."""
     journals: defaultdict[bytes, list[Any]] = defaultdict(list)
     results: dict[tuple[int, int], Record] = {}
     for record in records:
@@ -56,10 +56,10 @@ def baseline_of(records: Iterable[Record], codec: Codec, since_ms: int = 0) -> L
             event = codec.decode_or_none(record.value)
             if isinstance(event, (Decision, Closed)):
                 journals[record.key].append(event)
-    finished: list[_Finished] = []
+    finished: list[_FinishedJob] = []
     for events in journals.values():
         features: dict[str, list[int]] = {}
-        for event in sorted(events, key=lambda each: each.seq):
+        for event in sorted(events, key=lambda item: item.seq):
             if isinstance(event, Decision):
                 features[event.job_id] = event.features
                 continue
@@ -68,28 +68,28 @@ def baseline_of(records: Iterable[Record], codec: Codec, since_ms: int = 0) -> L
                 continue
             source = results.get((event.cause.partition, event.cause.offset))
             result = None if source is None else codec.decode_or_none(source.value)
-            if isinstance(result, Result) and result.output_safety_decision in CLEAN:
-                finished.append(_Finished(event.at_ms, event.agent_id, event.seq, result.topic, tuple(bins)))
-    return _folded(sorted(finished))
+            if isinstance(result, Result) and result.output_safety_decision in CLEAN_DECISIONS:
+                finished.append(_FinishedJob(event.at_ms, event.agent_id, event.seq, result.topic, tuple(bins)))
+    return _build_baseline(sorted(finished))
 
 
-def _folded(finished: list[_Finished]) -> Learned:
+def _build_baseline(finished: list[_FinishedJob]) -> LearnedBaseline:
     by_topic: defaultdict[str, list[Bins]] = defaultdict(list)
     left_out: Counter[str] = Counter()
     blank = Sketch()
-    for each in finished:
-        if not each.features:
+    for job in finished:
+        if not job.features:
             left_out["featureless"] += 1
             continue
         try:
-            blank.strangeness(each.features)
+            blank.compute_strangeness(job.features)
         except ValueError:
             left_out["unfit"] += 1
             continue
-        by_topic[each.topic].append(each.features)
+        by_topic[job.topic].append(job.features)
     enough = {topic: events for topic, events in sorted(by_topic.items()) if len(events) >= COLD_START_EVENTS}
-    return Learned(
-        document=baseline_document({topic: pool(events) for topic, events in enough.items()}),
+    return LearnedBaseline(
+        document=build_baseline_document({topic: build_pooled_sketch(events) for topic, events in enough.items()}),
         topics={topic: len(events) for topic, events in enough.items()},
         too_few={topic: len(events) for topic, events in sorted(by_topic.items()) if topic not in enough},
         featureless=left_out["featureless"],

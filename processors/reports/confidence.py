@@ -17,8 +17,8 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.policies.trust.statistics import interval
-from sluicegate.processors.reports.samples import Drawn, read_audits
+from sluicegate.policies.trust.statistics import compute_interval
+from sluicegate.processors.reports.samples import FinishedJob, read_audits
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.engine import Record
 
@@ -89,7 +89,7 @@ class ConfidenceReport(msgspec.Struct, frozen=True, kw_only=True):
     groups: list[Calibration]
 
 
-class _Told(msgspec.Struct, frozen=True):
+class _JobConfidence(msgspec.Struct, frozen=True):
     """A job with its confidence; ``error`` is None if it is not labelled, ``weight`` is the weight of an error."""
 
     confidence: Fraction
@@ -98,99 +98,97 @@ class _Told(msgspec.Struct, frozen=True):
     weight: Fraction
 
 
-def report_of_log(
+def build_confidence_report(
     records: Sequence[Record], codec: Codec, period: tuple[int, int], agent_id: str | None = None
 ) -> ConfidenceReport:
-    """The report on the jobs that ended in ``period`` (start inclusive, end exclusive)."""
-    begins, ends = period
+    """Return the report on the jobs that ended in ``period`` (start inclusive, end exclusive)."""
+    from_ms, to_ms = period
     finished = [
-        each
-        for each in read_audits(records, codec).drawn
-        if begins <= each.event.at_ms < ends and agent_id in (None, each.event.agent_id)
+        job
+        for job in read_audits(records, codec).drawn
+        if from_ms <= job.event.at_ms < to_ms and agent_id in (None, job.event.agent_id)
     ]
-    groups: defaultdict[tuple[str, str], list[_Told]] = defaultdict(list)
+    groups: defaultdict[tuple[str, str], list[_JobConfidence]] = defaultdict(list)
     silent = 0
-    for each in finished:
-        confidence = each.event.confidence
+    for job in finished:
+        confidence = job.event.confidence
         if confidence is None:
             silent += 1
         else:
-            groups[each.event.agent_id, each.event.topic].append(_told(each, Fraction(repr(confidence))))
+            groups[job.event.agent_id, job.event.topic].append(_label_job(job, Fraction(repr(confidence))))
     return ConfidenceReport(
-        from_ms=begins,
-        to_ms=ends,
+        from_ms=from_ms,
+        to_ms=to_ms,
         agent_id=agent_id,
         silent=silent,
         labels_min=LABELS_MIN,
-        whole=_calibration(None, None, [each for told in groups.values() for each in told]),
-        groups=[_calibration(agent, topic, told) for (agent, topic), told in sorted(groups.items())],
+        whole=_compute_calibration(None, None, [job for jobs in groups.values() for job in jobs]),
+        groups=[_compute_calibration(agent, topic, jobs) for (agent, topic), jobs in sorted(groups.items())],
     )
 
 
-def _told(each: Drawn, confidence: Fraction) -> _Told:
-    """Failures are known for all jobs; a reviewed sample represents 1/p jobs."""
-    event = each.event
+def _label_job(job: FinishedJob, confidence: Fraction) -> _JobConfidence:
+    """Label a job. Failures are known for all jobs; a reviewed sample represents 1/p jobs."""
+    event = job.event
     if event.outcome == "failed":
-        return _Told(confidence, True, Fraction(1))
-    if each.judged:
-        return _Told(confidence, each.wrong, 1 / Fraction(each.probability))
-    return _Told(confidence, False if event.approved_by else None, Fraction(1))
+        return _JobConfidence(confidence, True, Fraction(1))
+    if job.judged:
+        return _JobConfidence(confidence, job.wrong, 1 / Fraction(job.probability))
+    return _JobConfidence(confidence, False if event.approved_by else None, Fraction(1))
 
 
-def _calibration(agent_id: str | None, topic: str | None, told: Sequence[_Told]) -> Calibration:
-    labelled = [each for each in told if each.error is not None]
-    squares = [(each.confidence - (not each.error)) ** 2 for each in labelled]
+def _compute_calibration(agent_id: str | None, topic: str | None, jobs: Sequence[_JobConfidence]) -> Calibration:
+    labelled = [job for job in jobs if job.error is not None]
+    squares = [(job.confidence - (not job.error)) ** 2 for job in labelled]
     return Calibration(
         agent_id=agent_id,
         topic=topic,
-        jobs=len(told),
+        jobs=len(jobs),
         labelled=len(labelled),
-        errors=sum(each.error is True for each in labelled),
+        errors=sum(job.error is True for job in labelled),
         too_few=len(labelled) < LABELS_MIN,
-        brier=_rounded(_mean(squares)),
-        bins=[_bin(low, high, told) for low, high in pairwise(BINS)],
-        thresholds=[_threshold(below, told) for below in THRESHOLDS],
+        brier=_round(_mean(squares)),
+        bins=[_compute_bin(low, high, jobs) for low, high in pairwise(BINS)],
+        thresholds=[_evaluate_threshold(below, jobs) for below in THRESHOLDS],
     )
 
 
-def _bin(low: Fraction, high: Fraction, told: Sequence[_Told]) -> Bin:
+def _compute_bin(low: Fraction, high: Fraction, jobs: Sequence[_JobConfidence]) -> Bin:
     # A confidence outside 0 to 1 goes into the first or last bin.
-    mine = [
-        each
-        for each in told
-        if (low == BINS[0] or each.confidence >= low) and (high == BINS[-1] or each.confidence < high)
+    in_bin = [
+        job for job in jobs if (low == BINS[0] or job.confidence >= low) and (high == BINS[-1] or job.confidence < high)
     ]
-    labelled = [each for each in mine if each.error is not None]
-    errors = sum(each.error is True for each in labelled)
-    bounds = interval(errors, len(labelled), CONFIDENCE) if labelled else (0, 1)
-    mean = _mean([each.confidence for each in labelled])
-    wrong = Fraction(errors, len(labelled)) if labelled else None
+    labelled = [job for job in in_bin if job.error is not None]
+    errors = sum(job.error is True for job in labelled)
+    bounds = compute_interval(errors, len(labelled), CONFIDENCE) if labelled else (0, 1)
+    mean = _mean([job.confidence for job in labelled])
+    error_rate = Fraction(errors, len(labelled)) if labelled else None
     return Bin(
         from_confidence=float(low),
         to_confidence=float(high),
-        jobs=len(mine),
+        jobs=len(in_bin),
         labelled=len(labelled),
         errors=errors,
-        error_rate=_rounded(wrong),
+        error_rate=_round(error_rate),
         low=float(bounds[0]),
         high=float(bounds[1]),
-        confidence_mean=_rounded(mean),
-        gap=None if mean is None or wrong is None else _rounded(mean - 1 + wrong),
+        confidence_mean=_round(mean),
+        gap=None if mean is None or error_rate is None else _round(mean - 1 + error_rate),
     )
 
 
-def _threshold(below: Fraction, told: Sequence[_Told]) -> Threshold:
-    errors = [each for each in told if each.error]
-    missed = [each for each in errors if each.confidence >= below]
-    held = sum(each.confidence < below for each in told)
-    weight = sum((each.weight for each in errors), Fraction(0))
-    share = sum((each.weight for each in missed), Fraction(0)) / weight if weight else None
+def _evaluate_threshold(below: Fraction, jobs: Sequence[_JobConfidence]) -> Threshold:
+    errors = [job for job in jobs if job.error]
+    missed = [job for job in errors if job.confidence >= below]
+    held = sum(job.confidence < below for job in jobs)
+    weight = sum((job.weight for job in errors), Fraction(0))
+    share = sum((job.weight for job in missed), Fraction(0)) / weight if weight else None
     return Threshold(
         below=float(below),
         held=held,
-        held_share=float(round(Fraction(held, len(told)), DIGITS)) if told else 0.0,
+        held_share=float(round(Fraction(held, len(jobs)), DIGITS)) if jobs else 0.0,
         missed=len(missed),
-        missed_share=_rounded(share),
+        missed_share=_round(share),
     )
 
 
@@ -198,5 +196,5 @@ def _mean(numbers: Sequence[Fraction]) -> Fraction | None:
     return sum(numbers, Fraction(0)) / len(numbers) if numbers else None
 
 
-def _rounded(number: Fraction | None) -> float | None:
+def _round(number: Fraction | None) -> float | None:
     return None if number is None else float(round(number, DIGITS))

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from sluicegate.policies.trust.sampling import AuditTerms
-from sluicegate.processors.turn.control import Control, snapshot_terms
+from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command
 from sluicegate.streams.contract.engine import Record
@@ -20,7 +20,7 @@ from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.identity import Ed25519Verifier
 
 
-class Broken(msgspec.Struct, frozen=True, kw_only=True):
+class BreakGlassCommand(msgspec.Struct, frozen=True, kw_only=True):
     """An emergency access command. ``counted``: the gates accepted it. The times are None if they are unknown."""
 
     command_id: str
@@ -32,7 +32,7 @@ class Broken(msgspec.Struct, frozen=True, kw_only=True):
     counted: bool = False
 
 
-class EpochSeen(msgspec.Struct, kw_only=True):
+class EpochSummary(msgspec.Struct, kw_only=True):
     """A sampling epoch; ``ended_at_ms`` is None while it lasts, ``revealed`` until its key is revealed."""
 
     number: int
@@ -44,69 +44,71 @@ class EpochSeen(msgspec.Struct, kw_only=True):
     revealed: str | None = None
 
 
-class ControlSeen(msgspec.Struct, frozen=True, kw_only=True):
+class ControlSummary(msgspec.Struct, frozen=True, kw_only=True):
     """The state of the control topics; ``terms`` and names are those at the end of the period."""
 
     offset: int
     """Of the last command; -1 if there is none."""
     commands: int
     refused: int
-    broken: dict[str, Broken]
-    epochs: dict[int, EpochSeen]
+    broken: dict[str, BreakGlassCommand]
+    epochs: dict[int, EpochSummary]
     snapshot: str | None
     digest: str | None
     scale: str
     terms: AuditTerms | None
 
 
-def control_seen(
+def summarize_control(
     records: Iterable[Record], codec: Codec, tenant: str, operators: Mapping[str, Ed25519Verifier], to_ms: int
-) -> ControlSeen:
+) -> ControlSummary:
     """Read the control topics; the active policy is the one just before ``to_ms``.
 
     All snapshots are processed first; the fold itself checks whether one was published too late.
     """
-    fold, state = ControlFold(codec, tenant, operators, snapshot_terms), ControlState()
-    placed = sorted([each for each in records if each.topic in (SNAPSHOTS, COMMANDS)], key=lambda each: each.offset)
-    for record in placed:
+    fold, state = ControlFold(codec, tenant, operators, load_snapshot_terms), ControlState()
+    ordered = sorted([item for item in records if item.topic in (SNAPSHOTS, COMMANDS)], key=lambda item: item.offset)
+    for record in ordered:
         if record.topic == SNAPSHOTS:
             state = fold(state, record)
-    at_end = state
-    broken: dict[str, Broken] = {}
-    epochs: dict[int, EpochSeen] = {}
+    period_end_state = state
+    break_glass: dict[str, BreakGlassCommand] = {}
+    epochs: dict[int, EpochSummary] = {}
     commands = refused = 0
-    for record in placed:
+    for record in ordered:
         if record.topic != COMMANDS:
             continue
         state = fold(state, record)
-        at_end = state if record.timestamp_ms < to_ms else at_end
+        period_end_state = state if record.timestamp_ms < to_ms else period_end_state
         accepted = state.last is not None and state.last.accepted
         commands, refused = commands + 1, refused + (not accepted)
         event = codec.decode_or_none(record.value)
         if not isinstance(event, Command):
             continue
-        if event.kind == "break_glass" and (accepted or event.command_id not in broken):
-            broken[event.command_id] = _broken(event, record, accepted)
+        if event.kind == "break_glass" and (accepted or event.command_id not in break_glass):
+            break_glass[event.command_id] = _to_break_glass_command(event, record, accepted)
         elif accepted and event.kind == "epoch":
-            _began(epochs, event, record)
+            _start_epoch(epochs, event, record)
         elif accepted and event.kind == "reveal" and event.epoch in epochs:
             epochs[event.epoch].revealed_at_ms = record.timestamp_ms
             epochs[event.epoch].revealed = event.revealed
-    return ControlSeen(
+    return ControlSummary(
         offset=state.offset,
         commands=commands,
         refused=refused,
-        broken=broken,
+        broken=break_glass,
         epochs=epochs,
-        snapshot=None if at_end.active is None else at_end.active.name,
-        digest=None if at_end.active is None else at_end.active.digest,
-        scale="1" if at_end.epoch is None else at_end.epoch.scale,
-        terms=None if at_end.active is None else Control(at_end, tenant, None, dict(operators)).policy.audit,
+        snapshot=None if period_end_state.active is None else period_end_state.active.name,
+        digest=None if period_end_state.active is None else period_end_state.active.digest,
+        scale="1" if period_end_state.epoch is None else period_end_state.epoch.scale,
+        terms=None
+        if period_end_state.active is None
+        else Control(period_end_state, tenant, None, dict(operators)).policy.audit,
     )
 
 
-def _broken(event: Command, record: Record, accepted: bool) -> Broken:
-    return Broken(
+def _to_break_glass_command(event: Command, record: Record, accepted: bool) -> BreakGlassCommand:
+    return BreakGlassCommand(
         command_id=event.command_id,
         by=event.by,
         scope=event.scope,
@@ -117,11 +119,11 @@ def _broken(event: Command, record: Record, accepted: bool) -> Broken:
     )
 
 
-def _began(epochs: dict[int, EpochSeen], event: Command, record: Record) -> None:
+def _start_epoch(epochs: dict[int, EpochSummary], event: Command, record: Record) -> None:
     number = event.epoch or 0
     if number - 1 in epochs:
         epochs[number - 1].ended_at_ms = record.timestamp_ms
-    epochs[number] = EpochSeen(
+    epochs[number] = EpochSummary(
         number=number,
         commitment=event.commitment or "",
         scale=event.scale or "1",

@@ -21,22 +21,22 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.schemas.records import DecisionWord, RuleRef
 
 HELD_SHARE: Final = (0.05, 0.10)
-"""The share of intents that should need approval in a well-calibrated system, by the article."""
+"""The share of intents that should need approval in a well-calibrated system."""
 LISTED_MAX: Final = 10_000
 """How many changes a report lists; all of them are counted."""
 HOUR_MS: Final = 3_600_000
 
-Word = DecisionWord | Literal["REFUSED"]
+ImpactDecision = DecisionWord | Literal["REFUSED"]
 """The decision on an intent. REFUSED: the gate would not have accepted the intent at all."""
-Place = Literal["below", "within", "above"]
-Ending = Literal["approved", "denied", "expired", "withdrawn", "open", "nobody_asked"]
+ShareRating = Literal["below", "within", "above"]
+RequestEnding = Literal["approved", "denied", "expired", "withdrawn", "open", "nobody_asked"]
 _HELD: Final = "REQUIRE_APPROVAL"
 
 
-class Said(msgspec.Struct, frozen=True):
+class PolicyDecision(msgspec.Struct, frozen=True):
     """The decision of one policy on one intent; ``rules`` are the determining ones as `layer/id`."""
 
-    decision: Word
+    decision: ImpactDecision
     rules: tuple[str, ...] = ()
     constraints: Mapping[str, Any] = {}
     why: str = ""
@@ -49,21 +49,21 @@ class BreakGlass(msgspec.Struct, frozen=True):
     reason: str
 
 
-class Judged(msgspec.Struct, kw_only=True):
+class JudgedIntent(msgspec.Struct, kw_only=True):
     """One intent with both decisions, and its outcome. ``at_ms`` is None if the time is unknown."""
 
     agent_id: str
     job_id: str
     topic: str
     at_ms: int | None
-    before: Said | None
-    after: Said
+    before: PolicyDecision | None
+    after: PolicyDecision
     only_observed: bool = False
     """Whether the new policy would hold or deny it, but only observes."""
-    asked: Ending = "nobody_asked"
+    asked: RequestEnding = "nobody_asked"
     """How its approval request ended."""
     glass: BreakGlass | None = None
-    review: Ending = "open"
+    review: RequestEnding = "open"
     failed: bool = False
     """Whether it ran and failed."""
     incident: bool = False
@@ -79,32 +79,32 @@ class BreakGlassRun(msgspec.Struct, frozen=True, kw_only=True):
     by: str
     reason: str
     rules: tuple[str, ...]
-    review: Ending
-    after: Word
+    review: RequestEnding
+    after: ImpactDecision
 
 
-class Change(msgspec.Struct, frozen=True, kw_only=True):
+class WidenedDecision(msgspec.Struct, frozen=True, kw_only=True):
     """A decision that is less strict than before. ``loosened`` are the constraints that were removed or loosened."""
 
     at_ms: int | None
     job_id: str
     agent_id: str
     topic: str
-    before: Word
-    after: Word
+    before: ImpactDecision
+    after: ImpactDecision
     rules_before: tuple[str, ...]
     rules_after: tuple[str, ...]
     loosened: tuple[str, ...] = ()
-    asked: Ending = "nobody_asked"
+    asked: RequestEnding = "nobody_asked"
 
 
-class Side(msgspec.Struct, frozen=True, kw_only=True):
+class PolicySummary(msgspec.Struct, frozen=True, kw_only=True):
     """The decisions of one policy. Requests per hour are None if the times of the intents are unknown."""
 
     decisions: dict[str, int]
     held: int
     held_share: float
-    held_place: Place
+    held_place: ShareRating
     requests_per_hour_mean: float | None
     requests_busiest_hour: int | None
     busiest_hour_ms: int | None
@@ -119,7 +119,7 @@ class RuleShare(msgspec.Struct, frozen=True, kw_only=True):
     after: int
     share_before: float
     share_after: float
-    place: Place
+    place: ShareRating
 
 
 class Refusals(msgspec.Struct, frozen=True, kw_only=True):
@@ -130,7 +130,7 @@ class Refusals(msgspec.Struct, frozen=True, kw_only=True):
     intents: int
 
 
-class Report(msgspec.Struct, frozen=True, kw_only=True):
+class ImpactReport(msgspec.Struct, frozen=True, kw_only=True):
     """The effect of a new policy. Emergency access comes first, as in every report."""
 
     break_glass_count: int
@@ -148,13 +148,13 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     without_time: int
     only_observed: int
     enrols_nobody: bool
-    before: Side | None
-    after: Side
+    before: PolicySummary | None
+    after: PolicySummary
     held_rules: list[RuleShare]
     held_topics: dict[str, int]
     """How many intents the new policy holds, by topic."""
     widened_count: int
-    widened: list[Change]
+    widened: list[WidenedDecision]
     listed_max: int = LISTED_MAX
     tightened_count: int
     tightened: dict[str, int]
@@ -166,192 +166,198 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     refused: list[Refusals]
 
 
-def names_of(rules: Iterable[RuleRef]) -> tuple[str, ...]:
-    """Rules as `layer/id`."""
+def format_rules(rules: Iterable[RuleRef]) -> tuple[str, ...]:
+    """Format rules as `layer/id`."""
     return tuple(f"{rule.layer}/{rule.id}" for rule in rules)
 
 
-def report_of(judged: Iterable[Judged], policy: CompiledPolicy, skipped: Mapping[str, int]) -> Report:
-    """The report on intents, ordered by time (those without one first), then by agent."""
-    whole = sorted(judged, key=lambda each: (each.at_ms or 0, each.agent_id))
-    times = [each.at_ms for each in whole if each.at_ms is not None]
-    timed = len(times) == len(whole) > 0
-    compared = [each for each in whole if each.before is not None]
+def build_impact_report(
+    judged: Iterable[JudgedIntent], policy: CompiledPolicy, skipped: Mapping[str, int]
+) -> ImpactReport:
+    """Build the report. Intents are ordered by time (those without one first), then by agent."""
+    intents = sorted(judged, key=lambda intent: (intent.at_ms or 0, intent.agent_id))
+    times = [intent.at_ms for intent in intents if intent.at_ms is not None]
+    timed = len(times) == len(intents) > 0
+    compared = [intent for intent in intents if intent.before is not None]
     changes, stricter = [], []
-    for each in compared:
-        change = _widening(each, policy)
+    for intent in compared:
+        change = _find_widening(intent, policy)
         if change is not None:
             changes.append(change)
-        elif _tightens(each):
-            stricter.append(each)
-    glass = [_glass_run(each) for each in whole if each.glass is not None]
-    return Report(
-        break_glass_count=len(glass),
-        break_glass=glass[:LISTED_MAX],
+        elif _is_tightened(intent):
+            stricter.append(intent)
+    break_glass_runs = [_to_break_glass_run(intent) for intent in intents if intent.glass is not None]
+    return ImpactReport(
+        break_glass_count=len(break_glass_runs),
+        break_glass=break_glass_runs[:LISTED_MAX],
         policy_snapshot=policy.snapshot_name,
-        intents=len(whole),
-        agents=len({each.agent_id for each in whole}),
-        new=len(whole) - len(compared),
+        intents=len(intents),
+        agents=len({intent.agent_id for intent in intents}),
+        new=len(intents) - len(compared),
         from_ms=min(times, default=None),
         to_ms=max(times, default=None),
         span_hours=round((max(times) - min(times)) / HOUR_MS, 3) if times else None,
         skipped=dict(sorted(skipped.items())),
-        without_time=len(whole) - len(times),
-        only_observed=sum(each.only_observed for each in whole),
+        without_time=len(intents) - len(times),
+        only_observed=sum(intent.only_observed for intent in intents),
         enrols_nobody=not policy.agents,
-        before=_side([(each.at_ms, each.before) for each in compared if each.before], timed) if compared else None,
-        after=_side([(each.at_ms, each.after) for each in whole], timed),
-        held_rules=_held_rules(whole, len(compared)),
-        held_topics=ranked(Counter(each.topic for each in whole if each.after.decision == _HELD)),
+        before=_summarize_policy([(intent.at_ms, intent.before) for intent in compared if intent.before], timed)
+        if compared
+        else None,
+        after=_summarize_policy([(intent.at_ms, intent.after) for intent in intents], timed),
+        held_rules=_count_held_by_rule(intents, len(compared)),
+        held_topics=rank_counts(Counter(intent.topic for intent in intents if intent.after.decision == _HELD)),
         widened_count=len(changes),
         widened=changes[:LISTED_MAX],
         tightened_count=len(stricter),
-        tightened=ranked(Counter(rule for each in stricter for rule in each.after.rules)),
-        newly_spared=_spared(compared),
-        newly_asked=_asked(compared),
-        refused=_refused(whole),
+        tightened=rank_counts(Counter(rule for intent in stricter for rule in intent.after.rules)),
+        newly_spared=_count_newly_spared(compared),
+        newly_asked=_count_newly_asked(compared),
+        refused=_count_refusals(intents),
     )
 
 
-def _strictness(word: Word) -> int:
-    return RANKS["DENY" if word == "REFUSED" else word]
+def _rank_strictness(decision: ImpactDecision) -> int:
+    return RANKS["DENY" if decision == "REFUSED" else decision]
 
 
-def _tightens(each: Judged) -> bool:
-    """Whether a decision is stricter than before, or its constraints are tighter."""
-    before, after = each.before, each.after
+def _is_tightened(intent: JudgedIntent) -> bool:
+    """Check whether a decision is stricter than before, or its constraints are tighter."""
+    before, after = intent.before, intent.after
     if before is None or after.decision == "REFUSED":
         return False
     if before.decision == after.decision:
         return before.constraints != after.constraints
-    return _strictness(after.decision) > _strictness(before.decision)
+    return _rank_strictness(after.decision) > _rank_strictness(before.decision)
 
 
-def _widening(each: Judged, policy: CompiledPolicy) -> Change | None:
-    before, after = each.before, each.after
+def _find_widening(intent: JudgedIntent, policy: CompiledPolicy) -> WidenedDecision | None:
+    before, after = intent.before, intent.after
     if before is None or after.decision == "REFUSED":
         return None
-    less = _strictness(before.decision) - _strictness(after.decision)
+    strictness_drop = _rank_strictness(before.decision) - _rank_strictness(after.decision)
     loosened: set[str] = set()
-    if less == 0:
+    if strictness_drop == 0:
         loosened = {*before.constraints} - {*after.constraints}
-        loosened.update(policy.is_tighter_or_equal(after.constraints, before.constraints))
-    if less < 0 or (less == 0 and not loosened):
+        loosened.update(policy.find_loosened_constraints(after.constraints, before.constraints))
+    if strictness_drop < 0 or (strictness_drop == 0 and not loosened):
         return None
-    return Change(
-        at_ms=each.at_ms,
-        job_id=each.job_id,
-        agent_id=each.agent_id,
-        topic=each.topic,
+    return WidenedDecision(
+        at_ms=intent.at_ms,
+        job_id=intent.job_id,
+        agent_id=intent.agent_id,
+        topic=intent.topic,
         before=before.decision,
         after=after.decision,
         rules_before=before.rules,
         rules_after=after.rules,
         loosened=tuple(sorted(loosened)),
-        asked=each.asked,
+        asked=intent.asked,
     )
 
 
-def _glass_run(each: Judged) -> BreakGlassRun:
-    assert each.glass is not None
+def _to_break_glass_run(intent: JudgedIntent) -> BreakGlassRun:
+    assert intent.glass is not None
     return BreakGlassRun(
-        at_ms=each.at_ms,
-        job_id=each.job_id,
-        agent_id=each.agent_id,
-        topic=each.topic,
-        by=each.glass.by,
-        reason=each.glass.reason,
-        rules=() if each.before is None else each.before.rules,
-        review=each.review,
-        after=each.after.decision,
+        at_ms=intent.at_ms,
+        job_id=intent.job_id,
+        agent_id=intent.agent_id,
+        topic=intent.topic,
+        by=intent.glass.by,
+        reason=intent.glass.reason,
+        rules=() if intent.before is None else intent.before.rules,
+        review=intent.review,
+        after=intent.after.decision,
     )
 
 
-def _side(said: Sequence[tuple[int | None, Said]], timed: bool) -> Side:
-    held = [at_ms for at_ms, each in said if each.decision == _HELD]
-    share = share_of(len(held), len(said))
+def _summarize_policy(decisions: Sequence[tuple[int | None, PolicyDecision]], timed: bool) -> PolicySummary:
+    held = [at_ms for at_ms, decided in decisions if decided.decision == _HELD]
+    share = compute_share(len(held), len(decisions))
     mean: float | None = None
     busiest: tuple[int | None, int | None] = (None, None)
     if timed:
-        times = [at_ms for at_ms, _ in said if at_ms is not None]
+        times = [at_ms for at_ms, _ in decisions if at_ms is not None]
         # Less than an hour counts as an hour, so that the mean is not exaggerated.
         mean = round(len(held) * HOUR_MS / max(HOUR_MS, max(times) - min(times)), 2)
         hours = Counter(at_ms // HOUR_MS for at_ms in held if at_ms is not None)
-        hour, most = max(hours.items(), key=lambda item: (item[1], -item[0]), default=(None, 0))
-        busiest = (None if hour is None else hour * HOUR_MS, most)
-    return Side(
-        decisions=ranked(Counter(each.decision for _, each in said)),
+        hour, busiest_count = max(hours.items(), key=lambda item: (item[1], -item[0]), default=(None, 0))
+        busiest = (None if hour is None else hour * HOUR_MS, busiest_count)
+    return PolicySummary(
+        decisions=rank_counts(Counter(decided.decision for _, decided in decisions)),
         held=len(held),
         held_share=share,
-        held_place=place_of(share),
+        held_place=rate_share(share),
         requests_per_hour_mean=mean,
         requests_busiest_hour=busiest[1],
         busiest_hour_ms=busiest[0],
     )
 
 
-def share_of(part: int, whole: int) -> float:
-    """The share of a part; 0 if the whole is 0."""
+def compute_share(part: int, whole: int) -> float:
+    """Return the share of a part; 0 if the whole is 0."""
     return round(part / whole, 4) if whole else 0.0
 
 
-def place_of(share: float) -> Place:
-    """Whether a share of held intents is below, within or above `HELD_SHARE`."""
+def rate_share(share: float) -> ShareRating:
+    """Check whether a share of held intents is below, within or above `HELD_SHARE`."""
     low, high = HELD_SHARE
     return "below" if share < low else "above" if share > high else "within"
 
 
-def _held_rules(whole: Sequence[Judged], compared: int) -> list[RuleShare]:
+def _count_held_by_rule(intents: Sequence[JudgedIntent], compared_count: int) -> list[RuleShare]:
     before = Counter(
         rule
-        for each in whole
-        if each.before is not None and each.before.decision == _HELD
-        for rule in each.before.rules
+        for intent in intents
+        if intent.before is not None and intent.before.decision == _HELD
+        for rule in intent.before.rules
     )
-    after = Counter(rule for each in whole if each.after.decision == _HELD for rule in each.after.rules)
+    after = Counter(rule for intent in intents if intent.after.decision == _HELD for rule in intent.after.rules)
     names = sorted({*before, *after}, key=lambda rule: (-after[rule], -before[rule], rule))
     return [
         RuleShare(
             rule=rule,
             before=before[rule],
             after=after[rule],
-            share_before=share_of(before[rule], compared),
-            share_after=share_of(after[rule], len(whole)),
-            place=place_of(share_of(after[rule], len(whole))),
+            share_before=compute_share(before[rule], compared_count),
+            share_after=compute_share(after[rule], len(intents)),
+            place=rate_share(compute_share(after[rule], len(intents))),
         )
         for rule in names
     ]
 
 
-def ranked(counts: Counter[str]) -> dict[str, int]:
-    """Counts by name, largest first."""
+def rank_counts(counts: Counter[str]) -> dict[str, int]:
+    """Sort counts by size, largest first, then by name."""
     return dict(sorted(counts.items(), key=lambda item: (-item[1], item[0])))
 
 
-def _spared(compared: Sequence[Judged]) -> dict[str, int]:
+def _count_newly_spared(compared: Sequence[JudgedIntent]) -> dict[str, int]:
     spared = [
-        each
-        for each in compared
-        if each.before is not None and each.before.decision == _HELD and _strictness(each.after.decision) < RANKS[_HELD]
+        intent
+        for intent in compared
+        if intent.before is not None
+        and intent.before.decision == _HELD
+        and _rank_strictness(intent.after.decision) < RANKS[_HELD]
     ]
-    return {"intents": len(spared), **ranked(Counter(each.asked for each in spared))}
+    return {"intents": len(spared), **rank_counts(Counter(intent.asked for intent in spared))}
 
 
-def _asked(compared: Sequence[Judged]) -> dict[str, int]:
+def _count_newly_asked(compared: Sequence[JudgedIntent]) -> dict[str, int]:
     asked = [
-        each
-        for each in compared
-        if each.before is not None and each.before.decision != _HELD and each.after.decision == _HELD
+        intent
+        for intent in compared
+        if intent.before is not None and intent.before.decision != _HELD and intent.after.decision == _HELD
     ]
     return {
         "intents": len(asked),
-        "failed": sum(each.failed for each in asked),
-        "incidents": sum(each.incident for each in asked),
+        "failed": sum(intent.failed for intent in asked),
+        "incidents": sum(intent.incident for intent in asked),
     }
 
 
-def _refused(whole: Sequence[Judged]) -> list[Refusals]:
-    counts = Counter((each.agent_id, each.after.why) for each in whole if each.after.decision == "REFUSED")
+def _count_refusals(intents: Sequence[JudgedIntent]) -> list[Refusals]:
+    counts = Counter((intent.agent_id, intent.after.why) for intent in intents if intent.after.decision == "REFUSED")
     return [
         Refusals(agent_id=agent_id, why=why, intents=count)
         for (agent_id, why), count in sorted(counts.items(), key=lambda item: (-item[1], item[0]))

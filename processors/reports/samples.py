@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.processors.reports.impact import Ending
+from sluicegate.processors.reports.impact import RequestEnding
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import (
     AuditDrawn,
@@ -27,7 +27,7 @@ from sluicegate.schemas.ids import BY_POLICY
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import AUDITS
 
-NEEDED: Final = (
+REQUIRED_TOPICS: Final = (
     AUDITS,
     "approval.events",
     "approval.resolutions",
@@ -38,7 +38,7 @@ NEEDED: Final = (
 """The topics that an audit report needs."""
 
 
-class Drawn(msgspec.Struct, frozen=True):
+class FinishedJob(msgspec.Struct, frozen=True):
     """A finished job, whether it was sampled, and the finding of the review, if any."""
 
     event: AuditDrawn
@@ -69,7 +69,7 @@ class Drawn(msgspec.Struct, frozen=True):
         return self.finding is not None and self.finding.finding == "harmful"
 
 
-class TimedOut(msgspec.Struct, frozen=True, kw_only=True):
+class TimeoutApproval(msgspec.Struct, frozen=True, kw_only=True):
     """A request that was approved by timeout. ``by`` is the rule; ``topic`` is None if it is unknown."""
 
     at_ms: int
@@ -88,15 +88,15 @@ class BreakGlassJob(msgspec.Struct, frozen=True, kw_only=True):
     job_id: str
     agent_id: str
     topic: str
-    review: Ending
+    review: RequestEnding
 
 
 class AuditLog(msgspec.Struct, frozen=True, kw_only=True):
     """The data for a report."""
 
-    drawn: list[Drawn]
+    drawn: list[FinishedJob]
     """In the order in which they ended."""
-    timed_out: list[TimedOut]
+    timed_out: list[TimeoutApproval]
     glass_jobs: dict[str, list[BreakGlassJob]]
     """By emergency access command."""
     records: int
@@ -105,7 +105,7 @@ class AuditLog(msgspec.Struct, frozen=True, kw_only=True):
     """The end offset of each partition of `agent.audits`, as `topic/partition`."""
 
 
-class _Reading:
+class _AuditCollector:
     def __init__(self) -> None:
         self.drawn: list[AuditDrawn] = []
         self.findings: dict[str, Finding] = {}
@@ -113,10 +113,10 @@ class _Reading:
         self.topics: dict[str, str] = {}
         self.approved: list[Resolution] = []
         self.reviews: defaultdict[tuple[str, str], list[Resolution]] = defaultdict(list)
-        self.under_glass: list[Decision] = []
+        self.break_glass_decisions: list[Decision] = []
         self.ends: dict[str, int] = {}
 
-    def take(self, event: object) -> None:
+    def add(self, event: object) -> None:
         if isinstance(event, AuditDrawn):
             self.drawn.append(event)
         elif isinstance(event, Finding):
@@ -126,73 +126,79 @@ class _Reading:
         elif isinstance(event, RequestOpened):
             self.topics[event.request_id] = event.topic
         elif isinstance(event, Decision) and event.break_glass is not None:
-            self.under_glass.append(event)
+            self.break_glass_decisions.append(event)
         elif isinstance(event, Resolution):
             if event.kind == "break_glass":
                 self.reviews[event.agent_id, event.job_id].append(event)
-            if event.outcome == "approved" and _nobody_said(event):
+            if event.outcome == "approved" and _is_approved_by_timeout(event):
                 self.approved.append(event)
 
-    def review(self, event: Decision) -> Ending:
-        """How the review of a job ended: the first one after the decision, because job ids can be used again."""
-        later = [each for each in self.reviews[event.agent_id, event.job_id] if each.resolved_at_ms >= event.at_ms]
-        return min(later, key=lambda each: each.resolved_at_ms).outcome if later else "open"
+    def find_review_outcome(self, event: Decision) -> RequestEnding:
+        """Return how the review of a job ended: the first one after the decision, because job ids can be used again."""
+        later = [
+            resolution
+            for resolution in self.reviews[event.agent_id, event.job_id]
+            if resolution.resolved_at_ms >= event.at_ms
+        ]
+        return min(later, key=lambda resolution: resolution.resolved_at_ms).outcome if later else "open"
 
 
 def read_audits(records: Iterable[Record], codec: Codec) -> AuditLog:
     """Read the data for a report. The order of the records does not matter."""
-    reading, count, newest_ms = _Reading(), 0, 0
+    collector, count, newest_ms = _AuditCollector(), 0, 0
     for record in records:
         count, newest_ms = count + 1, max(newest_ms, record.timestamp_ms)
         if record.topic == AUDITS:
-            place = f"{record.topic}/{record.partition}"
-            reading.ends[place] = max(record.offset + 1, reading.ends.get(place, 0))
-        if record.topic in NEEDED:
-            reading.take(codec.decode_or_none(record.value))
-    drawn = sorted(reading.drawn, key=lambda each: (each.at_ms, each.agent_id, each.number))
-    approved = sorted(reading.approved, key=lambda each: (each.resolved_at_ms, each.request_id))
+            partition_name = f"{record.topic}/{record.partition}"
+            collector.ends[partition_name] = max(record.offset + 1, collector.ends.get(partition_name, 0))
+        if record.topic in REQUIRED_TOPICS:
+            collector.add(codec.decode_or_none(record.value))
+    drawn = sorted(collector.drawn, key=lambda draw: (draw.at_ms, draw.agent_id, draw.number))
+    approved = sorted(collector.approved, key=lambda resolution: (resolution.resolved_at_ms, resolution.request_id))
     return AuditLog(
-        drawn=[_joined(reading, each) for each in drawn],
-        timed_out=[_timed_out(reading, each) for each in approved],
-        glass_jobs=_glass_jobs(reading),
+        drawn=[_to_finished_job(collector, draw) for draw in drawn],
+        timed_out=[_to_timeout_approval(collector, resolution) for resolution in approved],
+        glass_jobs=_group_break_glass_jobs(collector),
         records=count,
         newest_ms=newest_ms,
-        ends=dict(sorted(reading.ends.items())),
+        ends=dict(sorted(collector.ends.items())),
     )
 
 
-def _nobody_said(event: Resolution) -> bool:
-    return not event.verdicts or any(each.approver_id.startswith(BY_POLICY) for each in event.verdicts)
+def _is_approved_by_timeout(event: Resolution) -> bool:
+    return not event.verdicts or any(verdict.approver_id.startswith(BY_POLICY) for verdict in event.verdicts)
 
 
-def _joined(reading: _Reading, event: AuditDrawn) -> Drawn:
+def _to_finished_job(collector: _AuditCollector, event: AuditDrawn) -> FinishedJob:
     request_id = event.request_id or ""
-    return Drawn(event, reading.findings.get(request_id), reading.overdue.get(request_id, 0))
+    return FinishedJob(event, collector.findings.get(request_id), collector.overdue.get(request_id, 0))
 
 
-def _timed_out(reading: _Reading, event: Resolution) -> TimedOut:
-    rules = [each.approver_id for each in event.verdicts if each.approver_id.startswith(BY_POLICY)]
-    return TimedOut(
+def _to_timeout_approval(collector: _AuditCollector, event: Resolution) -> TimeoutApproval:
+    rules = [verdict.approver_id for verdict in event.verdicts if verdict.approver_id.startswith(BY_POLICY)]
+    return TimeoutApproval(
         at_ms=event.resolved_at_ms,
         request_id=event.request_id,
         kind=event.kind,
         job_id=event.job_id,
         agent_id=event.agent_id,
-        topic=reading.topics.get(event.request_id),
+        topic=collector.topics.get(event.request_id),
         by=", ".join(rules) or "nobody",
     )
 
 
-def _glass_jobs(reading: _Reading) -> dict[str, list[BreakGlassJob]]:
-    """Each job once per command, even if it was judged again after a lapse."""
-    found: defaultdict[str, dict[tuple[str, str], BreakGlassJob]] = defaultdict(dict)
-    for event in sorted(reading.under_glass, key=lambda each: (each.at_ms, each.agent_id, each.seq)):
+def _group_break_glass_jobs(collector: _AuditCollector) -> dict[str, list[BreakGlassJob]]:
+    """Group jobs by emergency access command: each job once, even if it was judged again after a lapse."""
+    by_command: defaultdict[str, dict[tuple[str, str], BreakGlassJob]] = defaultdict(dict)
+    for event in sorted(
+        collector.break_glass_decisions, key=lambda decision: (decision.at_ms, decision.agent_id, decision.seq)
+    ):
         job = BreakGlassJob(
             at_ms=event.at_ms,
             job_id=event.job_id,
             agent_id=event.agent_id,
             topic=event.topic,
-            review=reading.review(event),
+            review=collector.find_review_outcome(event),
         )
-        found[event.break_glass or ""].setdefault((event.agent_id, event.job_id), job)
-    return {command: list(jobs.values()) for command, jobs in sorted(found.items())}
+        by_command[event.break_glass or ""].setdefault((event.agent_id, event.job_id), job)
+    return {command: list(jobs.values()) for command, jobs in sorted(by_command.items())}

@@ -1,7 +1,7 @@
 """Each event as one plain sentence, for `tail`, the demo and evidence. Pure.
 
 A template names fields of its event. `{by: by @}` puts the field in place of `@`, or nothing if the field is empty. All
-text is made visible first, so that nothing in the log can control a terminal.
+text is escaped first, so that nothing in the log can control a terminal.
 """
 
 from __future__ import annotations
@@ -113,80 +113,80 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.SnapshotPublished: "{publisher} publishes policy {name}{git_commit:, commit @}{git_dirty: with local changes}",
     ev.DeadLetter: "{application} failed on {cause.topic}/{cause.partition}/{cause.offset} [{reason}]: {message}",
 }
-_BY_AGENT: Final[Mapping[type[ev.Event], str]] = {
+_AGENT_RUN_SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Decision: f"{SENTENCES[ev.Decision]}; the agent runs such jobs itself, so nothing enforces this",
     ev.Granted: f"the gate permits {JOB}{{constraints: within @}} until {{start_by_ms}}",
-    ev.Grant: "the door receives the grant of job {job_id}, attempt {attempt}, {topic}{constraints: within @}",
+    ev.Grant: "the agent API receives the grant of job {job_id}, attempt {attempt}, {topic}{constraints: within @}",
     ev.Started: "{agent_id} claims the permission for job {job_id}, attempt {attempt}",
-    ev.GrantRefused: f"the door does not hand out the permission for {JOB} [{{code}}]: {{message}}",
+    ev.GrantRefused: f"the agent API does not hand out the permission for {JOB} [{{code}}]: {{message}}",
     ev.Output: "{agent_id} reports {output_size_bytes} encrypted bytes as the output of job {job_id}",
     ev.Ended: "{agent_id} reports the end of job {job_id}: {outcome}",
 }
-"""The same for a job that its agent runs itself."""
+"""The templates for a job that its agent runs itself."""
 
 
-def sentence(event: ev.Event) -> str:
-    """What happened, in one line without a full stop."""
+def describe_event(event: ev.Event) -> str:
+    """Describe an event in one line without a full stop."""
     runner = getattr(event, "pool", None) or getattr(event, "worker_id", None) or ""
-    if runner.partition(".")[0] == AGENT_POOL and type(event) in _BY_AGENT:
-        return _BY_AGENT[type(event)].format_map(_Fields(event))
-    choose = _CHOICES.get(type(event))
+    if runner.partition(".")[0] == AGENT_POOL and type(event) in _AGENT_RUN_SENTENCES:
+        return _AGENT_RUN_SENTENCES[type(event)].format_map(_Fields(event))
+    choose = _TEMPLATE_CHOOSERS.get(type(event))
     return (SENTENCES[type(event)] if choose is None else choose(event)).format_map(_Fields(event))
 
 
-def _refused(event: ev.Refused) -> str:
+def _choose_refused(event: ev.Refused) -> str:
     who = "{agent_id: of @}" if event.authenticated else "{agent_id:, claimed to be from @}"
     return f"refused [{{code}}]: {{subject}}{{job_id: of job @}}{who}: {{message}}{{incident: (incident)}}"
 
 
-def _breached(event: ev.Breached) -> str:
+def _choose_breached(event: ev.Breached) -> str:
     return f"{JOB} {'was stopped from exceeding' if event.prevented else 'exceeded'} {{constraint}}: {{detail}}"
 
 
-def _output(event: ev.Output) -> str:
+def _choose_output(event: ev.Output) -> str:
     how = "returned" if event.succeeded else "failed with"
     return f"{WORKER} {how} {{output_size_bytes}} encrypted bytes for {JOB}"
 
 
-def _result(event: ev.Result) -> str:
+def _choose_result(event: ev.Result) -> str:
     end = "succeeded" if event.succeeded else "failed"
-    leaves = "is delivered to the agent" if event.output is not None else "is withheld"
+    delivery = "is delivered to the agent" if event.output is not None else "is withheld"
     review = "{output_safety_decision} by rule {rule}{choice:, @}{by: by @}"
     review += "{observed_decision:, only observed, otherwise @}"
-    return f"{JOB} {end}; output review: {review}; the result {leaves}"
+    return f"{JOB} {end}; output review: {review}; the result {delivery}"
 
 
-def _audit_drawn(event: ev.AuditDrawn) -> str:
+def _choose_audit_drawn(event: ev.AuditDrawn) -> str:
     how = "as a rule requires" if event.mandatory else "with probability {probability}"
     drawn = "is sampled for audit in queue {queue}" if event.drawn else "is not sampled for audit"
     return f"{JOB}, {{outcome}}, {drawn}, drawn {how} (stratum {{stratum}})"
 
 
-def _second_review_drawn(event: ev.SecondReviewDrawn) -> str:
+def _choose_second_review(event: ev.SecondReviewDrawn) -> str:
     when = "before the job runs" if event.before_grant else "afterwards"
     drawn = f"needs a second review {when}" if event.drawn else "needs no second review"
     return f"the approval of {JOB} {drawn}, drawn with probability {{probability}}"
 
 
-def _acknowledged(event: ev.Acknowledged) -> str:
+def _choose_acknowledged(event: ev.Acknowledged) -> str:
     what = "snapshot" if event.topic == "policy.snapshots" else "command"
     if not event.accepted:
         return f"gate {{instance}} refuses {what} {{command_id}} [{{code}}]"
     return f"gate {{instance}} accepts {what} {{command_id}}{{code:, @}}{{policy_snapshot:; active policy @}}"
 
 
-_CHOICES: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
-    ev.Refused: _refused,
-    ev.Breached: _breached,
-    ev.Output: _output,
-    ev.Result: _result,
-    ev.AuditDrawn: _audit_drawn,
-    ev.SecondReviewDrawn: _second_review_drawn,
-    ev.Acknowledged: _acknowledged,
+_TEMPLATE_CHOOSERS: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
+    ev.Refused: _choose_refused,
+    ev.Breached: _choose_breached,
+    ev.Output: _choose_output,
+    ev.Result: _choose_result,
+    ev.AuditDrawn: _choose_audit_drawn,
+    ev.SecondReviewDrawn: _choose_second_review,
+    ev.Acknowledged: _choose_acknowledged,
 }
 """Events whose template depends on a field."""
-_WORDS: Final = frozenset(("kind", "outcome", "state", "word", "change", "answer", "code"))
-"""Fields that hold words of the schema, whose underscores are printed as spaces."""
+_ENUM_FIELDS: Final = frozenset(("kind", "outcome", "state", "word", "change", "answer", "code"))
+"""Fields that hold enum values, whose underscores are printed as spaces."""
 
 
 class _Fields(dict[str, "_Field"]):
@@ -201,7 +201,7 @@ class _Fields(dict[str, "_Field"]):
 
 
 class _Field:
-    """A field as a template prints it: its text, or what a phrase makes of it."""
+    """A field for `str.format`: its text, or the format spec with the text in place of `@`."""
 
     def __init__(self, name: str, value: Any) -> None:
         self._name, self._value = name, value
@@ -210,41 +210,43 @@ class _Field:
         return type(self)(name, getattr(self._value, name, None))
 
     def __format__(self, phrase: str) -> str:
-        text = text_of(self._name, self._value)
+        text = format_field(self._name, self._value)
         return phrase.replace("@", text) if phrase and text else text if not phrase else ""
 
 
-def text_of(name: str, value: Any) -> str:
-    """A field's value as visible text; empty for what is absent."""
+def format_field(name: str, value: Any) -> str:
+    """Format a field's value as escaped text; empty if it is absent."""
     if value is None or value is False or value == "":
         return ""
     if name.endswith("_ms"):
         return datetime.datetime.fromtimestamp(value / 1000, datetime.UTC).strftime("%H:%M:%S UTC")
     if name == "constraints":
-        return limits(value)
+        return format_constraints(value)
     if name == "by":
         return escape_line(value.removeprefix("person/"))
     if isinstance(value, list):
-        return ", ".join([text_of("", each) for each in value])
+        return ", ".join([format_field("", item) for item in value])
     if isinstance(value, ev.RuleRef):
         return escape_line(f"{value.layer}/{value.id}")
     if isinstance(value, ev.VerdictRef):
         return escape_line(value.approver_id)
-    return escape_line(value.replace("_", " ") if name in _WORDS else str(value))
+    return escape_line(value.replace("_", " ") if name in _ENUM_FIELDS else str(value))
 
 
-def limits(constraints: str) -> str:
-    """`max_runtime_sec 300, read_only true`, of the constraints in an event; empty for none."""
+def format_constraints(constraints: str) -> str:
+    """Format an event's constraints, as in `max_runtime_sec 300, read_only true`; empty for none."""
     try:
-        found = json.loads(constraints)
+        parsed = json.loads(constraints)
     except ValueError:
         return f"`{escape_line(constraints)}`"
-    if not isinstance(found, dict):
+    if not isinstance(parsed, dict):
         return ""
-    return ", ".join([f"{escape_line(name)} {escape_line(_brief(value))}" for name, value in sorted(found.items())])
+    return ", ".join(
+        [f"{escape_line(name)} {escape_line(_format_value(value))}" for name, value in sorted(parsed.items())]
+    )
 
 
-def _brief(value: Any) -> str:
+def _format_value(value: Any) -> str:
     if isinstance(value, list):
-        return "[" + ", ".join([str(each) for each in value]) + "]"
+        return "[" + ", ".join([str(item) for item in value]) + "]"
     return value if isinstance(value, str) else json.dumps(value)

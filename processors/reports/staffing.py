@@ -8,33 +8,41 @@ from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
-from sluicegate.policies.parsing.hours import zone_of
+from sluicegate.policies.parsing.hours import find_time_zone
 from sluicegate.policies.people.requests import DEFAULT_QUEUE
 from sluicegate.policies.people.staffing import (
     MEDIAN,
-    NOTHING,
+    NO_LOAD,
     P95,
-    Targets,
-    Work,
-    holds,
-    least_people,
-    most_handling_sec,
-    most_per_hour,
-    seconds_each,
-    wait_sec,
+    QueueLoad,
+    WaitTargets,
+    compute_sec_per_decision,
+    compute_wait_quantile,
+    find_max_handling_sec,
+    find_max_per_hour,
+    find_min_reviewers,
 )
-from sluicegate.processors.oversight.working_hours import THURSDAY, WEEK, spans, week_of, works
+from sluicegate.policies.people.staffing import (
+    meets_targets as holds,
+)
+from sluicegate.processors.oversight.working_hours import (
+    HALF_HOURS_PER_WEEK,
+    THURSDAY,
+    format_spans,
+    is_working,
+    list_week_slots,
+)
 
 if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
-    from sluicegate.processors.reports.workload import Flow, Workload
+    from sluicegate.processors.reports.workload import QueueFlow, Workload
 
 ASSUMED_SEC: Final = 240.0
 """How long a decision takes if that is neither measured nor given."""
 Source = Literal["given", "measured", "assumed"]
 
 
-class Given(msgspec.Struct, frozen=True):
+class Assumptions(msgspec.Struct, frozen=True):
     """Figures that replace measured ones.
 
     ``per_hour`` is the number of requests for each queue, except those that only get escalations; ``routed`` lists the
@@ -46,7 +54,7 @@ class Given(msgspec.Struct, frozen=True):
     routed: frozenset[str] = frozenset()
 
 
-class Limit(msgspec.Struct, frozen=True):
+class ClaimLimitCheck(msgspec.Struct, frozen=True):
     """How many requests one person may claim, compared with the target for the 95th percentile."""
 
     held_max: int
@@ -92,8 +100,8 @@ class StaffReport(msgspec.Struct, frozen=True, kw_only=True):
 
     holds: bool
     people: int
-    targets: Targets
-    limit: Limit | None
+    targets: WaitTargets
+    limit: ClaimLimitCheck | None
     queues: list[QueueStaff]
     unknown_zones: dict[str, str]
     """By person."""
@@ -101,34 +109,40 @@ class StaffReport(msgspec.Struct, frozen=True, kw_only=True):
     """Whether any working hours are given; without them everybody counts as always at work."""
 
 
-def staff_report(terms: DeskTerms, given: Given, work: Workload | None, now_ms: int) -> StaffReport:
-    """The report on a policy, with measured work if there is any. Working hours are those of the week of ``now_ms``."""
-    targets = Targets(_sec(terms.target_median_wait_ms), _sec(terms.target_p95_wait_ms))
-    flows: Mapping[str, Flow] = {} if work is None else work.queues
+def build_staff_report(terms: DeskTerms, assumptions: Assumptions, work: Workload | None, now_ms: int) -> StaffReport:
+    """Build the report on a policy, with measured work if any. Working hours are those of the week of ``now_ms``."""
+    targets = WaitTargets(_to_sec(terms.target_median_wait_ms), _to_sec(terms.target_p95_wait_ms))
+    flows: Mapping[str, QueueFlow] = {} if work is None else work.queues
     overall = None if work is None else work.handling_sec
     people = list(terms.people)
     names = sorted({*terms.queues, *flows}) or ([DEFAULT_QUEUE] if people else [])
-    if work is None and given.per_hour is None:
-        comes: dict[str, float | None] = dict.fromkeys(names)
-    elif given.per_hour is None:
-        comes = {name: flows[name].per_hour if name in flows else 0.0 for name in names}
+    if work is None and assumptions.per_hour is None:
+        arrival_rates: dict[str, float | None] = dict.fromkeys(names)
+    elif assumptions.per_hour is None:
+        arrival_rates = {name: flows[name].per_hour if name in flows else 0.0 for name in names}
     else:
-        comes = {name: given.per_hour if name in given.routed or not _is_above(terms, name) else 0.0 for name in names}
-    source: Source = "measured" if given.per_hour is None else "given"
-    loads = {name: _Load(comes[name], source, *_handling(given, overall, flows.get(name))) for name in names}
-    week = _Week(terms, loads, now_ms)
-    queues = [_queue(name, week, targets, terms, flows.get(name)) for name in names]
-    limit = _limit(terms, targets, *_handling(given, overall, None))
+        arrival_rates = {
+            name: assumptions.per_hour if name in assumptions.routed or not _is_escalation_target(terms, name) else 0.0
+            for name in names
+        }
+    source: Source = "measured" if assumptions.per_hour is None else "given"
+    loads = {
+        name: _Load(arrival_rates[name], source, *_choose_handling_time(assumptions, overall, flows.get(name)))
+        for name in names
+    }
+    week = _WeekSchedule(terms, loads, now_ms)
+    queues = [_assess_queue(name, week, targets, terms, flows.get(name)) for name in names]
+    limit = _check_claim_limit(terms, targets, *_choose_handling_time(assumptions, overall, None))
     return StaffReport(
         holds=(limit is None or limit.holds)
-        and not any(each.holds is False or each.empty_too_often for each in queues),
+        and not any(queue.holds is False or queue.empty_too_often for queue in queues),
         targets=targets,
         limit=limit,
         queues=queues,
         unknown_zones={
             person.id: person.hours.zone
             for person in people
-            if person.hours is not None and zone_of(person.hours.zone) is None
+            if person.hours is not None and find_time_zone(person.hours.zone) is None
         },
         hours_known=any(person.hours is not None for person in people),
         people=len(people),
@@ -142,32 +156,34 @@ class _Load(msgspec.Struct, frozen=True):
     handling_from: Source
 
     @property
-    def work(self) -> Work:
+    def work(self) -> QueueLoad:
         """The known work; none if it is unknown."""
-        return Work(self.per_hour or 0, self.handling_sec)
+        return QueueLoad(self.per_hour or 0, self.handling_sec)
 
 
-def _handling(given: Given, overall: float | None, flow: Flow | None) -> tuple[float, Source]:
-    """How long a decision takes: given, measured in this queue or in all queues, or assumed."""
-    if given.handling_sec is not None:
-        return given.handling_sec, "given"
+def _choose_handling_time(
+    assumptions: Assumptions, overall: float | None, flow: QueueFlow | None
+) -> tuple[float, Source]:
+    """Return how long a decision takes: given, measured in this queue or in all queues, or assumed."""
+    if assumptions.handling_sec is not None:
+        return assumptions.handling_sec, "given"
     measured = overall if flow is None or flow.handling_sec is None else flow.handling_sec
     return (ASSUMED_SEC, "assumed") if not measured else (measured, "measured")
 
 
-class _Week:
+class _WeekSchedule:
     """Who works when, in half hours of a week, and the work for each queue."""
 
     def __init__(self, terms: DeskTerms, loads: Mapping[str, _Load], now_ms: int) -> None:
-        moments = week_of(now_ms)
+        moments = list_week_slots(now_ms)
         at_work = {
-            person.id: frozenset(number for number, at_ms in enumerate(moments) if works(person.hours, at_ms))
+            person.id: frozenset(number for number, at_ms in enumerate(moments) if is_working(person.hours, at_ms))
             for person in terms.people
         }
         self.loads = loads
-        self.members = {queue: terms.members(queue) for queue in loads}
+        self.members = {queue: terms.list_members(queue) for queue in loads}
         self.counts = {
-            queue: [sum(number in at_work[person] for person in members) for number in range(WEEK)]
+            queue: [sum(number in at_work[person] for person in members) for number in range(HALF_HOURS_PER_WEEK)]
             for queue, members in self.members.items()
         }
         """How many people of a queue work in each half hour."""
@@ -175,67 +191,83 @@ class _Week:
             queue: median_low([count for count in counts if count] or [0]) for queue, counts in self.counts.items()
         }
 
-    def others(self, queue: str) -> Work:
-        """The work that other queues need from the people of this one, spread evenly over their people."""
-        found, members = NOTHING, self.members[queue]
+    def compute_shared_work(self, queue: str) -> QueueLoad:
+        """Return the work that other queues need from the people of this one, spread evenly over their people."""
+        total, members = NO_LOAD, self.members[queue]
         for other, load in self.loads.items():
-            both = len(set(members) & set(self.members[other]))
-            if other != queue and both and self.people[other]:
-                part = self.people[queue] * both / len(members) / self.people[other]
-                found = found.beside(Work(load.work.per_hour * min(1, part), load.handling_sec))
-        return found
+            shared_people = len(set(members) & set(self.members[other]))
+            if other != queue and shared_people and self.people[other]:
+                part = self.people[queue] * shared_people / len(members) / self.people[other]
+                total = total.combine(QueueLoad(load.work.per_hour * min(1, part), load.handling_sec))
+        return total
 
 
-def _queue(name: str, week: _Week, targets: Targets, terms: DeskTerms, flow: Flow | None) -> QueueStaff:
-    load, people, others = week.loads[name], week.people[name], week.others(name)
-    whole = None if load.per_hour is None else load.work.beside(others)
-    keeps = None if whole is None else load.per_hour == 0 or holds(people, whole, targets)
-    fails = keeps is False and whole is not None and load.per_hour is not None
+def _assess_queue(
+    name: str, week: _WeekSchedule, targets: WaitTargets, terms: DeskTerms, flow: QueueFlow | None
+) -> QueueStaff:
+    load, people, shared_work = week.loads[name], week.people[name], week.compute_shared_work(name)
+    total_work = None if load.per_hour is None else load.work.combine(shared_work)
+    meets_targets = None if total_work is None else load.per_hour == 0 or holds(people, total_work, targets)
+    fails = meets_targets is False and total_work is not None and load.per_hour is not None
     unserved = {number for number, count in enumerate(week.counts[name]) if not count}
-    came = () if flow is None else flow.came
-    missed = sum((half_hour + THURSDAY * 48) % WEEK in unserved for half_hour in came)
+    arrivals = () if flow is None else flow.came
+    missed = sum((half_hour + THURSDAY * 48) % HALF_HOURS_PER_WEEK in unserved for half_hour in arrivals)
     return QueueStaff(
         queue=name,
         members=len(week.members[name]),
         at_work=people,
-        busy_elsewhere=round(others.load / people, 4) if people else 0.0,
+        busy_elsewhere=round(shared_work.load / people, 4) if people else 0.0,
         per_hour=None if load.per_hour is None else round(load.per_hour, 2),
         per_hour_from=None if load.per_hour is None else load.per_hour_from,
         handling_sec=load.handling_sec,
         handling_from=load.handling_from,
-        median_wait_sec=None if whole is None else _whole(wait_sec(people, whole, MEDIAN)),
-        p95_wait_sec=None if whole is None else _whole(wait_sec(people, whole, P95)),
-        holds=keeps,
-        people_needed=least_people(whole, targets) if fails and whole is not None else None,
-        handling_sec_max=int(most_handling_sec(people, load.per_hour, targets, others))
+        median_wait_sec=None if total_work is None else _round_sec(compute_wait_quantile(people, total_work, MEDIAN)),
+        p95_wait_sec=None if total_work is None else _round_sec(compute_wait_quantile(people, total_work, P95)),
+        holds=meets_targets,
+        people_needed=find_min_reviewers(total_work, targets) if fails and total_work is not None else None,
+        handling_sec_max=int(find_max_handling_sec(people, load.per_hour, targets, shared_work))
         if fails and people and load.per_hour
         else None,
-        per_hour_max=int(most_per_hour(people, load.handling_sec, targets, others) * 10) / 10 if people else 0.0,
+        per_hour_max=int(find_max_per_hour(people, load.handling_sec, targets, shared_work) * 10) / 10
+        if people
+        else 0.0,
         unserved_hours=len(unserved) / 2,
-        unserved=spans(unserved),
+        unserved=format_spans(unserved),
         came_unserved=missed,
-        empty_too_often=targets.p95_sec is not None and missed > (1 - P95) * len(came),
-        no_way_up=name in terms.queues and terms.above(name) is None and not _is_above(terms, name),
+        empty_too_often=targets.p95_sec is not None and missed > (1 - P95) * len(arrivals),
+        no_way_up=name in terms.queues
+        and terms.get_escalation_queue(name) is None
+        and not _is_escalation_target(terms, name),
     )
 
 
-def _is_above(terms: DeskTerms, queue: str) -> bool:
-    """Whether other queues escalate to this one."""
-    return any(terms.above(each) == queue for each in terms.queues)
+def _is_escalation_target(terms: DeskTerms, queue: str) -> bool:
+    """Check whether other queues escalate to this one."""
+    return any(terms.get_escalation_queue(other) == queue for other in terms.queues)
 
 
-def _limit(terms: DeskTerms, targets: Targets, handling_sec: float, source: Source) -> Limit | None:
-    """Whether somebody with the maximum number of claims can decide them in time."""
+def _check_claim_limit(
+    terms: DeskTerms, targets: WaitTargets, handling_sec: float, source: Source
+) -> ClaimLimitCheck | None:
+    """Check whether somebody with the maximum number of claims can decide them in time."""
     if terms.claims_max is None or targets.p95_sec is None:
         return None
-    each = seconds_each(terms.claims_max, targets.p95_sec)
-    most = int(targets.p95_sec // handling_sec)
-    return Limit(terms.claims_max, targets.p95_sec, each, handling_sec, source, handling_sec <= each, most)
+    sec_per_claim = compute_sec_per_decision(terms.claims_max, targets.p95_sec)
+    feasible_claims = int(targets.p95_sec // handling_sec)
+    return ClaimLimitCheck(
+        terms.claims_max,
+        targets.p95_sec,
+        sec_per_claim,
+        handling_sec,
+        source,
+        handling_sec <= sec_per_claim,
+        feasible_claims,
+    )
 
 
-def _sec(ms: int | None) -> float | None:
+def _to_sec(ms: int | None) -> float | None:
     return None if ms is None else ms / 1000
 
 
-def _whole(sec: float | None) -> int | None:
+def _round_sec(sec: float | None) -> int | None:
     return None if sec is None else round(sec)

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.processors.telemetry.order import Seen
+from sluicegate.processors.telemetry.order import JournalEntry
 from sluicegate.schemas.events import (
     AttemptEnded,
     AttemptStarted,
@@ -23,9 +23,9 @@ from sluicegate.schemas.events import (
     Result,
     SubmissionEvent,
 )
-from sluicegate.schemas.traceparent import traceparent_in
+from sluicegate.schemas.traceparent import get_traceparent
 from sluicegate.streams.contract.topics import DECISIONS
-from sluicegate.streams.views.jobs import JobView, apply, outcome_of
+from sluicegate.streams.views.jobs import JobView, apply, get_outcome
 
 STAGES_MAX: Final = 40
 PERSON: Final = "wait for a person"
@@ -91,24 +91,24 @@ class Jobs:
     def __init__(self) -> None:
         self.open: dict[tuple[str, str], Job] = {}
 
-    def see(self, seen: Seen) -> Job | None:
+    def see(self, seen: JournalEntry) -> Job | None:
         """The job after this event; None if it is about no job whose beginning was read."""
         event = seen.event
         key = getattr(event, "agent_id", ""), getattr(event, "job_id", "")
         if isinstance(event, SubmissionEvent) and seen.record.topic == DECISIONS and event.seq == event.submission_seq:
-            self.open[key] = Job(*key, traceparent_in(seen.record.headers), seen.input_ms, seen.input_ms)
+            self.open[key] = Job(*key, get_traceparent(seen.record.headers), seen.input_ms, seen.input_ms)
         job = self.open.get(key)
         if job is not None:
             state_before, job.view = job.view.state, apply(job.view, event)
             _time_stages(job, seen, has_moved=job.view.state != state_before)
-            job.outcome = outcome_of(event) or ""
+            job.outcome = get_outcome(event) or ""
             if job.outcome:
                 job.leave(seen.record.timestamp_ms)
                 del self.open[key]
         return job
 
 
-def _time_stages(job: Job, seen: Seen, *, has_moved: bool) -> None:
+def _time_stages(job: Job, seen: JournalEntry, *, has_moved: bool) -> None:
     """Record what the steps did in an event, and begin the stage of the job's new state."""
     event, input_ms, written_ms = seen.event, seen.input_ms, seen.record.timestamp_ms
     match event:

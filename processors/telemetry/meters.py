@@ -1,4 +1,4 @@
-"""Counters and histograms of what the journals say. No label is a word that an agent or a worker chooses."""
+"""Counters and histograms from the journals. No label value is chosen by an agent or a worker."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any, Final, get_args
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
 from sluicegate.processors.telemetry.jobs import Job, rules_of
-from sluicegate.processors.telemetry.order import JOURNALS, Seen
+from sluicegate.processors.telemetry.order import JOURNALS, JournalEntry
 from sluicegate.schemas.events import (
     Alarmed,
     AttemptEnded,
@@ -20,47 +20,55 @@ from sluicegate.schemas.events import (
     Result,
 )
 from sluicegate.schemas.records import AttemptWord, DecisionWord, JobOutcome, ResolutionOutcome, SafetyWord
-from sluicegate.streams.process.metrics import OTHER, Bounded
-from sluicegate.streams.views.jobs import outcome_of
+from sluicegate.streams.process.metrics import OTHER, BoundedMetric
+from sluicegate.streams.views.jobs import get_outcome
 
 BUCKETS_SEC: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 900, 1800, 3600, 14_400, 86_400)
 ALARMS: Final = "median_wait p95_wait queue_unserved disagreement nobody_there nobody_may_take top_of_ladder".split()
 
 
-def _words(annotated: Any) -> tuple[str, ...]:
+def _get_literal_values(annotated: Any) -> tuple[str, ...]:
     return get_args(get_args(annotated)[0])
 
 
-class Meters:
+class JobMetrics:
     """Registers its metrics in ``registry``. Give each event to `count` once."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
-        def counter(name: str, text: str, labels: str, *known: str) -> Bounded[Counter]:
-            return Bounded(Counter(f"sluicegate_{name}_total", text, labels.split(), registry=registry), *known)
+        def counter(name: str, help_text: str, labels: str, *initial_values: str) -> BoundedMetric[Counter]:
+            return BoundedMetric(
+                Counter(f"sluicegate_{name}_total", help_text, labels.split(), registry=registry), *initial_values
+            )
 
-        def histogram(name: str, text: str, labels: str, *known: str) -> Bounded[Histogram]:
-            full = f"sluicegate_{name}_seconds"
-            return Bounded(Histogram(full, text, labels.split(), registry=registry, buckets=BUCKETS_SEC), *known)
+        def histogram(name: str, help_text: str, labels: str, *initial_values: str) -> BoundedMetric[Histogram]:
+            full_name = f"sluicegate_{name}_seconds"
+            return BoundedMetric(
+                Histogram(full_name, help_text, labels.split(), registry=registry, buckets=BUCKETS_SEC), *initial_values
+            )
 
         steps = JOURNALS.values()
-        self._decisions = counter("decisions", "Decisions of the gate.", "decision", *_words(DecisionWord))
+        self._decisions = counter("decisions", "Decisions of the gate.", "decision", *_get_literal_values(DecisionWord))
         self._rules = counter("rule_decisions", "Decisions that a rule determined.", "decision rule")
-        self._jobs = counter("jobs", "Jobs that have ended.", "outcome", *_words(JobOutcome))
-        self._outputs = counter("outputs", "Outputs that were reviewed.", "decision", *_words(SafetyWord))
-        self._attempts = counter("failed_attempts", "Attempts without an output.", "outcome", *_words(AttemptWord))
-        self._requests = counter("requests", "Approval requests that ended.", "outcome", *_words(ResolutionOutcome))
+        self._jobs = counter("jobs", "Jobs that have ended.", "outcome", *_get_literal_values(JobOutcome))
+        self._outputs = counter("outputs", "Outputs that were reviewed.", "decision", *_get_literal_values(SafetyWord))
+        self._attempts = counter(
+            "failed_attempts", "Attempts without an output.", "outcome", *_get_literal_values(AttemptWord)
+        )
+        self._requests = counter(
+            "requests", "Approval requests that ended.", "outcome", *_get_literal_values(ResolutionOutcome)
+        )
         self._refusals = counter("refusals", "Inputs that a step refused.", "step code")
         self._incidents = counter("incidents", "Refusals that point to an attack or a fault.", "step", *steps)
-        self._letters = counter("dead_letters", "Inputs that a step could not process.", "step", *steps)
+        self._dead_letters = counter("dead_letters", "Inputs that a step could not process.", "step", *steps)
         self._alarms = counter("alarms", "Alarms for the leads of reviewers.", "code", *ALARMS)
-        self._decided = histogram("intent_to_decision", "Time to the first decision.", "paused", "false")
-        self._started = histogram("intent_to_start", "Time to the first start.", "pool person")
-        self._finished = histogram("intent_to_result", "Time to the reviewed result.", "pool person")
-        self._waited = histogram("request_wait", "Time that an approval request was open.", "queue")
+        self._time_to_decision = histogram("intent_to_decision", "Time to the first decision.", "paused", "false")
+        self._time_to_start = histogram("intent_to_start", "Time to the first start.", "pool person")
+        self._time_to_result = histogram("intent_to_result", "Time to the reviewed result.", "pool person")
+        self._request_wait = histogram("request_wait", "Time that an approval request was open.", "queue")
 
-    def count(self, seen: Seen, job: Job | None) -> None:
+    def count(self, entry: JournalEntry, job: Job | None) -> None:
         """Count an event; ``job`` is its job as it is after the event."""
-        match event := seen.event:
+        match event := entry.event:
             case Decision():
                 self._decisions(event.decision).inc()
                 for rule in rules_of(event):
@@ -71,30 +79,32 @@ class Meters:
                 self._attempts(event.outcome).inc()
             case Resolved():
                 self._requests(event.outcome).inc()
-                self._waited(event.queue or OTHER).observe(event.waited_ms / 1000)
-            case Refused() if step := JOURNALS.get(seen.record.topic):
+                self._request_wait(event.queue or OTHER).observe(event.waited_ms / 1000)
+            case Refused() if step := JOURNALS.get(entry.record.topic):
                 self._refusals(step, OTHER if step == "outputs" else event.code).inc()  # a worker gives its own code
                 self._incidents(step).inc(event.incident)
             case DeadLetter():
-                self._letters(event.application).inc()
+                self._dead_letters(event.application).inc()
             case Alarmed():
                 self._alarms(event.code).inc()
             case _:
                 pass
-        if outcome := outcome_of(event):
+        if outcome := get_outcome(event):
             self._jobs(outcome).inc()
         if job is not None:
-            self._time(seen, job)
+            self._observe_latency(entry, job)
 
-    def _time(self, seen: Seen, job: Job) -> None:
+    def _observe_latency(self, entry: JournalEntry, job: Job) -> None:
         labels = job.pool, str(job.asked).lower()
-        match seen.event:
+        match entry.event:
             case Decision() if job.decisions == 1:
                 paused = any(stage.name == "paused" for stage in job.stages)
-                self._decided(str(paused).lower()).observe(max(seen.record.timestamp_ms - job.began_ms, 0) / 1000)
+                self._time_to_decision(str(paused).lower()).observe(
+                    max(entry.record.timestamp_ms - job.began_ms, 0) / 1000
+                )
             case AttemptStarted() if job.starts == 1:
-                self._started(*labels).observe((job.reached_ms - job.began_ms) / 1000)
+                self._time_to_start(*labels).observe((job.reached_ms - job.began_ms) / 1000)
             case Result():
-                self._finished(*labels).observe((job.reached_ms - job.began_ms) / 1000)
+                self._time_to_result(*labels).observe((job.reached_ms - job.began_ms) / 1000)
             case _:
                 pass

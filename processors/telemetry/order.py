@@ -17,16 +17,16 @@ JOURNALS: Final = {
     "approval.events": "desk",
     "workflow.runs": "workflows",
 }
-"""The step that writes each."""
+"""The processor that writes each journal."""
 INPUTS: Final = (INTENTS, "job.starts", "job.outputs", "approval.resolutions")
 """Only the times of these are used. A journal's `at_ms` never goes back, so it hides how long a backlog has waited."""
 TIMES_MAX: Final = 200_000
 HELD_MAX: Final = 20_000
-"""How many events may wait for their causes. Beyond that they come as they are."""
-Place = tuple[str, int]
+"""How many events may wait for their causes. Beyond that they are released unordered."""
+PartitionKey = tuple[str, int]
 
 
-class Seen(NamedTuple):
+class JournalEntry(NamedTuple):
     """A step's event. ``input_ms`` is when its input was appended; ``new`` is False if it was there at the start."""
 
     record: Record
@@ -36,45 +36,47 @@ class Seen(NamedTuple):
 
 
 class CausalOrder:
-    """``starts`` are the offsets where reading starts, ``ends`` those where the log ended then."""
+    """Releases each event after its cause. Reading begins at ``starts``; the log then ended at ``ends``."""
 
-    def __init__(self, codec: Codec, starts: Mapping[Place, int], ends: Mapping[Place, int]) -> None:
-        self._codec, self._next, self._ends = codec, dict(starts), ends
-        self._held: dict[Place, deque[tuple[Record, Event | None]]] = {}
-        self._times: OrderedDict[tuple[str, int, int], int] = OrderedDict()
-        self._turns: dict[Place, tuple[tuple[str, int, int], int]] = {}
+    def __init__(self, codec: Codec, starts: Mapping[PartitionKey, int], ends: Mapping[PartitionKey, int]) -> None:
+        self._codec, self._next_offsets, self._ends = codec, dict(starts), ends
+        self._held: dict[PartitionKey, deque[tuple[Record, Event | None]]] = {}
+        self._input_times: OrderedDict[tuple[str, int, int], int] = OrderedDict()
+        self._last_inputs: dict[PartitionKey, tuple[tuple[str, int, int], int]] = {}
         """The last input of each journal and its time: one input can leave several events."""
 
-    def take(self, records: Iterable[Record]) -> Iterator[Seen]:
-        """The events that are due after these records."""
+    def feed(self, records: Iterable[Record]) -> Iterator[JournalEntry]:
+        """Add records, and yield the events that are no longer waiting for their cause."""
         for record in records:
-            place = record.topic, record.partition
+            topic_partition = record.topic, record.partition
             if record.topic in INPUTS:
-                self._next[place] = record.offset + 1
-                self._times[*place, record.offset] = record.timestamp_ms
-                if len(self._times) > TIMES_MAX:
-                    self._times.popitem(last=False)
+                self._next_offsets[topic_partition] = record.offset + 1
+                self._input_times[*topic_partition, record.offset] = record.timestamp_ms
+                if len(self._input_times) > TIMES_MAX:
+                    self._input_times.popitem(last=False)
             else:
-                self._held.setdefault(place, deque()).append((record, self._codec.decode_or_none(record.value)))
-        while due := list(self._due(waits=True)):
-            yield from due
+                self._held.setdefault(topic_partition, deque()).append(
+                    (record, self._codec.decode_or_none(record.value))
+                )
+        while released := list(self._release(waits=True)):
+            yield from released
         if sum(map(len, self._held.values())) > HELD_MAX:
-            yield from self._due(waits=False)
+            yield from self._release(waits=False)
 
-    def _due(self, *, waits: bool) -> Iterator[Seen]:
-        for place, held in self._held.items():
+    def _release(self, *, waits: bool) -> Iterator[JournalEntry]:
+        for topic_partition, held in self._held.items():
             while held:
                 record, event = held[0]
                 input_ms = getattr(event, "at_ms", record.timestamp_ms)
                 if (cause := getattr(event, "cause", None)) is not None:
-                    reached = self._next.get((cause.topic, cause.partition))
+                    reached = self._next_offsets.get((cause.topic, cause.partition))
                     if waits and reached is not None and reached <= cause.offset:
                         break
                     key = cause.topic, cause.partition, cause.offset
-                    if place not in self._turns or self._turns[place][0] != key:
-                        self._turns[place] = key, self._times.pop(key, input_ms)
-                    input_ms = self._turns[place][1]
+                    if topic_partition not in self._last_inputs or self._last_inputs[topic_partition][0] != key:
+                        self._last_inputs[topic_partition] = key, self._input_times.pop(key, input_ms)
+                    input_ms = self._last_inputs[topic_partition][1]
                 held.popleft()
-                self._next[place] = record.offset + 1
+                self._next_offsets[topic_partition] = record.offset + 1
                 if event is not None:
-                    yield Seen(record, event, input_ms, record.offset >= self._ends.get(place, 0))
+                    yield JournalEntry(record, event, input_ms, record.offset >= self._ends.get(topic_partition, 0))

@@ -18,12 +18,12 @@ from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.core import GaugeMetricFamily
 
 from sluicegate.processors.telemetry.jobs import QUEUED, Job, Jobs
-from sluicegate.processors.telemetry.meters import Meters
+from sluicegate.processors.telemetry.meters import JobMetrics
 from sluicegate.processors.telemetry.order import INPUTS, JOURNALS, CausalOrder
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.traceparent import log_fields
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import DEAD_LETTERS
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.process.metrics import METRICS
@@ -37,7 +37,7 @@ USER: Final = "projector"
 LOOK_BACK: Final = {"job.decisions": 100_000, "job.results": 150_000}
 """How many offsets of the past are read at the start, in all partitions together."""
 POLL_SEC: Final = 0.2
-AGAIN_SEC: Final = 5.0
+RETRY_SEC: Final = 5.0
 CLOSE_SEC_MAX: Final = 3.0
 
 
@@ -48,18 +48,18 @@ class Telemetry:
         self, order: CausalOrder, registry: CollectorRegistry, trace: Callable[[Job], str] | None = None
     ) -> None:
         self._order, self._trace = order, trace
-        self._jobs, self._meters = Jobs(), Meters(registry)
+        self._jobs, self._metrics = Jobs(), JobMetrics(registry)
         self.read_to_ms = time.time() * 1000
         """Up to what time the log was read."""
         registry.register(self)
 
-    def take(self, records: Iterable[Record]) -> None:
-        """Take the next records of any partitions."""
-        for seen in self._order.take(records):
-            job = self._jobs.see(seen)
-            if not seen.new:
+    def feed(self, records: Iterable[Record]) -> None:
+        """Process the next records of any partitions."""
+        for entry in self._order.feed(records):
+            job = self._jobs.see(entry)
+            if not entry.new:
                 continue
-            self._meters.count(seen, job)
+            self._metrics.count(entry, job)
             if job is not None and job.outcome:
                 fields = log_fields(job.agent_id, job.job_id, job.traceparent)
                 if self._trace is not None:
@@ -69,22 +69,24 @@ class Telemetry:
                 )
 
     def collect(self) -> Iterator[Metric]:
-        """The gauges; safe from any thread."""
+        """Yield the gauges; safe from any thread."""
         ages_ms: dict[str, float] = {}
         for job in list(self._jobs.open.values()):
             if (stage := job.now) is not None and stage.name == QUEUED:
                 ages_ms[job.pool] = max(ages_ms.get(job.pool, 0), self.read_to_ms - stage.began_ms)
-        text = "For how long a granted job has waited for a worker."
-        oldest = GaugeMetricFamily("sluicegate_oldest_grant_age_seconds", text, labels=["pool"])
+        help_text = "For how long a granted job has waited for a worker."
+        oldest = GaugeMetricFamily("sluicegate_oldest_grant_age_seconds", help_text, labels=["pool"])
         for pool, age_ms in ages_ms.items():
             oldest.add_metric([pool], age_ms / 1000)
         yield oldest
-        text = "How far the metrics about jobs are behind the log."
-        yield GaugeMetricFamily("sluicegate_metrics_delay_seconds", text, max(time.time() - self.read_to_ms / 1000, 0))
+        help_text = "How far the metrics about jobs are behind the log."
+        yield GaugeMetricFamily(
+            "sluicegate_metrics_delay_seconds", help_text, max(time.time() - self.read_to_ms / 1000, 0)
+        )
 
 
-def wants_traces(environment: Mapping[str, str]) -> bool:
-    """Whether the standard variables of OpenTelemetry ask for traces in a protocol that is sent here."""
+def is_tracing_enabled(environment: Mapping[str, str]) -> bool:
+    """Check whether the standard variables of OpenTelemetry ask for traces in a protocol that is sent here."""
 
     def otlp(name: str) -> str | None:
         return environment.get(f"OTEL_EXPORTER_OTLP_TRACES_{name}") or environment.get(f"OTEL_EXPORTER_OTLP_{name}")
@@ -99,18 +101,21 @@ def wants_traces(environment: Mapping[str, str]) -> bool:
 
 
 @contextmanager
-def telemetry(settings: Settings) -> Iterator[None]:
+def run_telemetry(settings: Settings) -> Iterator[None]:
     """Read the log during the block, if `metrics_port` is set or traces are wanted.
 
     Raises LoginRefused, NotPermitted or Unavailable at its start.
     """
-    traced = wants_traces(os.environ)
+    traced = is_tracing_enabled(os.environ)
     if not traced and not settings.metrics_port:
         yield
         return
     with closing(Tail(settings, USER, (*JOURNALS, DEAD_LETTERS, *INPUTS), start="end", once=True)) as tail:
         ends = tail.positions()
-    starts = {place: max(end - LOOK_BACK.get(place[0], 0) // settings.partitions, 0) for place, end in ends.items()}
+    starts = {
+        topic_partition: max(end - LOOK_BACK.get(topic_partition[0], 0) // settings.partitions, 0)
+        for topic_partition, end in ends.items()
+    }
     with ExitStack() as stack:
         tail, trace, stop = (
             stack.enter_context(closing(Tail(settings, USER, (), start=starts))),
@@ -118,12 +123,12 @@ def telemetry(settings: Settings) -> Iterator[None]:
             threading.Event(),
         )
         if traced:
-            from sluicegate.processors.telemetry.traces import Traces
+            from sluicegate.processors.telemetry.traces import TraceExporter
 
-            trace = stack.enter_context(closing(Traces(settings.tenant))).send
-        reader = Telemetry(CausalOrder(Codec(registry_for(settings.registry_url)), starts, ends), METRICS, trace)
+            trace = stack.enter_context(closing(TraceExporter(settings.tenant))).send
+        reader = Telemetry(CausalOrder(Codec(get_registry(settings.registry_url)), starts, ends), METRICS, trace)
         thread = threading.Thread(
-            target=_read, args=(tail, reader, stop, stack.pop_all()), name="telemetry", daemon=True
+            target=_read_until_stopped, args=(tail, reader, stop, stack.pop_all()), name="telemetry", daemon=True
         )
     thread.start()
     try:
@@ -133,16 +138,16 @@ def telemetry(settings: Settings) -> Iterator[None]:
         thread.join(CLOSE_SEC_MAX)  # a collector that does not answer must not hold up the end
 
 
-def _read(tail: Tail, reader: Telemetry, stop: threading.Event, opened: ExitStack) -> None:
-    with opened:
+def _read_until_stopped(tail: Tail, reader: Telemetry, stop: threading.Event, resources: ExitStack) -> None:
+    with resources:
         while not stop.is_set():
             try:
-                reader.take(records := tail.poll(POLL_SEC))
-                if tail.at_end():
+                reader.feed(records := tail.poll(POLL_SEC))
+                if tail.is_at_end():
                     reader.read_to_ms = time.time() * 1000
                     stop.wait(POLL_SEC)  # many records at once cost less than each alone
                 elif records:
                     reader.read_to_ms = records[-1].timestamp_ms
             except Exception:
-                log.exception("cannot read the log for metrics and traces; trying again in %g s", AGAIN_SEC)
-                stop.wait(AGAIN_SEC)
+                log.exception("cannot read the log for metrics and traces; trying again in %g s", RETRY_SEC)
+                stop.wait(RETRY_SEC)

@@ -1,4 +1,4 @@
-"""A job that has ended as a trace of OpenTelemetry. This module is imported only if traces are wanted."""
+"""Exports each finished job as an OpenTelemetry trace. This module is imported only if tracing is enabled."""
 
 from __future__ import annotations
 
@@ -20,34 +20,42 @@ ERRORS: Final = ("failed", "lapsed", "unknown")
 """A denial is not an error: the gate did what it is for."""
 
 
-class Traces:
-    """Sends spans over OTLP in a thread, as the variables `OTEL_*` say. Spans that nobody takes are dropped."""
+class TraceExporter:
+    """Sends spans over OTLP in a thread, as configured by `OTEL_*`. Spans that cannot be delivered are dropped."""
 
     def __init__(self, tenant: str) -> None:
-        ours = Resource.create({"service.name": "sluicegate", "sluicegate.tenant": tenant})
-        self._provider = TracerProvider(resource=ours.merge(OTELResourceDetector().detect()), shutdown_on_exit=False)
+        resource = Resource.create({"service.name": "sluicegate", "sluicegate.tenant": tenant})
+        self._provider = TracerProvider(
+            resource=resource.merge(OTELResourceDetector().detect()), shutdown_on_exit=False
+        )
         self._provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
         self._tracer = self._provider.get_tracer("sluicegate")
 
     def send(self, job: Job) -> str:
         """Queue a span for the job and one below it for each stage. Returns the id of the trace."""
         parent = TraceContextTextMapPropagator().extract({"traceparent": job.traceparent}, Context())
-        about = _ours({"agent_id": job.agent_id, "job_id": job.job_id, "topic": job.topic, "outcome": job.outcome})
-        whole = self._tracer.start_span("job", parent, SpanKind.SERVER, about, start_time=job.began_ms * NS_PER_MS)
-        within = set_span_in_context(whole, parent)
+        job_attributes = _prefix_attributes(
+            {"agent_id": job.agent_id, "job_id": job.job_id, "topic": job.topic, "outcome": job.outcome}
+        )
+        job_span = self._tracer.start_span(
+            "job", parent, SpanKind.SERVER, job_attributes, start_time=job.began_ms * NS_PER_MS
+        )
+        job_context = set_span_in_context(job_span, parent)
         for stage in job.stages:
             began_ns = stage.began_ms * NS_PER_MS
-            span = self._tracer.start_span(stage.name, within, attributes=_ours(stage.attributes), start_time=began_ns)
+            span = self._tracer.start_span(
+                stage.name, job_context, attributes=_prefix_attributes(stage.attributes), start_time=began_ns
+            )
             span.end(stage.ended_ms * NS_PER_MS)
         if job.outcome in ERRORS:
-            whole.set_status(StatusCode.ERROR, job.outcome)
-        whole.end(job.reached_ms * NS_PER_MS)
-        return format_trace_id(whole.get_span_context().trace_id)
+            job_span.set_status(StatusCode.ERROR, job.outcome)
+        job_span.end(job.reached_ms * NS_PER_MS)
+        return format_trace_id(job_span.get_span_context().trace_id)
 
     def close(self) -> None:
         """Send what is queued."""
         self._provider.shutdown()
 
 
-def _ours(attributes: Mapping[str, Value]) -> dict[str, Value]:
+def _prefix_attributes(attributes: Mapping[str, Value]) -> dict[str, Value]:
     return {f"sluicegate.{name}": value for name, value in attributes.items()}

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-USER: Final = "watch"
+USER: Final = "timers"
 LOOK_BACK: Final = 100
 """How many records of the past are read at the start."""
 POLL_SEC: Final = 0.5
@@ -53,7 +53,7 @@ class CommandReader:
 
     def _read(self) -> None:
         with closing(Tail(self._settings, USER, (), start={})) as tail:
-            first, end = tail.span(COMMANDS, 0)
+            first, end = tail.fetch_offset_range(COMMANDS, 0)
         start = max(first, end - LOOK_BACK)
         has_skipped = start > 0  # then the first record stands for all before it
         with closing(Tail(self._settings, USER, (), start={(COMMANDS, 0): start})) as tail:

@@ -1,6 +1,6 @@
-"""The open timers of the watch, and which of them are due. Pure.
+"""The open timers of the timer service, and which of them are due. Pure.
 
-A `TimerBook` has the open timers of one partition of `timer.requests`. Each timer is stored under the partition and
+A `TimerSchedule` has the open timers of one partition of `timer.requests`. Each timer is stored under the partition and
 offset of its request. So writing it twice changes nothing, and deleting it cannot delete a newer request for the same
 timer. When a timer has fired, its entry is deleted. Before that, the mark (the last processed offset) is written, so
 that a request that is read again after a crash is known to be old.
@@ -18,8 +18,8 @@ import msgspec
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import Command, Event
 
-TURN_TIMERS_MAX: Final = 500
-"""How many timers one turn of the watch fires at most."""
+CYCLE_TIMERS_MAX: Final = 500
+"""How many timers one cycle of the timer service fires at most."""
 _ENTRY: Final = struct.Struct(">cIQ")
 _MARK: Final = struct.Struct(">cI")
 _ENTRY_KIND: Final = b"r"
@@ -27,7 +27,7 @@ _MARK_KIND: Final = b"m"
 _HEAP_SLACK: Final = 64
 
 TimerName = tuple[str, bytes, str]
-"""Owner, key and timer id: the same name again replaces what was asked before."""
+"""Owner, key and timer id: a new request with the same name replaces the earlier timer."""
 Write = tuple[bytes, bytes | None]
 """One entry to be stored (key, value), or deleted (key, None). They are stored in the order given."""
 
@@ -63,17 +63,17 @@ class Timer(msgspec.Struct, frozen=True, array_like=True):
         return (self.owner, self.record_key, self.timer_id)
 
     @property
-    def entry(self) -> bytes:
+    def storage_key(self) -> bytes:
         """The key its entry is stored under."""
         return _ENTRY.pack(_ENTRY_KIND, self.partition, self.offset)
 
 
-class TimerBook:
+class TimerSchedule:
     """The open timers of one partition. Every method that changes it returns what must be stored."""
 
     def __init__(self, partition: int) -> None:
         self.partition = partition
-        self.folded = -1
+        self.folded_offset = -1
         """The highest offset folded here."""
         self._stored_mark = -1
         self._wake_offset = -1
@@ -85,43 +85,43 @@ class TimerBook:
 
     @property
     def heap_size(self) -> int:
-        """How many places the heap takes; bounded by twice the open timers and a little."""
+        """The number of heap entries; at most twice the open timers plus `_HEAP_SLACK`."""
         return len(self._heap)
 
     def fold(self, timer: Timer) -> list[Write]:
-        """Take a request in; nothing to store when it is old. Raises InvariantBroken for another partition's."""
+        """Add a timer request; an old one gives no writes. Raises InvariantBroken for another partition's."""
         if timer.partition != self.partition:
             raise InvariantBroken(f"a request of partition {timer.partition} was given to partition {self.partition}")
-        if timer.offset <= self.folded:
+        if timer.offset <= self.folded_offset:
             return []
-        self.folded = timer.offset
+        self.folded_offset = timer.offset
         replaced = self._put(timer)
-        writes: list[Write] = [(timer.entry, msgspec.msgpack.encode(timer))]
+        writes: list[Write] = [(timer.storage_key, msgspec.msgpack.encode(timer))]
         if replaced is not None:
-            writes.append((replaced.entry, None))
+            writes.append((replaced.storage_key, None))
         return writes
 
     def restore(self, entries: Mapping[bytes, bytes]) -> list[Write]:
-        """Take over what was stored for this partition; of two entries of one timer the younger counts.
+        """Load the stored entries of this partition; of two entries for one timer, the newer counts.
 
         Returns the deletions that a crash left undone.
         """
         leftovers: list[Write] = []
-        for entry in sorted(entries):  # by offset, so that the younger comes later
-            value = entries[entry]
-            if entry[:1] == _MARK_KIND:
+        for storage_key in sorted(entries):  # by offset, so that the newer comes later
+            value = entries[storage_key]
+            if storage_key[:1] == _MARK_KIND:
                 self._stored_mark = int.from_bytes(value, "big", signed=True)
-                self.folded = max(self.folded, self._stored_mark)
+                self.folded_offset = max(self.folded_offset, self._stored_mark)
                 continue
             timer = msgspec.msgpack.decode(value, type=Timer)
-            if timer.entry != entry:
+            if timer.storage_key != storage_key:
                 raise InvariantBroken(
-                    f"the stored timer `{entry.hex()}` belongs to another key; find out what wrote it"
+                    f"the stored timer `{storage_key.hex()}` belongs to another key; find out what wrote it"
                 )
-            self.folded = max(self.folded, timer.offset)
+            self.folded_offset = max(self.folded_offset, timer.offset)
             replaced = self._put(timer)
             if replaced is not None:
-                leftovers.append((replaced.entry, None))
+                leftovers.append((replaced.storage_key, None))
         return leftovers
 
     def wake(self, wake_offset: int) -> None:
@@ -135,36 +135,36 @@ class TimerBook:
     def _is_awake(self, timer: Timer) -> bool:
         return not is_asleep(timer.after_control_offset, self._wake_offset)
 
-    def due(self, now_ms: int, limit: int = TURN_TIMERS_MAX) -> list[Timer]:
-        """The timers whose time has come, earliest first. They stay open until `settle`."""
-        found: list[Timer] = []
-        while self._heap and len(found) < limit and self._heap[0][0] <= now_ms:
+    def pop_due(self, now_ms: int, limit: int = CYCLE_TIMERS_MAX) -> list[Timer]:
+        """Return the timers whose time has come, earliest first. They stay open until `complete`."""
+        timers: list[Timer] = []
+        while self._heap and len(timers) < limit and self._heap[0][0] <= now_ms:
             _, offset, name = heapq.heappop(self._heap)
             timer = self._open.get(name)
             if timer is not None and timer.offset == offset:
-                found.append(timer)
-        return found
+                timers.append(timer)
+        return timers
 
-    def again(self, timer: Timer, at_ms: int) -> None:
-        """Let a timer that `due` handed out come again at ``at_ms``: its firing was appended before its time."""
+    def reschedule(self, timer: Timer, at_ms: int) -> None:
+        """Make a timer from `pop_due` due again at ``at_ms``, because its firing was appended too early."""
         if self._open.get(timer.name) == timer:
             heapq.heappush(self._heap, (at_ms, timer.offset, timer.name))
 
-    def settle(self, fired: Iterable[Timer]) -> list[Write]:
-        """Close timers whose firing is in the log: first the mark, then their deletions."""
+    def complete(self, fired: Iterable[Timer]) -> list[Write]:
+        """Close timers whose firing is in the log. Return the writes: first the mark, then their deletions."""
         deletions: list[Write] = []
         for timer in fired:
             if self._open.get(timer.name) == timer:
                 del self._open[timer.name]
-                deletions.append((timer.entry, None))
-        if not deletions or self._stored_mark == self.folded:
+                deletions.append((timer.storage_key, None))
+        if not deletions or self._stored_mark == self.folded_offset:
             return deletions
-        self._stored_mark = self.folded
-        mark = (_MARK.pack(_MARK_KIND, self.partition), self.folded.to_bytes(8, "big", signed=True))
+        self._stored_mark = self.folded_offset
+        mark = (_MARK.pack(_MARK_KIND, self.partition), self.folded_offset.to_bytes(8, "big", signed=True))
         return [mark, *deletions]
 
-    def next_at_ms(self) -> int | None:
-        """When to look again; None when nothing is open. It may be too early, never too late."""
+    def peek_next_ms(self) -> int | None:
+        """Return when the next timer may be due, possibly too early but never too late; None if there is none."""
         return self._heap[0][0] if self._heap else None
 
     def _put(self, timer: Timer) -> Timer | None:

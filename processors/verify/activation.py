@@ -7,23 +7,23 @@ from collections.abc import Iterator
 
 import msgspec
 
-from sluicegate.policies.changes.difference import difference
+from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.snapshot.load import Bundle, parse_documents
 from sluicegate.schemas.events import Command
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.control.state import ControlState
 
 
-def changes(before: ControlState, bundle: Bundle, settings: StepSettings) -> list[str]:
-    """How a bundle with these settings differs from what is active. Changes that allow more come first."""
+def list_changes(before: ControlState, bundle: Bundle, settings: StepSettings) -> list[str]:
+    """List how a bundle with these settings differs from what is active. Changes that allow more come first."""
     if before.active is None:
         return []
-    found = difference(parse_documents(json.loads(before.active.documents)), bundle)
-    changed = list(_changed_settings(before.settings, settings))
-    return [*sorted(changed, key=lambda line: not line.startswith("wider")), *found]
+    policy_changes = diff_bundles(parse_documents(json.loads(before.active.documents)), bundle)
+    setting_changes = list(_describe_setting_changes(before.settings, settings))
+    return [*sorted(setting_changes, key=lambda line: not line.startswith("wider")), *policy_changes]
 
 
-def _changed_settings(before: StepSettings, after: StepSettings) -> Iterator[str]:
+def _describe_setting_changes(before: StepSettings, after: StepSettings) -> Iterator[str]:
     old, new = msgspec.structs.asdict(before), msgspec.structs.asdict(after)
     for name, value in new.items():
         if old[name] == value:
@@ -37,8 +37,8 @@ def _changed_settings(before: StepSettings, after: StepSettings) -> Iterator[str
         yield f"{'wider: ' if wider else ''}setting `{name}` from `{old[name]}` to `{value}`"
 
 
-def difference_fault(command: Command, before: ControlState, after: ControlState) -> str | None:
-    """What is wrong with the ``difference`` of an accepted activation, or None.
+def check_difference(command: Command, before: ControlState, after: ControlState) -> str | None:
+    """Return what is wrong with the ``difference`` of an accepted activation, or None.
 
     ``before`` and ``after`` are the states before and after it.
     """
@@ -49,7 +49,12 @@ def difference_fault(command: Command, before: ControlState, after: ControlState
     if snapshot is None:
         return None
     bundle = parse_documents(json.loads(snapshot.documents))
-    found = changes(before, bundle, settings)
-    if command.difference in (found, changes(before, bundle, before.settings)):  # earlier builds left settings out
+    expected = list_changes(before, bundle, settings)
+    if command.difference in (
+        expected,
+        list_changes(before, bundle, before.settings),
+    ):  # earlier builds left settings out
         return None
-    return f"its `difference` has {len(command.difference)} lines that do not match the {len(found)} of its snapshots"
+    return (
+        f"its `difference` has {len(command.difference)} lines that do not match the {len(expected)} of its snapshots"
+    )

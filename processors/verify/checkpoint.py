@@ -14,21 +14,21 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.processors.turn.turn import JUDGE
-from sluicegate.processors.verify.report import Identity, Report
+from sluicegate.processors.base.context import LOGIC_VERSION
+from sluicegate.processors.verify.report import RecordIdentity, VerifyReport
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.payload import framed
-from sluicegate.streams.contract.engine import Record, position_of
+from sluicegate.schemas.payload import join_framed
+from sluicegate.streams.contract.engine import Record, get_position
 
 Partition = tuple[str, int]
 Offsets = Mapping[Partition, int]
-Timer = tuple[str, bytes, str, str, int]
+TimerKey = tuple[str, bytes, str, str, int]
 """Owner, key of the record, key, id and time of a timer."""
 MAC_BYTES: Final = 32
 _PURPOSE: Final = b"sluicegate.checkpoint.v1"
 
 
-class KeyFolded(msgspec.Struct, array_like=True):
+class KeyCheckpoint(msgspec.Struct, array_like=True):
     """One key of one processor: the number of its last event, the control offset it reached, and its state."""
 
     seq: int = 0
@@ -36,16 +36,16 @@ class KeyFolded(msgspec.Struct, array_like=True):
     entries: dict[str, bytes] = {}
 
 
-class ProcessorFolded(msgspec.Struct):
+class ProcessorCheckpoint(msgspec.Struct):
     """One processor. ``answered`` is the last answered offset of each input partition."""
 
-    keys: dict[bytes, KeyFolded] = {}
+    keys: dict[bytes, KeyCheckpoint] = {}
     answered: dict[Partition, int] = {}
     waiting: list[Record] = []
     """Inputs that are not answered yet."""
 
 
-class Chain(msgspec.Struct, array_like=True):
+class HashChain(msgspec.Struct, array_like=True):
     """The running hash over a partition's records, and the offset at which it begins."""
 
     start: int
@@ -57,63 +57,65 @@ class Checkpoint(msgspec.Struct):
 
     tenant: str
     partitions: int
-    logic_version: int = JUDGE
+    logic_version: int = LOGIC_VERSION
     records: int = 0
     ends: dict[Partition, int] = {}
-    chains: dict[Partition, Chain] = {}
-    processors: dict[str, ProcessorFolded] = {}
+    chains: dict[Partition, HashChain] = {}
+    processors: dict[str, ProcessorCheckpoint] = {}
     unread: list[Record] = []
     """Journal events whose cause comes after what was read."""
-    unseen: list[tuple[Identity, str]] = []
+    unseen: list[tuple[RecordIdentity, str]] = []
     """Expected records that come after what was read, and how each was computed."""
-    timers: list[Timer] = []
+    timers: list[TimerKey] = []
     spoken_of: list[int] = []
 
 
-def chained(chains: Mapping[Partition, Chain], records: Iterable[Record], starts: Offsets) -> dict[Partition, Chain]:
-    """The running hashes after these records, which must be in order."""
-    found = dict(chains)
+def extend_chains(
+    chains: Mapping[Partition, HashChain], records: Iterable[Record], starts: Offsets
+) -> dict[Partition, HashChain]:
+    """Return the running hashes after these records, which must be in order."""
+    extended = dict(chains)
     for record in records:
-        topic, partition, offset = position_of(record)
-        chain = found.get((topic, partition)) or Chain(starts.get((topic, partition), 0))
+        topic, partition, offset = get_position(record)
+        chain = extended.get((topic, partition)) or HashChain(starts.get((topic, partition), 0))
         headers = [part for name, value in record.headers for part in (name.encode(), value)]
-        content = framed(b"%d" % offset, b"%d" % record.timestamp_ms, record.key, record.value, *headers)
-        found[topic, partition] = Chain(chain.start, hashlib.sha256(chain.digest + content).digest())
-    return found
+        content = join_framed(b"%d" % offset, b"%d" % record.timestamp_ms, record.key, record.value, *headers)
+        extended[topic, partition] = HashChain(chain.start, hashlib.sha256(chain.digest + content).digest())
+    return extended
 
 
-def compare_chains(before: Checkpoint, records: Iterable[Record], starts: Offsets, report: Report) -> None:
+def compare_chains(before: Checkpoint, records: Iterable[Record], starts: Offsets, report: VerifyReport) -> None:
     """Report partitions whose records before a checkpoint have changed since. Each partition must be in order.
 
     A partition cannot be compared if Kafka has deleted more of its records since.
     """
-    below = (record for record in records if record.offset < before.ends.get(position_of(record)[:2], 0))
-    found = chained({}, below, starts)
+    earlier = (record for record in records if record.offset < before.ends.get(get_position(record)[:2], 0))
+    recomputed = extend_chains({}, earlier, starts)
     for (topic, partition), chain in before.chains.items():
-        if starts.get((topic, partition), 0) <= chain.start and found.get((topic, partition)) != chain:
+        if starts.get((topic, partition), 0) <= chain.start and recomputed.get((topic, partition)) != chain:
             end = before.ends[topic, partition]
             message = f"records before offset {end} have changed since the checkpoint"
-            report.fault("altered", (topic, partition, end), message)
+            report.add_fault("altered", (topic, partition, end), message)
 
 
-def sealed(checkpoint: Checkpoint, master: bytes) -> bytes:
-    """The bytes of a checkpoint file, protected with the agents' master key."""
+def encode_checkpoint(checkpoint: Checkpoint, master: bytes) -> bytes:
+    """Encode a checkpoint file, authenticated with the agents' master key."""
     content = zlib.compress(msgspec.msgpack.encode(checkpoint), 1)
-    return _mac(content, master) + content
+    return _compute_mac(content, master) + content
 
 
-def opened(content: bytes, master: bytes) -> Checkpoint:
-    """The checkpoint in a file. Raises BadInput if it was changed or written by another build."""
-    if not hmac.compare_digest(content[:MAC_BYTES], _mac(content[MAC_BYTES:], master)):
+def decode_checkpoint(content: bytes, master: bytes) -> Checkpoint:
+    """Decode a checkpoint file. Raises BadInput if it was changed or written by another build."""
+    if not hmac.compare_digest(content[:MAC_BYTES], _compute_mac(content[MAC_BYTES:], master)):
         raise BadInput("the checkpoint was changed or made with other keys; delete it and verify the whole log")
     try:
-        found = msgspec.msgpack.decode(zlib.decompress(content[MAC_BYTES:]), type=Checkpoint)
+        checkpoint = msgspec.msgpack.decode(zlib.decompress(content[MAC_BYTES:]), type=Checkpoint)
     except msgspec.DecodeError:
-        found = None
-    if found is None or found.logic_version != JUDGE:
+        checkpoint = None
+    if checkpoint is None or checkpoint.logic_version != LOGIC_VERSION:
         raise BadInput("the checkpoint was written by another build; delete it and verify the whole log")
-    return found
+    return checkpoint
 
 
-def _mac(content: bytes, master: bytes) -> bytes:
-    return hmac.digest(hmac.digest(master, framed(_PURPOSE), "sha256"), content, "sha256")
+def _compute_mac(content: bytes, master: bytes) -> bytes:
+    return hmac.digest(hmac.digest(master, join_framed(_PURPOSE), "sha256"), content, "sha256")

@@ -5,24 +5,24 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Any, Final
 
-from sluicegate.processors.turn.control import Control, snapshot_terms
-from sluicegate.processors.verify.activation import difference_fault
-from sluicegate.processors.verify.draws import Draws
+from sluicegate.processors.base.control import Control, load_snapshot_terms
+from sluicegate.processors.verify.activation import check_difference
+from sluicegate.processors.verify.draws import EpochKeys
 from sluicegate.processors.verify.payloads import Erasures
-from sluicegate.processors.verify.report import Report
+from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Acknowledged, Command
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.control.state import ControlState, Folded
+from sluicegate.streams.control.state import ControlState, FoldResult
 from sluicegate.streams.keys.identity import Ed25519Verifier, names_key_of
 from sluicegate.streams.keys.members import Member
 
 CONTROL_AGE_MS_MAX: Final = 20_000
 """How old a gate's control may be when another gate takes over its keys: the freshness limit plus a transaction."""
-CLOCKS_APART_MS: Final = 2 * 3_600_000
+CLOCK_SKEW_MS_MAX: Final = 2 * 3_600_000
 """How far brokers' clocks may be apart, or be set back, before that is a fault."""
 
 
@@ -36,7 +36,7 @@ class ControlHistory:
         master: bytes | None,
         trusted: tuple[dict[str, Ed25519Verifier], dict[str, Ed25519Verifier]],
         keys: Keyring,
-        draws: Draws,
+        epoch_keys: EpochKeys,
     ) -> None:
         """``trusted`` are those who may command, and those who may report incidents."""
         self._codec = codec
@@ -44,18 +44,18 @@ class ControlHistory:
         self._master = master
         self._operators, self._reporters = trusted
         self._keys = keys
-        self._draws = draws
+        self._epoch_keys = epoch_keys
         self._commands: dict[int, Record] = {}
         self._command_offsets: list[int] = []
         self._controls: dict[tuple[str, int], Control] = {}
         self._states: dict[int, ControlState] = {}
-        self._snapshots: dict[int, Folded | None] = {}
+        self._snapshots: dict[int, FoldResult | None] = {}
         self.erasures = Erasures()
         self.members: dict[str, Member] = {}
 
-    def fold(self, snapshots: list[Record], commands: list[Record], report: Report) -> None:
+    def fold(self, snapshots: list[Record], commands: list[Record], report: VerifyReport) -> None:
         """Fold both topics, completely and in order."""
-        fold = ControlFold(self._codec, self._tenant, self._operators, snapshot_terms)
+        fold = ControlFold(self._codec, self._tenant, self._operators, load_snapshot_terms)
         state = ControlState()
         for record in snapshots:
             state = fold(state, record)
@@ -72,13 +72,13 @@ class ControlHistory:
             if event.kind == "erase" and state.last is not None and state.last.accepted:
                 self.erasures.add(event)
             if event.kind == "reveal" and state.last is not None and state.last.accepted:
-                self._draws.learn_key(event)
-            fault = difference_fault(event, before, state)
+                self._epoch_keys.learn_key(event)
+            fault = check_difference(event, before, state)
             if fault is not None:
-                report.fault("difference", record, fault)
+                report.add_fault("difference", record, fault)
 
-    def control(self, processor: str, offset: int) -> Control | None:
-        """The control of a processor at an offset; None if there is no such offset."""
+    def get_control(self, processor: str, offset: int) -> Control | None:
+        """Return the control of a processor at an offset; None if there is no such offset."""
         if (processor, offset) not in self._controls:
             if offset not in self._states:
                 return None
@@ -89,33 +89,38 @@ class ControlHistory:
                 master,
                 self._reporters,
                 keys=self._keys,
-                epoch_keys=self._draws.key,
+                epoch_keys=self._epoch_keys.get_key,
                 names_key=None if self._master is None else names_key_of(self._master),
             )
         return self._controls[processor, offset]
 
-    def check_acknowledged(self, record: Record, event: Acknowledged, report: Report, spoken_of: set[int]) -> None:
-        """Check that a gate acknowledged what is at that offset. The offset of a snapshot goes into ``spoken_of``."""
+    def check_acknowledged(
+        self, record: Record, event: Acknowledged, report: VerifyReport, acknowledged: set[int]
+    ) -> None:
+        """Check that a gate acknowledged what is at that offset.
+
+        The offset of a snapshot goes into ``acknowledged``.
+        """
         state = self._states.get(event.control_offset) if event.topic == COMMANDS else None
-        known = self._snapshots.get(event.control_offset) if event.topic == SNAPSHOTS else None
-        last = known if state is None else state.last
+        snapshot = self._snapshots.get(event.control_offset) if event.topic == SNAPSHOTS else None
+        last = snapshot if state is None else state.last
         active = None if state is None or state.active is None else state.active.name
-        if last != Folded(event.command_id, event.accepted, event.code) or event.policy_snapshot != active:
+        if last != FoldResult(event.command_id, event.accepted, event.code) or event.policy_snapshot != active:
             where = f"at offset {event.control_offset} of `{event.topic}`"
-            report.fault("acknowledgement", record, f"does not match the record {where}")
+            report.add_fault("acknowledgement", record, f"does not match the record {where}")
         elif record.key != f"gate/{event.instance}".encode():
-            report.fault("acknowledgement", record, f"gate `{event.instance}` writes under another key")
+            report.add_fault("acknowledgement", record, f"gate `{event.instance}` writes under another key")
         elif event.topic == SNAPSHOTS:
-            spoken_of.add(event.control_offset)
+            acknowledged.add(event.control_offset)
 
-    def check_snapshots(self, spoken_of: list[int], report: Report) -> None:
-        """Check that a gate has refused every invalid snapshot. ``spoken_of`` are the acknowledged offsets."""
+    def check_snapshots(self, acknowledged: list[int], report: VerifyReport) -> None:
+        """Check that a gate has refused every invalid snapshot. ``acknowledged`` are the acknowledged offsets."""
         for offset, folded in self._snapshots.items():
-            if folded is not None and not folded.accepted and offset not in spoken_of:
+            if folded is not None and not folded.accepted and offset not in acknowledged:
                 message = f"invalid (`{folded.code}`), but no gate has refused it: none was running when it was written"
-                report.fault("snapshot", (SNAPSHOTS, 0, offset), message)
+                report.add_fault("snapshot", (SNAPSHOTS, 0, offset), message)
 
-    def check(self, record: Record, event: Any, reached: int, report: Report) -> None:
+    def check_control_offset(self, record: Record, event: Any, reached: int, report: VerifyReport) -> None:
         """Check an event's control offset: never below the one before it, nor above what existed at its time."""
         newer = self._commands.get(reached)
         if (
@@ -123,23 +128,23 @@ class ControlHistory:
             and newer is not None
             and newer.timestamp_ms + CONTROL_AGE_MS_MAX < record.timestamp_ms
         ):
-            report.fault(
+            report.add_fault(
                 "control_offset", record, f"control offset {event.control_offset} after {reached} had been reached"
             )
         command = self._commands.get(event.control_offset)
-        following = self._following(event.control_offset)
-        if following is not None and following.timestamp_ms + CLOCKS_APART_MS < record.timestamp_ms:
-            report.fault(
+        following = self._find_next_command(event.control_offset)
+        if following is not None and following.timestamp_ms + CLOCK_SKEW_MS_MAX < record.timestamp_ms:
+            report.add_fault(
                 "control_offset",
                 record,
                 f"judged under {event.control_offset}, hours after the command at {following.offset} was written",
             )
-        if command is not None and command.timestamp_ms > record.timestamp_ms + CLOCKS_APART_MS:
-            report.fault(
+        if command is not None and command.timestamp_ms > record.timestamp_ms + CLOCK_SKEW_MS_MAX:
+            report.add_fault(
                 "control_offset", record, f"the command at {event.control_offset} was written after this event"
             )
 
-    def _following(self, offset: int) -> Record | None:
-        """The first command after an offset."""
-        at = bisect_right(self._command_offsets, offset)
-        return self._commands[self._command_offsets[at]] if at < len(self._command_offsets) else None
+    def _find_next_command(self, offset: int) -> Record | None:
+        """Return the first command after an offset."""
+        index = bisect_right(self._command_offsets, offset)
+        return self._commands[self._command_offsets[index]] if index < len(self._command_offsets) else None

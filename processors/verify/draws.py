@@ -4,42 +4,42 @@ from __future__ import annotations
 
 from typing import Final
 
-from sluicegate.processors.turn.control import Control
+from sluicegate.processors.base.control import Control
 from sluicegate.processors.verify.report import AS_RECORDED
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import AuditDrawn, Command, SecondReviewDrawn
 from sluicegate.streams.contract.engine import Out
 from sluicegate.streams.contract.topics import AUDITS
-from sluicegate.streams.control.epochs import epoch_key, told_key
+from sluicegate.streams.control.epochs import derive_epoch_key, parse_revealed_key
 
-DRAWN_ON: Final = (AUDITS, "approval.events")
+DRAW_TOPICS: Final = (AUDITS, "approval.events")
 """The topics with draws: audits of finished jobs, and second reviews."""
 
 
-class Draws:
+class EpochKeys:
     """The known keys of epochs."""
 
     def __init__(self, codec: Codec, master: bytes | None) -> None:
         self._codec = codec
         self._master = master
-        self._told: dict[int, bytes] = {}
+        self._revealed: dict[int, bytes] = {}
 
     def learn_key(self, command: Command) -> None:
         """Take the key from an accepted `reveal` command."""
-        key = told_key(command)
+        key = parse_revealed_key(command)
         if command.epoch is not None and key is not None:
-            self._told[command.epoch] = key
+            self._revealed[command.epoch] = key
 
-    def key(self, number: int) -> bytes | None:
-        """The key of an epoch, from the log or derived; None if neither is possible."""
-        if number in self._told:
-            return self._told[number]
-        return None if self._master is None else epoch_key(self._master, number)
+    def get_key(self, number: int) -> bytes | None:
+        """Return the key of an epoch, from the log or derived; None if neither is possible."""
+        if number in self._revealed:
+            return self._revealed[number]
+        return None if self._master is None else derive_epoch_key(self._master, number)
 
-    def how(self, out: Out, how: str, control: Control) -> str:
-        """How a record was computed. A draw whose key is not known here was taken as recorded."""
+    def classify(self, out: Out, category: str, control: Control) -> str:
+        """Return the report category of a record. A draw whose key is not known here was taken as recorded."""
         epoch = control.state.epoch
-        if out.topic not in DRAWN_ON or epoch is None or control.epoch_key(epoch) is not None:
-            return how
+        if out.topic not in DRAW_TOPICS or epoch is None or control.epoch_key(epoch) is not None:
+            return category
         event = self._codec.decode(out.value)
-        return AS_RECORDED if isinstance(event, (AuditDrawn, SecondReviewDrawn)) and event.epoch else how
+        return AS_RECORDED if isinstance(event, (AuditDrawn, SecondReviewDrawn)) and event.epoch else category

@@ -14,30 +14,30 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.processors.turn.turn import JUDGE, ProcessorStep, key_text
-from sluicegate.processors.verify.checkpoint import Checkpoint, KeyFolded, Offsets, ProcessorFolded
-from sluicegate.processors.verify.control import CLOCKS_APART_MS, ControlHistory
-from sluicegate.processors.verify.draws import Draws
-from sluicegate.processors.verify.payloads import Group, KeyState, Replayer, Turned
-from sluicegate.processors.verify.report import RECOMPUTED, Report, counted, differing
-from sluicegate.processors.verify.times import JournalTimes
-from sluicegate.schemas.codec import decoder_of
+from sluicegate.processors.base.context import LOGIC_VERSION, ProcessorStep, decode_key
+from sluicegate.processors.verify.checkpoint import Checkpoint, KeyCheckpoint, Offsets, ProcessorCheckpoint
+from sluicegate.processors.verify.control import CLOCK_SKEW_MS_MAX, ControlHistory
+from sluicegate.processors.verify.draws import EpochKeys
+from sluicegate.processors.verify.payloads import EventGroup, KeyState, Replayer, RerunResult
+from sluicegate.processors.verify.report import RECOMPUTED, VerifyReport, count_verified, describe_difference
+from sluicegate.processors.verify.times import AppendTimeChecker
+from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.errors import KeysUnavailable, Undecodable
 from sluicegate.schemas.events import EVENT_TYPES, Acknowledged, Event
-from sluicegate.streams.contract.engine import Out, Position, Record, position_of
-from sluicegate.streams.contract.partitioner import partition_for
+from sluicegate.streams.contract.engine import Out, Position, Record, get_position
+from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import APPLICATIONS
-from sluicegate.streams.log.scratch import Lists, ScratchFailed, StoredRecords, Table
+from sluicegate.streams.log.scratch import DiskDict, DiskLists, ScratchFailed, StoredRecords
 
 SETTLED_MS: Final = 20_000
 """Within this time before the newest record, one partition may already show a transaction and another not yet."""
 
 
-Written = tuple[bytes, bytes, str, bool, int]
+WrittenRecord = tuple[bytes, bytes, str, bool, int]
 """A record that a step writes outside its journal: key, value, and the arguments of `Expected.add`."""
 
 
-class Reading(msgspec.Struct, frozen=True):
+class ReplayInput(msgspec.Struct, frozen=True):
     """What all replays of one run read. ``ends`` and ``newest_ms`` are None unless a checkpoint is to be made."""
 
     records: StoredRecords
@@ -46,16 +46,16 @@ class Reading(msgspec.Struct, frozen=True):
     newest_ms: int | None
     since: Checkpoint
     history: ControlHistory
-    draws: Draws
+    draws: EpochKeys
     replayer: Replayer
 
-    def is_new(self, place: Position) -> bool:
-        """Whether a record comes after the last checkpoint."""
-        return place[2] >= self.since.ends.get(place[:2], 0)
+    def is_new(self, position: Position) -> bool:
+        """Check whether a record comes after the last checkpoint."""
+        return position[2] >= self.since.ends.get(position[:2], 0)
 
-    def is_behind(self, place: Position) -> bool:
-        """Whether a record comes after what was read."""
-        return self.ends is not None and place[2] >= self.ends.get(place[:2], 0)
+    def is_past_end(self, position: Position) -> bool:
+        """Check whether a record comes after what was read."""
+        return self.ends is not None and position[2] >= self.ends.get(position[:2], 0)
 
 
 class ReplayResult(msgspec.Struct):
@@ -63,34 +63,34 @@ class ReplayResult(msgspec.Struct):
 
     processor: str
     path: Path
-    report: Report = msgspec.field(default_factory=Report)
-    folded: ProcessorFolded = msgspec.field(default_factory=ProcessorFolded)
+    report: VerifyReport = msgspec.field(default_factory=VerifyReport)
+    folded: ProcessorCheckpoint = msgspec.field(default_factory=ProcessorCheckpoint)
     unread: list[Record] = []
     spoken_of: set[int] = set()
     topics: set[str] = set()
-    """The topics in `written`."""
+    """The topics in `open_written`."""
     has_unspoken: bool = False
     crosses: bool = False
     """Whether the partition has a key or a cause of another one. Then nothing was replayed: replay all together."""
 
-    def written(self) -> Lists[str, Written]:
-        """What must be in the log besides the journal, by topic."""
-        return Lists(str, Written, self.path.with_suffix(".written"))
+    def open_written(self) -> DiskLists[str, WrittenRecord]:
+        """Open the list of records that must be in the log besides the journal, by topic."""
+        return DiskLists(str, WrittenRecord, self.path.with_suffix(".written"))
 
-    def unspoken(self) -> Lists[str, Position]:
-        """The ids of keys that were erased without a command, and the events that needed them."""
-        return Lists(str, Position, self.path.with_suffix(".unspoken"))
+    def open_unexplained_erasures(self) -> DiskLists[str, Position]:
+        """Open the list of keys that were erased without a command, with the events that needed them."""
+        return DiskLists(str, Position, self.path.with_suffix(".unspoken"))
 
 
-def replay(log: Reading, step: ProcessorStep, partition: int | None, folder: Path) -> ReplayResult:
+def replay_journal(log: ReplayInput, step: ProcessorStep, partition: int | None, folder: Path) -> ReplayResult:
     """Replay one partition of a step's journal, or all (None). The result's files go into ``folder``."""
     result = ReplayResult(step.processor.name, folder / f"{step.processor.name}-{partition}")
-    _Replay(log, step, partition, result).run()
+    _JournalReplay(log, step, partition, result).run()
     return result
 
 
-class _Replay:
-    def __init__(self, log: Reading, step: ProcessorStep, partition: int | None, result: ReplayResult) -> None:
+class _JournalReplay:
+    def __init__(self, log: ReplayInput, step: ProcessorStep, partition: int | None, result: ReplayResult) -> None:
         self._log = log
         self._history = log.history
         self._step = step
@@ -98,169 +98,186 @@ class _Replay:
         self._partition = partition
         self._result = result
         self._report = result.report
-        self._written, self._unspoken = result.written(), result.unspoken()
-        self._before = before = log.since.processors.get(step.processor.name) or ProcessorFolded()
-        self._waiting = {position_of(each): each for each in before.waiting if partition in (None, each.partition)}
-        result.folded.answered = {at: last for at, last in before.answered.items() if partition in (None, at[1])}
-        self._answered: Table[Position, None] = Table(Position, None)
-        self._put_off: set[Position] = set()
+        self._written, self._unexplained_erasures = result.open_written(), result.open_unexplained_erasures()
+        self._before = before = log.since.processors.get(step.processor.name) or ProcessorCheckpoint()
+        self._waiting = {
+            get_position(record): record for record in before.waiting if partition in (None, record.partition)
+        }
+        result.folded.answered = {
+            topic_partition: last
+            for topic_partition, last in before.answered.items()
+            if partition in (None, topic_partition[1])
+        }
+        self._answered: DiskDict[Position, None] = DiskDict(Position, None)
+        self._deferred: set[Position] = set()
         """Inputs whose answers will be read next time."""
-        self._unsure: dict[bytes, set[str]] = {}
+        self._tainted_facts: dict[bytes, set[str]] = {}
 
     def run(self) -> None:
         # Events are kept as msgpack, which is read many times faster than Avro.
-        by_key: Lists[bytes, tuple[Record, str, Any]] = Lists(bytes, tuple[Record, str, msgspec.Raw])
-        for record, event in self._journal():
-            home = partition_for(record.key, self._step.partitions)
-            if self._partition is not None and not self._partition == home == event.cause.partition:
+        by_key: DiskLists[bytes, tuple[Record, str, Any]] = DiskLists(bytes, tuple[Record, str, msgspec.Raw])
+        for record, event in self._read_journal():
+            key_partition = choose_partition(record.key, self._step.partitions)
+            if self._partition is not None and not self._partition == key_partition == event.cause.partition:
                 self._result.crosses = True
                 return
             by_key.append(record.key, (msgspec.structs.replace(record, headers=()), type(event).__name__, event))
         for key in by_key:
-            events = ((record, decoder_of(EVENT_TYPES[name]).decode(raw)) for record, name, raw in by_key.of(key))
+            events = (
+                (record, get_decoder(EVENT_TYPES[name]).decode(raw)) for record, name, raw in by_key.iter_values(key)
+            )
             self._verify_key(key, events)
         self._verify_complete()
         self._written.close()
-        self._unspoken.close()
+        self._unexplained_erasures.close()
 
-    def _journal(self) -> Iterator[tuple[Record, Any]]:
-        """The events that turns wrote. Other records of the journal are checked on the way."""
-        times = JournalTimes(self._report)
-        for record in self._log.records.of(self._step.processor.journal_topic, partition=self._partition):
+    def _read_journal(self) -> Iterator[tuple[Record, Any]]:
+        """Yield the events that steps wrote. Other records of the journal are checked on the way."""
+        times = AppendTimeChecker(self._report)
+        for record in self._log.records.iter_records(self._step.processor.journal_topic, partition=self._partition):
             check_partition(record, self._step.partitions, self._report)
             try:
                 event = self._codec.decode(record.value)
             except Undecodable as error:
-                self._report.fault("undecodable", record, str(error))
+                self._report.add_fault("undecodable", record, str(error))
                 continue
             if isinstance(event, Acknowledged):
                 self._history.check_acknowledged(record, event, self._report, self._result.spoken_of)
             elif not hasattr(event, "seq"):
-                self._report.fault("foreign", record, f"a `{type(event).__name__}` does not belong in this journal")
+                self._report.add_fault("foreign", record, f"a `{type(event).__name__}` does not belong in this journal")
             else:
                 times.check(record, event)
                 yield record, event
 
-    def _in_order(
-        self, key: bytes, before: KeyFolded, events: Iterable[tuple[Record, Any]]
+    def _check_order(
+        self, key: bytes, before: KeyCheckpoint, events: Iterable[tuple[Record, Any]]
     ) -> Iterator[tuple[Record, Any]]:
         """Pass on the events of a key, and check their numbers and control offsets."""
         number, control_offset = before.seq, before.control_offset
         for record, event in events:
             number += 1
             if event.seq != number:
-                message = f"key `{key_text(key)}` has seq {event.seq} here, expected {number}"
-                self._report.fault("seq", record, message)
+                message = f"key `{decode_key(key)}` has seq {event.seq} here, expected {number}"
+                self._report.add_fault("seq", record, message)
                 number = event.seq
-            self._history.check(record, event, control_offset, self._report)
+            self._history.check_control_offset(record, event, control_offset, self._report)
             control_offset = max(control_offset, event.control_offset)
             yield record, event
 
     def _verify_key(self, key: bytes, events: Iterable[tuple[Record, Any]]) -> None:
-        before, last = self._before.keys.get(key) or KeyFolded(), self._result.folded.answered
+        before, answered = self._before.keys.get(key) or KeyCheckpoint(), self._result.folded.answered
         store = KeyState(before.entries)
-        seq, control_offset, behind = before.seq, before.control_offset, False
-        for cause, members in groupby(self._in_order(key, before, events), _cause_of):
+        seq, control_offset, past_end = before.seq, before.control_offset, False
+        for cause, members in groupby(self._check_order(key, before, events), _get_cause):
             group = list(members)
-            behind = behind or self._log.is_behind(cause)
-            if behind:
-                self._put_off.add(cause)
+            past_end = past_end or self._log.is_past_end(cause)
+            if past_end:
+                self._deferred.add(cause)
                 self._result.unread += [record for record, _ in group]
                 continue
             seq, control_offset = group[-1][1].seq, max(control_offset, group[-1][1].control_offset)
             if cause in self._answered:
-                self._report.fault("twice", group[0][0], f"input {cause} is answered twice")
+                self._report.add_fault("twice", group[0][0], f"input {cause} is answered twice")
                 continue  # a second run would only report what follows from this
             self._answered[cause] = None
-            last[cause[:2]] = max(cause[2], last.get(cause[:2], -1))
-            self._replay(store, cause, group)
+            answered[cause[:2]] = max(cause[2], answered.get(cause[:2], -1))
+            self._replay_input(store, cause, group)
         if self._log.ends is not None:
-            self._result.folded.keys[key] = KeyFolded(seq, control_offset, store.entries())
+            self._result.folded.keys[key] = KeyCheckpoint(seq, control_offset, store.entries())
 
-    def _replay(self, store: KeyState, cause: Position, group: Group) -> None:
+    def _replay_input(self, store: KeyState, cause: Position, group: EventGroup) -> None:
         step, log = self._step, self._log
         first_record, first = group[0]
-        where = position_of(first_record)
-        if any(event.logic_version != JUDGE for _, event in group):
-            self._report.fault(
+        position = get_position(first_record)
+        if any(event.logic_version != LOGIC_VERSION for _, event in group):
+            self._report.add_fault(
                 "logic_version",
-                where,
-                f"written by version {first.logic_version} of the steps; this build can only verify version {JUDGE}",
+                position,
+                (
+                    f"written by version {first.logic_version} of the steps; this build can only verify version "
+                    f"{LOGIC_VERSION}"
+                ),
             )
-        source = log.records.at(cause) if log.is_new(cause) else self._waiting.get(cause)
+        source = log.records.get_record(cause) if log.is_new(cause) else self._waiting.get(cause)
         if source is None:
             gone = cause[2] < log.starts.get(cause[:2], 0)
             why = ": Kafka has deleted it, and no archive has it (`sluicegate archive`)" if gone else ""
-            self._report.fault("missing_input", where, f"its cause {cause} is not in the log{why}")
+            self._report.add_fault("missing_input", position, f"its cause {cause} is not in the log{why}")
             return
-        control = self._history.control(step.processor.name, first.control_offset)
+        control = self._history.get_control(step.processor.name, first.control_offset)
         if control is None:
-            self._report.fault("control_offset", where, f"control offset {first.control_offset} is not in the log")
+            self._report.add_fault(
+                "control_offset", position, f"control offset {first.control_offset} is not in the log"
+            )
             return
         try:
-            turned = log.replayer.run(step, store, source, control, group, self._unsure)
+            rerun = log.replayer.run(step, store, source, control, group, self._tainted_facts)
         except (ScratchFailed, KeysUnavailable):
             raise
         except Exception as error:  # noqa: BLE001  # whatever fails is the finding
-            self._report.fault("step_failed", where, f"computing it again failed with {type(error).__name__}: {error}")
+            self._report.add_fault(
+                "step_failed", position, f"computing it again failed with {type(error).__name__}: {error}"
+            )
             return
-        turned.store.flush()
-        self._check_erased(turned, first_record)
-        journal = [out for out in turned.outs if out.topic == step.processor.journal_topic]
+        rerun.store.flush()
+        self._check_erased(rerun, first_record)
+        journal = [out for out in rerun.outs if out.topic == step.processor.journal_topic]
         fresh = log.newest_ms is not None and first_record.timestamp_ms + SETTLED_MS > log.newest_ms
-        for out in turned.outs:
+        for out in rerun.outs:
             if out.topic != step.processor.journal_topic:
-                how = log.draws.how(out, turned.how, control)
-                self._written.append(out.topic, (out.key, out.value, how, fresh, first_record.timestamp_ms))
+                category = log.draws.classify(out, rerun.how, control)
+                self._written.append(out.topic, (out.key, out.value, category, fresh, first_record.timestamp_ms))
                 self._result.topics.add(out.topic)
         for out, recorded in zip_longest(journal, group):
-            self._compare(out, recorded, where, turned.how)
+            self._compare(out, recorded, position, rerun.how)
 
-    def _check_erased(self, turned: Turned, record: Record) -> None:
+    def _check_erased(self, rerun: RerunResult, record: Record) -> None:
         """Check that the log says who erased a key, and that nothing used its content afterwards."""
-        for key_id, at_ms in sorted(turned.erased.items()):
-            if not self._history.erasures.speak_of(key_id):
-                self._unspoken.append(key_id, position_of(record))
+        for key_id, at_ms in sorted(rerun.erased.items()):
+            if not self._history.erasures.covers(key_id):
+                self._unexplained_erasures.append(key_id, get_position(record))
                 self._result.has_unspoken = True
-            if turned.how != RECOMPUTED and at_ms is not None and at_ms + CLOCKS_APART_MS < record.timestamp_ms:
+            if rerun.how != RECOMPUTED and at_ms is not None and at_ms + CLOCK_SKEW_MS_MAX < record.timestamp_ms:
                 message = f"uses content of key `{key_id}`, hours after it was erased"
-                self._report.fault("erased", record, message)
+                self._report.add_fault("erased", record, message)
 
-    def _compare(self, out: Out | None, recorded: tuple[Record, Any] | None, where: Position, how: str) -> None:
+    def _compare(self, out: Out | None, recorded: tuple[Record, Any] | None, position: Position, category: str) -> None:
         if recorded is None:
             if out is None:
                 return
             name = type(self._codec.decode(out.value)).__name__
-            self._report.fault("missing", where, f"a `{name}` is missing here: the step writes one")
+            self._report.add_fault("missing", position, f"a `{name}` is missing here: the step writes one")
             return
         record, event = recorded
         name = type(event).__name__
         if out is None:
-            self._report.fault("extra", record, f"the step does not write this `{name}`")
+            self._report.add_fault("extra", record, f"the step does not write this `{name}`")
         elif out.key != record.key:
-            self._report.fault("differs", record, f"the step writes this `{name}` under another key")
+            self._report.add_fault("differs", record, f"the step writes this `{name}` under another key")
         elif out.value != record.value:
-            fields = differing(self._codec.decode(out.value), event)
-            self._report.fault("differs", record, f"`{name}` differs from what the step writes in {fields}")
+            fields = describe_difference(self._codec.decode(out.value), event)
+            self._report.add_fault("differs", record, f"`{name}` differs from what the step writes in {fields}")
         else:
-            counted(self._report, how, name)
+            count_verified(self._report, category, name)
 
     def _verify_complete(self) -> None:
         """Check that every input addressed to the processor has an answer. The last ones may still be waiting."""
         processor, folded = self._step.processor, self._result.folded
-        inputs = self._log.records.of(*APPLICATIONS[processor.name].inputs, partition=self._partition)
-        for record in chain(self._waiting.values(), (each for each in inputs if self._log.is_new(position_of(each)))):
-            place = position_of(record)
-            if place in self._answered or not _is_addressed(self._step, record):
+        inputs = self._log.records.iter_records(*APPLICATIONS[processor.name].inputs, partition=self._partition)
+        for record in chain(
+            self._waiting.values(), (candidate for candidate in inputs if self._log.is_new(get_position(candidate)))
+        ):
+            position = get_position(record)
+            if position in self._answered or not _is_addressed(self._step, record):
                 continue
-            if place in self._put_off:
+            if position in self._deferred:
                 folded.waiting.append(record)
             elif record.offset < folded.answered.get((record.topic, record.partition), -1):
-                self._report.fault(
-                    "skipped", place, f"`{processor.name}` answered later inputs of this partition, but not this one"
+                self._report.add_fault(
+                    "skipped", position, f"`{processor.name}` answered later inputs of this partition, but not this one"
                 )
-            elif record.timestamp_ms + CLOCKS_APART_MS < self._newest_ms:
-                self._report.fault("skipped", place, f"`{processor.name}` has not answered this input for hours")
+            elif record.timestamp_ms + CLOCK_SKEW_MS_MAX < self._newest_ms:
+                self._report.add_fault("skipped", position, f"`{processor.name}` has not answered this input for hours")
             else:
                 self._report.pending += 1
                 if self._log.ends is not None:
@@ -269,16 +286,19 @@ class _Replay:
     @cached_property
     def _newest_ms(self) -> int:
         """The latest append time in all partitions of the journal."""
-        return max((each.timestamp_ms for each in self._log.records.of(self._step.processor.journal_topic)), default=0)
+        return max(
+            (record.timestamp_ms for record in self._log.records.iter_records(self._step.processor.journal_topic)),
+            default=0,
+        )
 
 
-def check_partition(record: Record, partitions: int, report: Report) -> None:
+def check_partition(record: Record, partitions: int, report: VerifyReport) -> None:
     """Check that a record which only a step may write is on the partition of its key."""
-    if record.partition != partition_for(record.key, partitions):
-        report.fault("misrouted", record, "its key belongs on another partition")
+    if record.partition != choose_partition(record.key, partitions):
+        report.add_fault("misrouted", record, "its key belongs on another partition")
 
 
-def _cause_of(recorded: tuple[Record, Any]) -> Position:
+def _get_cause(recorded: tuple[Record, Any]) -> Position:
     cause = recorded[1].cause
     return cause.topic, cause.partition, cause.offset
 

@@ -25,35 +25,37 @@ _tasks: Final[list[Callable[[], Any]]] = []
 """In a forked process: all tasks. They are inherited, because keys and compiled policies cannot be sent."""
 
 
-def processes_for(records: int) -> int:
-    """How many processes verify a log of so many records."""
+def choose_process_count(record_count: int) -> int:
+    """Choose how many processes verify a log of ``record_count`` records."""
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else 1
-    return max(1, min(cores, PROCESSES_MAX, records // RECORDS_PER_PROCESS_MIN))
+    return max(1, min(cores, PROCESSES_MAX, record_count // RECORDS_PER_PROCESS_MIN))
 
 
-def results_of(tasks: Sequence[Callable[[], T]], records: int) -> list[T]:
-    """What each task returns, in order, for a log of so many records. What it changes in memory may be lost.
+def run_tasks(tasks: Sequence[Callable[[], T]], record_count: int) -> list[T]:
+    """Run the tasks for a log of ``record_count`` records.
+
+    Return their results in order. Changes in memory may be lost.
 
     Raises what a task raises, and Unavailable if a process is killed or takes too long.
     """
-    processes = processes_for(records)
+    processes = choose_process_count(record_count)
     if processes == 1 or not tasks:
         return [task() for task in tasks]
-    limits_sec = [TASK_SEC_MIN + records // RECORDS_PER_SEC_MIN] * len(tasks)
+    limits_sec = [TASK_SEC_MIN + record_count // RECORDS_PER_SEC_MIN] * len(tasks)
     try:
-        with ProcessPoolExecutor(processes, multiprocessing.get_context("fork"), _begin, (tasks,)) as pool:
-            return list(pool.map(_run, range(len(tasks)), limits_sec))
+        with ProcessPoolExecutor(processes, multiprocessing.get_context("fork"), _init_process, (tasks,)) as pool:
+            return list(pool.map(_run_task, range(len(tasks)), limits_sec))
     except BrokenProcessPool:
         raise Unavailable(
             "a process of `verify` was killed or took too long, so there is no result; try again"
         ) from None
 
 
-def _begin(tasks: Sequence[Callable[[], Any]]) -> None:
+def _init_process(tasks: Sequence[Callable[[], Any]]) -> None:
     gc.freeze()  # or the collector would copy every inherited page
     _tasks[:] = tasks
-    for number in (signal.SIGALRM, signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.SIG_DFL)
+    for signal_number in (signal.SIGALRM, signal.SIGINT, signal.SIGTERM):
+        signal.signal(signal_number, signal.SIG_DFL)
     threading.Thread(target=_end_with_parent, daemon=True).start()
 
 
@@ -63,6 +65,6 @@ def _end_with_parent() -> None:
         os._exit(1)
 
 
-def _run(number: int, limit_sec: int) -> Any:
+def _run_task(index: int, limit_sec: int) -> Any:
     signal.alarm(limit_sec)
-    return _tasks[number]()
+    return _tasks[index]()

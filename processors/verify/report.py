@@ -9,7 +9,7 @@ import msgspec
 
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
-from sluicegate.streams.contract.engine import Position, Record, position_of
+from sluicegate.streams.contract.engine import Position, Record, get_position
 
 E = TypeVar("E")
 SCHEMA_BYTES: Final = 5
@@ -18,8 +18,8 @@ FAULTS_MAX: Final = 1000
 """How many faults are kept; all are counted."""
 
 
-class FaultFound(msgspec.Struct, frozen=True):
-    """One fault: its kind as one word, the place of the record, and a message."""
+class VerifyFault(msgspec.Struct, frozen=True):
+    """One fault: its kind as one word, the position of the record, and a message."""
 
     kind: str
     topic: str
@@ -28,7 +28,7 @@ class FaultFound(msgspec.Struct, frozen=True):
     message: str
 
 
-class Report(msgspec.Struct):
+class VerifyReport(msgspec.Struct):
     """The number of verified events by class, and the faults.
 
     ``recomputed`` events are byte for byte what their inputs give. So are ``erased`` ones, but their payload is erased,
@@ -39,7 +39,7 @@ class Report(msgspec.Struct):
     recomputed: dict[str, int] = {}
     records: int = 0
     pending: int = 0
-    faults: list[FaultFound] = []
+    faults: list[VerifyFault] = []
     faults_count: int = 0
     erased: dict[str, int] = {}
     as_recorded: dict[str, int] = {}
@@ -51,21 +51,21 @@ class Report(msgspec.Struct):
         """Whether there are no faults."""
         return self.faults_count == 0
 
-    def fault(self, kind: str, at: Record | Position, message: str) -> None:
-        """Add a fault of a record, or at a place."""
-        place = position_of(at) if isinstance(at, Record) else at
+    def add_fault(self, kind: str, at: Record | Position, message: str) -> None:
+        """Add a fault of a record, or at a position."""
+        position = get_position(at) if isinstance(at, Record) else at
         self.faults_count += 1
         if len(self.faults) < FAULTS_MAX:
-            self.faults.append(FaultFound(kind, *place, message))
+            self.faults.append(VerifyFault(kind, *position, message))
 
-    def add(self, part: Report) -> None:
+    def merge(self, part: VerifyReport) -> None:
         """Add the faults, waiting inputs and verified events of a part of the log."""
         self.pending += part.pending
         self.faults_count += part.faults_count
         self.faults += part.faults[: FAULTS_MAX - len(self.faults)]
-        for how in (RECOMPUTED, ERASED, AS_RECORDED):
-            for name, count in getattr(part, how).items():
-                counted(self, how, name, count)
+        for category in (RECOMPUTED, ERASED, AS_RECORDED):
+            for name, count in getattr(part, category).items():
+                count_verified(self, category, name, count)
 
 
 RECOMPUTED: Final = "recomputed"
@@ -73,45 +73,45 @@ ERASED: Final = "erased"
 AS_RECORDED: Final = "as_recorded"
 
 
-def counted(report: Report, how: str, name: str, count: int = 1) -> None:
-    """Count events without a fault; ``how`` is the report's field."""
-    found: dict[str, int] = getattr(report, how)
-    found[name] = found.get(name, 0) + count
+def count_verified(report: VerifyReport, category: str, name: str, count: int = 1) -> None:
+    """Count events without a fault; ``category`` is the report's field."""
+    counts: dict[str, int] = getattr(report, category)
+    counts[name] = counts.get(name, 0) + count
 
 
-def class_name(codec: Codec, record: Record) -> str:
-    """The class of the event in a record."""
+def get_class_name(codec: Codec, record: Record) -> str:
+    """Return the class of the event in a record."""
     try:
         return type(codec.decode(record.value)).__name__
     except Undecodable:
         return "undecodable"
 
 
-def events_of(codec: Codec, records: Iterable[Record], cls: type[E]) -> Iterator[E]:
-    """The events of one class in these records. Of every other schema only one record is decoded."""
-    others: set[bytes] = set()
+def iter_events(codec: Codec, records: Iterable[Record], cls: type[E]) -> Iterator[E]:
+    """Yield the events of one class in these records. Of every other schema only one record is decoded."""
+    other_schemas: set[bytes] = set()
     for record in records:
-        if (schema := record.value[:SCHEMA_BYTES]) not in others:
+        if (schema := record.value[:SCHEMA_BYTES]) not in other_schemas:
             event = codec.decode_or_none(record.value)
             if isinstance(event, cls):
                 yield event
             elif event is not None:
-                others.add(schema)
+                other_schemas.add(schema)
 
 
-def differing(a: Any, b: Any) -> str:
-    """The fields in which two events differ, in words."""
-    if type(a) is not type(b):
-        return f"its class (expected: `{type(a).__name__}`)"
-    names = [name for name in a.__struct_fields__ if getattr(a, name) != getattr(b, name)]
+def describe_difference(expected: Any, actual: Any) -> str:
+    """Describe in which fields two events differ."""
+    if type(expected) is not type(actual):
+        return f"its class (expected: `{type(expected).__name__}`)"
+    names = [name for name in expected.__struct_fields__ if getattr(expected, name) != getattr(actual, name)]
     return ", ".join(f"`{name}`" for name in names) or "its bytes"
 
 
-Identity = tuple[str, bytes, bytes]
+RecordIdentity = tuple[str, bytes, bytes]
 """Topic, key and value: what makes two records the same."""
 
 
-class Expected(msgspec.Struct, array_like=True):
+class ExpectedRecord(msgspec.Struct, array_like=True):
     """How often a record must be in the log, and how it was computed: one of the report's fields."""
 
     count: int = 0
@@ -121,14 +121,14 @@ class Expected(msgspec.Struct, array_like=True):
     fresh: bool = False
     """Whether it may come after what was read of a growing log."""
     written_ms: tuple[int, int] | None = None
-    """The first and last append time of the journals of the turns that wrote it, if known."""
+    """The first and last append time of the journal events of the steps that wrote it, if known."""
 
-    def add(self, how: str = RECOMPUTED, fresh: bool = False, written_ms: int | None = None) -> None:
+    def add(self, category: str = RECOMPUTED, fresh: bool = False, written_ms: int | None = None) -> None:
         """Expect it once more. ``written_ms`` is the append time of its journal."""
         self.count += 1
         self.fresh = self.fresh or fresh
-        if how != RECOMPUTED:
-            self.how = how
+        if category != RECOMPUTED:
+            self.how = category
         if written_ms is not None:
             first, last = self.written_ms or (written_ms, written_ms)
             self.written_ms = min(first, written_ms), max(last, written_ms)

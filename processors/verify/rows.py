@@ -11,19 +11,19 @@ from typing import Any
 
 import msgspec
 
-from sluicegate.processors.clickhouse.projection import EVENT_NAMES, rows_of
-from sluicegate.processors.verify.report import Report
+from sluicegate.processors.clickhouse.projection import EVENT_COLUMN_NAMES, to_rows
+from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.engine import Position, Record
-from sluicegate.streams.contract.topics import COPIES, belongs
-from sluicegate.streams.log.scratch import Lists, Table, stored
-from sluicegate.streams.log.tables import EVENTS, KEPT_TOPICS, PLACE_COLUMNS, tables
+from sluicegate.streams.contract.topics import COPY_TOPICS, is_allowed_on_topic
+from sluicegate.streams.log.scratch import DiskDict, DiskLists, store_records
+from sluicegate.streams.log.tables import EVENTS, PERMANENT_TOPICS, POSITION_COLUMNS, get_tables
 
-Spans = Mapping[tuple[str, int], int]
+PartitionOffsets = Mapping[tuple[str, int], int]
 """An offset of each partition, by logical topic and partition."""
 
 
-class RoomReport(msgspec.Struct):
+class RowReport(msgspec.Struct):
     """What was compared. Faults are in the report of the whole log.
 
     ``unprojected`` records have no row yet. ``newer`` rows belong to records that came after the log was read, ``aged``
@@ -37,15 +37,15 @@ class RoomReport(msgspec.Struct):
     expired: int = 0
 
 
-def columns_of(table: str) -> list[str]:
-    """The columns of a table that are compared; topic, partition and offset come first."""
+def list_columns(table: str) -> list[str]:
+    """Return the columns of a table that are compared; topic, partition and offset come first."""
     if table == EVENTS:
-        return list(EVENT_NAMES)
-    (found,) = [each for each in tables().values() if each.name == table]
-    return [name for name, _, _ in PLACE_COLUMNS] + [column.name for column in found.columns]
+        return list(EVENT_COLUMN_NAMES)
+    (definition,) = [candidate for candidate in get_tables().values() if candidate.name == table]
+    return [name for name, _, _ in POSITION_COLUMNS] + [column.name for column in definition.columns]
 
 
-class RoomVerifier:
+class RowVerifier:
     """Compares the rows in ClickHouse with the log. Faults go into ``report``.
 
     ``spans`` are the start and end offsets of the log that was read, ``covered`` says how far each partition was
@@ -53,81 +53,96 @@ class RoomVerifier:
     """
 
     def __init__(
-        self, codec: Codec, records: Iterable[Record], spans: tuple[Spans, Spans], covered: Spans, report: Report
+        self,
+        codec: Codec,
+        records: Iterable[Record],
+        spans: tuple[PartitionOffsets, PartitionOffsets],
+        covered: PartitionOffsets,
+        report: VerifyReport,
     ) -> None:
         self._codec = codec
         self._starts, self._ends = spans
         self._covered = covered
         self._report = report
-        self._records = stored(records)
-        self._left: Table[tuple[str, Position], None] = Table(tuple[str, Position], None)
-        self._beyond: Lists[str, Position] = Lists(str, Position)
-        self.found = RoomReport()
+        self._records = store_records(records)
+        self._unmatched: DiskDict[tuple[str, Position], None] = DiskDict(tuple[str, Position], None)
+        self._past_end: DiskLists[str, Position] = DiskLists(str, Position)
+        self.counts = RowReport()
         for record in self._records:
-            place = (record.topic, record.partition, record.offset)
-            self._left[EVENTS, place] = None
+            position = (record.topic, record.partition, record.offset)
+            self._unmatched[EVENTS, position] = None
             event = codec.decode_or_none(record.value)
-            if event is not None and record.topic not in COPIES and belongs(type(event).__name__, record.topic):
-                self._left[tables()[type(event).__name__].name, place] = None
+            if (
+                event is not None
+                and record.topic not in COPY_TOPICS
+                and is_allowed_on_topic(type(event).__name__, record.topic)
+            ):
+                self._unmatched[get_tables()[type(event).__name__].name, position] = None
 
     @property
     def tables(self) -> list[str]:
         """The tables to compare: `events` and one for each event class."""
-        return list(dict.fromkeys([EVENTS, *[table.name for table in tables().values()]]))
+        return list(dict.fromkeys([EVENTS, *[table.name for table in get_tables().values()]]))
 
-    def take(self, table: str, rows: Iterable[Sequence[Any]]) -> None:
-        """Compare rows, each with the columns of `columns_of`, times in milliseconds. Pass each row once."""
+    def compare_rows(self, table: str, rows: Iterable[Sequence[Any]]) -> None:
+        """Compare rows, each with the columns of `list_columns`, times in milliseconds. Pass each row once."""
         for row in rows:
-            topic, partition, offset = place = (str(row[0]), int(row[1]), int(row[2]))
-            record = self._records.at(place)
-            if (table, place) in self._left and record is not None:
-                del self._left[table, place]
-                self.found.rows += 1
+            topic, partition, offset = position = (str(row[0]), int(row[1]), int(row[2]))
+            record = self._records.get_record(position)
+            if (table, position) in self._unmatched and record is not None:
+                del self._unmatched[table, position]
+                self.counts.rows += 1
                 self._compare(table, record, row)
             elif record is not None:
-                self._report.fault(
-                    "row_twice", place, f"`{table}` has a second row for this record, or one that does not belong there"
+                self._report.add_fault(
+                    "row_twice",
+                    position,
+                    f"`{table}` has a second row for this record, or one that does not belong there",
                 )
             elif offset >= self._ends.get((topic, partition), 0):
-                self._beyond.append(table, place)
+                self._past_end.append(table, position)
             elif offset < self._starts.get((topic, partition), 0):
-                self.found.aged += 1
+                self.counts.aged += 1
             else:
-                self._report.fault("row_foreign", place, f"`{table}` has a row for a record that is not in the log")
+                self._report.add_fault(
+                    "row_foreign", position, f"`{table}` has a row for a record that is not in the log"
+                )
 
-    def finish(self, ends: Spans, kept_from_ms: int = 0) -> RoomReport:
+    def finish(self, ends: PartitionOffsets, kept_from_ms: int = 0) -> RowReport:
         """Report missing rows. ``ends`` are the log's end offsets after the last row was read.
 
         Records from before ``kept_from_ms`` need no row, except policies and commands.
         """
-        for (topic, partition, offset), table in ((at, name) for name in self._beyond for at in self._beyond.of(name)):
+        for (topic, partition, offset), table in (
+            (position, name) for name in self._past_end for position in self._past_end.iter_values(name)
+        ):
             if offset < ends.get((topic, partition), 0):
-                self.found.newer += 1
+                self.counts.newer += 1
             else:
                 message = f"`{table}` has a row for an offset after the end of the log"
-                self._report.fault("row_foreign", (topic, partition, offset), message)
-        for table, (topic, partition, offset) in self._left:
-            record = self._records.at((topic, partition, offset)) if kept_from_ms else None
-            if record is not None and record.timestamp_ms < kept_from_ms and topic not in KEPT_TOPICS:
-                self.found.expired += table == EVENTS
+                self._report.add_fault("row_foreign", (topic, partition, offset), message)
+        for table, (topic, partition, offset) in self._unmatched:
+            record = self._records.get_record((topic, partition, offset)) if kept_from_ms else None
+            if record is not None and record.timestamp_ms < kept_from_ms and topic not in PERMANENT_TOPICS:
+                self.counts.expired += table == EVENTS
             elif offset < self._covered.get((topic, partition), 0):
                 message = f"`{table}` has no row for this record, though it was projected"
-                self._report.fault("row_missing", (topic, partition, offset), message)
+                self._report.add_fault("row_missing", (topic, partition, offset), message)
             elif table == EVENTS:
-                self.found.unprojected += 1
-        return self.found
+                self.counts.unprojected += 1
+        return self.counts
 
     def _compare(self, table: str, record: Record, row: Sequence[Any]) -> None:
-        made = rows_of(record, self._codec)
-        wanted = made.event if table == EVENTS else made.typed
-        if list(wanted) == list(row):
+        rows = to_rows(record, self._codec)
+        expected_row = rows.event if table == EVENTS else rows.typed
+        if list(expected_row) == list(row):
             return
         differing = [
             f"`{name}`"
-            for name, expected, found in zip(columns_of(table), wanted, row, strict=True)
-            if expected != found
+            for name, expected, actual in zip(list_columns(table), expected_row, row, strict=True)
+            if expected != actual
         ]
         if differing:
-            place = (record.topic, record.partition, record.offset)
+            position = (record.topic, record.partition, record.offset)
             message = f"the row in `{table}` differs from its record in {', '.join(differing)}"
-            self._report.fault("row_altered", place, message)
+            self._report.add_fault("row_altered", position, message)

@@ -18,26 +18,26 @@ from typing import Any, Final
 
 import msgspec
 
+from sluicegate.processors.base.context import Processor, decode_key
+from sluicegate.processors.base.control import GRANTS_TOPIC_PREFIX
 from sluicegate.processors.desk import step as desk
 from sluicegate.processors.gate import step as gate
 from sluicegate.processors.outputs import step as outputs
-from sluicegate.processors.turn.control import GRANTS
-from sluicegate.processors.turn.turn import Processor, key_text
-from sluicegate.processors.verify.checkpoint import Checkpoint, Offsets, ProcessorFolded, Timer, chained
-from sluicegate.processors.verify.control import CLOCKS_APART_MS, ControlHistory
-from sluicegate.processors.verify.draws import Draws
-from sluicegate.processors.verify.journal import Reading, ReplayResult, check_partition, replay
-from sluicegate.processors.verify.parallel import results_of
-from sluicegate.processors.verify.payloads import Noticing, Replayer
+from sluicegate.processors.verify.checkpoint import Checkpoint, Offsets, ProcessorCheckpoint, TimerKey, extend_chains
+from sluicegate.processors.verify.control import CLOCK_SKEW_MS_MAX, ControlHistory
+from sluicegate.processors.verify.draws import EpochKeys
+from sluicegate.processors.verify.journal import ReplayInput, ReplayResult, check_partition, replay_journal
+from sluicegate.processors.verify.parallel import run_tasks
+from sluicegate.processors.verify.payloads import Replayer, TrackingKeyring
 from sluicegate.processors.verify.report import (
-    Expected,
-    Identity,
-    Report,
-    class_name,
-    counted,
-    events_of,
+    ExpectedRecord,
+    RecordIdentity,
+    VerifyReport,
+    count_verified,
+    get_class_name,
+    iter_events,
 )
-from sluicegate.processors.verify.times import check_written
+from sluicegate.processors.verify.times import check_append_time
 from sluicegate.processors.workflows import step as workflows
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Granted, Started, TimerFired, TimerRequest
@@ -46,19 +46,19 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import (
     APPLICATIONS,
     COMMANDS,
-    COPIES,
-    FOR_EVER,
+    COPY_TOPICS,
+    FOREVER,
     KEY_EVENTS,
     NOTICES,
     SNAPSHOTS,
     TIMER_OWNERS,
     TOPICS,
-    physical,
-    spec_of,
+    get_topic_spec,
+    to_kafka_name,
 )
 from sluicegate.streams.keys.identity import Ed25519Verifier, check_signature
-from sluicegate.streams.keys.members import with_members
-from sluicegate.streams.log.scratch import Folder, StoredRecords, Table, stored
+from sluicegate.streams.keys.members import build_key_lookup
+from sluicegate.streams.log.scratch import DiskDict, StoredRecords, TempFolder, store_records
 
 PROCESSORS: Final[tuple[Processor[Any], ...]] = (gate.PROCESSOR, outputs.PROCESSOR, desk.PROCESSOR, workflows.PROCESSOR)
 WRITTEN_BY_STEPS: Final = tuple(
@@ -66,16 +66,16 @@ WRITTEN_BY_STEPS: Final = tuple(
 )
 NOT_RECOMPUTED: Final = (NOTICES, KEY_EVENTS)
 """Topics that a process writes, but no step. Only the class of their events is checked."""
-Attempt = tuple[str, str, str, int]
+AttemptKey = tuple[str, str, str, int]
 """The ids of grant, agent and job, and the number of the attempt."""
 
 
-class _Checked(msgspec.Struct):
+class _CheckResult(msgspec.Struct):
     """What one check found, and what it adds to the next checkpoint."""
 
-    report: Report
-    unseen: list[tuple[Identity, str]] = []
-    timers: list[Timer] = []
+    report: VerifyReport
+    unseen: list[tuple[RecordIdentity, str]] = []
+    timers: list[TimerKey] = []
 
 
 class Verifier:
@@ -83,7 +83,7 @@ class Verifier:
 
     ``starts`` are the log start offsets of the partitions, where known; ``operators`` may command, ``monitors`` report
     incidents; ``master`` is the key from which the agents' keys derive; ``services`` are gates, desk and pools;
-    ``keys`` open what is sealed; ``audit_master`` gives the keys of epochs of sampled audit that are not told yet.
+    ``keys`` open what is sealed; ``audit_master`` gives the keys of epochs of sampled audit not yet revealed.
     """
 
     def __init__(
@@ -104,18 +104,20 @@ class Verifier:
         self._tenant = tenant
         self._partitions = partitions
         self._gates = {key_id: key for key_id, key in (services or {}).items() if key_id.startswith("gate/")}
-        self._keys = Noticing(keys or NoKeyring())
-        self._draws = Draws(codec, audit_master)
+        self._keys = TrackingKeyring(keys or NoKeyring())
+        self._epoch_keys = EpochKeys(codec, audit_master)
         self._starts = dict(starts or {})
         self._records: StoredRecords
         self._replays: list[ReplayResult] = []
         self._since = Checkpoint(tenant, partitions)
-        self._next = Checkpoint(tenant, partitions)
+        self._next_checkpoint = Checkpoint(tenant, partitions)
         self._newest_ms: int | None = None
         trusted = (operators, {**operators, **(monitors or {}), **(services or {})})
-        self._history = ControlHistory(codec, tenant, master, trusted, self._keys, self._draws)
+        self._history = ControlHistory(codec, tenant, master, trusted, self._keys, self._epoch_keys)
 
-    def run(self, records: Iterable[Record], ends: Offsets | None = None, since: Checkpoint | None = None) -> Report:
+    def run(
+        self, records: Iterable[Record], ends: Offsets | None = None, since: Checkpoint | None = None
+    ) -> VerifyReport:
         """Verify these records, in any order between partitions. Call once.
 
         ``ends`` are the offsets up to which a growing log was read: what belongs after them is not missing. With
@@ -123,47 +125,57 @@ class Verifier:
         temporary files cannot be written or a process is killed.
         """
         self._since = since or self._since
-        self._records = stored(records)
-        report, folder = Report(), Folder()
-        log = self._begin(ends, report)
+        self._records = store_records(records)
+        report, folder = VerifyReport(), TempFolder()
+        log = self._prepare(ends, report)
         self._replays = self._replay_all(log, folder.path, report.records)
         self._fold_replays(report)
-        self._history.check_snapshots(self._next.spoken_of, report)
-        for checked in results_of(self._checks(), report.records):
-            report.add(checked.report)
-            self._next.unseen += checked.unseen
-            self._next.timers += checked.timers
+        self._history.check_snapshots(self._next_checkpoint.spoken_of, report)
+        for checked in run_tasks(self._list_checks(), report.records):
+            report.merge(checked.report)
+            self._next_checkpoint.unseen += checked.unseen
+            self._next_checkpoint.timers += checked.timers
         return report
 
     def checkpoint(self) -> Checkpoint:
-        """Where the next run can go on, after a clean run with ``ends``."""
-        return self._next
+        """Return where the next run can continue, after a clean run with ``ends``."""
+        return self._next_checkpoint
 
-    def _begin(self, ends: Offsets | None, report: Report) -> Reading:
+    def _prepare(self, ends: Offsets | None, report: VerifyReport) -> ReplayInput:
         """Count and hash the new records, and fold the control topics."""
         records, since = self._records, self._since
         if since.unread:
             records.add(since.unread)
-        places = [(topic, partition) for topic, partitions in records.partitions.items() for partition in partitions]
-        report.records = sum(records.count(*place, since.ends.get(place, 0)) for place in places)
-        self._next.records = since.records + report.records
+        topic_partitions = [
+            (topic, partition) for topic, partitions in records.partitions.items() for partition in partitions
+        ]
+        report.records = sum(
+            records.count(*topic_partition, since.ends.get(topic_partition, 0)) for topic_partition in topic_partitions
+        )
+        self._next_checkpoint.records = since.records + report.records
         if ends is not None:
-            self._newest_ms = max((record.timestamp_ms for record in self._new()), default=0)
-            self._next.ends = dict(ends)
-            self._next.chains = chained(since.chains, self._new(), self._starts)
+            self._newest_ms = max((record.timestamp_ms for record in self._iter_new_records()), default=0)
+            self._next_checkpoint.ends = dict(ends)
+            self._next_checkpoint.chains = extend_chains(since.chains, self._iter_new_records(), self._starts)
         self._check_starts(report)
-        self._history.fold(list(records.of(SNAPSHOTS)), list(records.of(COMMANDS)), report)
+        self._history.fold(list(records.iter_records(SNAPSHOTS)), list(records.iter_records(COMMANDS)), report)
         records.close()  # each forked process opens the file for itself
         replayer = Replayer(self._codec, self._keys, records)
-        return Reading(records, self._starts, ends, self._newest_ms, since, self._history, self._draws, replayer)
+        return ReplayInput(
+            records, self._starts, ends, self._newest_ms, since, self._history, self._epoch_keys, replayer
+        )
 
-    def _new(self) -> Iterator[Record]:
-        return (each for each in self._records if each.offset >= self._since.ends.get((each.topic, each.partition), 0))
+    def _iter_new_records(self) -> Iterator[Record]:
+        return (
+            record
+            for record in self._records
+            if record.offset >= self._since.ends.get((record.topic, record.partition), 0)
+        )
 
-    def _check_starts(self, report: Report) -> None:
+    def _check_starts(self, report: VerifyReport) -> None:
         for (topic, partition), start in self._starts.items():
-            if start > 0 and spec_of(topic).retention_ms == FOR_EVER:
-                report.fault(
+            if start > 0 and get_topic_spec(topic).retention_ms == FOREVER:
+                report.add_fault(
                     "truncated",
                     (topic, partition, start),
                     f"records before offset {start} are missing from a topic that is kept forever",
@@ -171,188 +183,217 @@ class Verifier:
 
     # --- the journals
 
-    def _replay_all(self, log: Reading, folder: Path, count: int) -> list[ReplayResult]:
+    def _replay_all(self, log: ReplayInput, folder: Path, count: int) -> list[ReplayResult]:
         """Replay each partition by itself. A journal whose partitions refer to each other is replayed in one piece."""
-        steps = [processor.bound(self._codec, self._tenant, self._partitions) for processor in PROCESSORS]
-        tasks = [partial(replay, log, step, at, folder) for step in steps for at in self._partitions_of(step.processor)]
-        results = results_of(tasks, count)
+        steps = [processor.bind(self._codec, self._tenant, self._partitions) for processor in PROCESSORS]
+        tasks = [
+            partial(replay_journal, log, step, partition, folder)
+            for step in steps
+            for partition in self._list_partitions(step.processor)
+        ]
+        results = run_tasks(tasks, count)
         crossed = {result.processor for result in results if result.crosses}
-        tasks = [partial(replay, log, step, None, folder) for step in steps if step.processor.name in crossed]
-        results = [result for result in results if result.processor not in crossed] + results_of(tasks, count)
+        tasks = [partial(replay_journal, log, step, None, folder) for step in steps if step.processor.name in crossed]
+        results = [result for result in results if result.processor not in crossed] + run_tasks(tasks, count)
         return [result for processor in PROCESSORS for result in results if result.processor == processor.name]
 
-    def _partitions_of(self, processor: Processor[Any]) -> list[int]:
-        """The partitions on which a processor has events or inputs."""
+    def _list_partitions(self, processor: Processor[Any]) -> list[int]:
+        """Return the partitions on which a processor has events or inputs."""
         topics = (processor.journal_topic, *APPLICATIONS[processor.name].inputs)
-        found = {partition for topic in topics for partition in self._records.partitions.get(topic, ())}
-        waiting = self._since.processors.get(processor.name, ProcessorFolded()).waiting
-        return sorted(found | {record.partition for record in waiting})
+        partitions = {partition for topic in topics for partition in self._records.partitions.get(topic, ())}
+        waiting = self._since.processors.get(processor.name, ProcessorCheckpoint()).waiting
+        return sorted(partitions | {record.partition for record in waiting})
 
-    def _fold_replays(self, report: Report) -> None:
+    def _fold_replays(self, report: VerifyReport) -> None:
         """Add the results of the replays to the report and to the next checkpoint."""
         for processor in PROCESSORS:
-            before = self._since.processors.get(processor.name) or ProcessorFolded()
-            self._next.processors[processor.name] = ProcessorFolded(dict(before.keys), dict(before.answered))
+            before = self._since.processors.get(processor.name) or ProcessorCheckpoint()
+            self._next_checkpoint.processors[processor.name] = ProcessorCheckpoint(
+                dict(before.keys), dict(before.answered)
+            )
         for result in self._replays:
-            report.add(result.report)
-            folded = self._next.processors[result.processor]
+            report.merge(result.report)
+            folded = self._next_checkpoint.processors[result.processor]
             folded.keys |= result.folded.keys
             folded.answered |= result.folded.answered
             folded.waiting += result.folded.waiting
-            self._next.unread += result.unread
-        self._next.spoken_of = sorted(set(self._since.spoken_of).union(*[each.spoken_of for each in self._replays]))
+            self._next_checkpoint.unread += result.unread
+        self._next_checkpoint.spoken_of = sorted(
+            set(self._since.spoken_of).union(*[replayed.spoken_of for replayed in self._replays])
+        )
 
     # --- the other topics
 
-    def _checks(self) -> list[Callable[[], _Checked]]:
-        """What is left to check after the replays. No check depends on another."""
+    def _list_checks(self) -> list[Callable[[], _CheckResult]]:
+        """List what is left to check after the replays. No check depends on another."""
         present = self._records.partitions
-        written = {identity[0] for identity, _ in self._since.unseen}.union(*[each.topics for each in self._replays])
+        written = {identity[0] for identity, _ in self._since.unseen}.union(
+            *[result.topics for result in self._replays]
+        )
         topics = {*present, *written} - {processor.journal_topic for processor in PROCESSORS}
-        grants = [(topic, partition) for topic in present if topic.startswith(GRANTS) for partition in present[topic]]
+        grants = [
+            (topic, partition)
+            for topic in present
+            if topic.startswith(GRANTS_TOPIC_PREFIX)
+            for partition in present[topic]
+        ]
         return [
             self._check_erasures,
             self._check_classes,
             *[
-                partial(self._unexplained, each)
-                for each in sorted(topics)
-                if each in written or each.startswith(WRITTEN_BY_STEPS)
+                partial(self._check_topic, name)
+                for name in sorted(topics)
+                if name in written or name.startswith(WRITTEN_BY_STEPS)
             ],
-            *[partial(self._check_grants, *place) for place in grants if self._gates],
+            *[partial(self._check_grants, *topic_partition) for topic_partition in grants if self._gates],
             self._check_started,
             self._check_timers,
         ]
 
-    def _check_erasures(self) -> _Checked:
+    def _check_erasures(self) -> _CheckResult:
         """Report each key that was erased without a command, at the first event that needed it."""
-        report = Report()
-        reported: Table[str, None] = Table(str, None)
-        for unspoken in (result.unspoken() for result in self._replays if result.has_unspoken):
-            for key_id in (each for each in unspoken if each not in reported):
+        report = VerifyReport()
+        reported: DiskDict[str, None] = DiskDict(str, None)
+        for unexplained in (result.open_unexplained_erasures() for result in self._replays if result.has_unspoken):
+            for key_id in (candidate for candidate in unexplained if candidate not in reported):
                 reported[key_id] = None
                 message = f"key `{key_id}` was erased, but the log has no accepted `erase` command for its agent or job"
-                report.fault("erased", next(unspoken.of(key_id)), message)
-        return _Checked(report)
+                report.add_fault("erased", next(unexplained.iter_values(key_id)), message)
+        return _CheckResult(report)
 
-    def _check_classes(self) -> _Checked:
+    def _check_classes(self) -> _CheckResult:
         """Check the topics that no step reads or writes."""
-        report = Report()
-        for record in self._records.of(*[topic for topic in self._records.partitions if not spec_of(topic).types]):
-            report.fault("foreign", record, "this topic must be empty")
-        for record in self._records.of(*NOT_RECOMPUTED):
-            if class_name(self._codec, record) not in spec_of(record.topic).types:
-                report.fault("foreign", record, "such an event does not belong on this topic")
-        return _Checked(report)
+        report = VerifyReport()
+        for record in self._records.iter_records(
+            *[topic for topic in self._records.partitions if not get_topic_spec(topic).types]
+        ):
+            report.add_fault("foreign", record, "this topic must be empty")
+        for record in self._records.iter_records(*NOT_RECOMPUTED):
+            if get_class_name(self._codec, record) not in get_topic_spec(record.topic).types:
+                report.add_fault("foreign", record, "such an event does not belong on this topic")
+        return _CheckResult(report)
 
-    def _written(self, topic: str) -> Iterator[tuple[bytes, bytes, str, bool, int | None]]:
-        """What the steps write to a topic, as `Written`, after what the last checkpoint still expects there."""
-        yield from ((key, value, how, False, None) for (to, key, value), how in self._since.unseen if to == topic)
+    def _iter_written(self, topic: str) -> Iterator[tuple[bytes, bytes, str, bool, int | None]]:
+        """Yield each `WrittenRecord` of a topic: those that the last checkpoint still expects, then the new ones."""
+        yield from (
+            (key, value, category, False, None) for (to, key, value), category in self._since.unseen if to == topic
+        )
         for result in self._replays:
             if topic in result.topics:
-                yield from result.written().of(topic)
+                yield from result.open_written().iter_values(topic)
 
-    def _expected(self, topic: str) -> Table[bytes, Expected]:
-        """What must be on a topic, by `_digest`."""
-        table: Table[bytes, Expected] = Table(bytes, Expected)
-        for key, value, how, fresh, written_ms in self._written(topic):
-            digest = _digest(key, value)
-            expected = table.get(digest) or Expected()
-            expected.add(how, fresh, written_ms)
+    def _index_expected(self, topic: str) -> DiskDict[bytes, ExpectedRecord]:
+        """Index the records that must be on a topic, by `_hash_record`."""
+        table: DiskDict[bytes, ExpectedRecord] = DiskDict(bytes, ExpectedRecord)
+        for key, value, category, fresh, written_ms in self._iter_written(topic):
+            digest = _hash_record(key, value)
+            expected = table.get(digest) or ExpectedRecord()
+            expected.add(category, fresh, written_ms)
             table[digest] = expected
         return table
 
-    def _unexplained(self, topic: str) -> _Checked:
+    def _check_topic(self, topic: str) -> _CheckResult:
         """Compare a topic with what the steps write to it."""
-        report, table = Report(), self._expected(topic)
+        report, table = VerifyReport(), self._index_expected(topic)
         # Where others write, too, only records that a step must have written are checked.
         shared = not topic.startswith(WRITTEN_BY_STEPS)
-        for record in self._records.of(topic):
+        for record in self._records.iter_records(topic):
             if not shared:
-                check_partition(record, 1 if spec_of(topic).single else self._partitions, report)
-            digest = _digest(record.key, record.value)
-            expected = table.get(digest) or Expected()
+                check_partition(record, 1 if get_topic_spec(topic).single else self._partitions, report)
+            digest = _hash_record(record.key, record.value)
+            expected = table.get(digest) or ExpectedRecord()
             if expected.found < expected.count:
                 expected.found += 1
                 table[digest] = expected
-                if topic not in COPIES:
-                    counted(report, expected.how, class_name(self._codec, record))
-                    check_written(record, expected.written_ms, report)
+                if topic not in COPY_TOPICS:
+                    count_verified(report, expected.how, get_class_name(self._codec, record))
+                    check_append_time(record, expected.written_ms, report)
             elif not shared:
-                twice = "it was written twice" if expected.count else "somebody else did"
-                report.fault("foreign", record, f"no step wrote this record: {twice}")
-        return _Checked(report, unseen=[] if self._aged(topic) else self._missing(topic, table, report))
+                explanation = "it was written twice" if expected.count else "somebody else did"
+                report.add_fault("foreign", record, f"no step wrote this record: {explanation}")
+        return _CheckResult(
+            report, unseen=[] if self._has_unread_deletions(topic) else self._report_missing(topic, table, report)
+        )
 
-    def _missing(self, topic: str, table: Table[bytes, Expected], report: Report) -> list[tuple[Identity, str]]:
+    def _report_missing(
+        self, topic: str, table: DiskDict[bytes, ExpectedRecord], report: VerifyReport
+    ) -> list[tuple[RecordIdentity, str]]:
         """Report the expected records that were not found. Those that may still come are returned instead."""
-        unseen: list[tuple[Identity, str]] = []
-        for key, value, *_ in self._written(topic):
-            digest = _digest(key, value)
-            expected = table.get(digest) or Expected()
-            if not (short := expected.count - expected.found):
+        unseen: list[tuple[RecordIdentity, str]] = []
+        for key, value, *_ in self._iter_written(topic):
+            digest = _hash_record(key, value)
+            expected = table.get(digest) or ExpectedRecord()
+            if not (missing_count := expected.count - expected.found):
                 continue
             del table[digest]
             if expected.fresh:
-                unseen += [((topic, key, value), expected.how)] * short
+                unseen += [((topic, key, value), expected.how)] * missing_count
             else:
                 name = type(self._codec.decode(value)).__name__
-                message = f"{short} `{name}` under key `{key_text(key)}` missing from the log"
-                report.fault("missing", (topic, -1, -1), message)
+                message = f"{missing_count} `{name}` under key `{decode_key(key)}` missing from the log"
+                report.add_fault("missing", (topic, -1, -1), message)
         return unseen
 
-    def _check_grants(self, topic: str, partition: int) -> _Checked:
+    def _check_grants(self, topic: str, partition: int) -> _CheckResult:
         """Check the gate's signature on every grant that a step wrote."""
-        report, kafka = Report(), physical(self._tenant, topic)
-        ours = cache(partial(self._expected, topic))
-        for record in self._records.of(topic, partition=partition):
-            keys = with_members(self._gates, self._history.members, record.timestamp_ms, "gate")
-            checked = check_signature(record.headers, kafka, record.key, record.value, keys)
-            if checked.code is not None and _digest(record.key, record.value) in ours():
-                report.fault("signature", record, f"no worker would accept this grant: {checked.message}")
-        return _Checked(report)
+        report, physical_topic = VerifyReport(), to_kafka_name(self._tenant, topic)
+        get_expected = cache(partial(self._index_expected, topic))
+        for record in self._records.iter_records(topic, partition=partition):
+            keys = build_key_lookup(self._gates, self._history.members, record.timestamp_ms, "gate")
+            checked = check_signature(record.headers, physical_topic, record.key, record.value, keys)
+            if checked.code is not None and _hash_record(record.key, record.value) in get_expected():
+                report.add_fault("signature", record, f"no worker would accept this grant: {checked.message}")
+        return _CheckResult(report)
 
-    def _check_started(self) -> _Checked:
+    def _check_started(self) -> _CheckResult:
         """Check that each start repeats the terms of the grant it names. `outputs` refuses starts without a grant."""
-        report = Report()
-        granted: Table[Attempt, dict[str, Any]] = Table(Attempt, dict)
-        for grant in events_of(self._codec, self._records.of("job.decisions"), Granted):
+        report = VerifyReport()
+        granted: DiskDict[AttemptKey, dict[str, Any]] = DiskDict(AttemptKey, dict)
+        for grant in iter_events(self._codec, self._records.iter_records("job.decisions"), Granted):
             terms = {"pool": grant.pool, "granted_seq": grant.seq, "plan_hash": grant.plan_hash}
             granted[grant.grant_id, grant.agent_id, grant.job_id, grant.attempt] = terms
-        for record in self._records.of("job.starts"):
+        for record in self._records.iter_records("job.starts"):
             if not isinstance(started := self._codec.decode_or_none(record.value), Started):
                 continue
             terms = granted.get((started.grant_id, started.agent_id, started.job_id, started.attempt), {})
             if names := ", ".join(f"`{name}`" for name in terms if getattr(started, name) != terms[name]):
-                report.fault("start", record, f"its {names} differs from grant `{started.grant_id}`")
-        return _Checked(report)
+                report.add_fault("start", record, f"its {names} differs from grant `{started.grant_id}`")
+        return _CheckResult(report)
 
-    def _check_timers(self) -> _Checked:
+    def _check_timers(self) -> _CheckResult:
         """Check that a step asked for every timer that fired. A repeated firing has the same bytes and is harmless."""
-        report = Report()
-        has_fired: Table[Timer, bool] = Table(Timer, bool)
+        report = VerifyReport()
+        has_fired: DiskDict[TimerKey, bool] = DiskDict(TimerKey, bool)
         has_fired.update(dict.fromkeys(self._since.timers, False))
-        for record in self._records.of("timer.requests"):
+        for record in self._records.iter_records("timer.requests"):
             if isinstance(event := self._codec.decode_or_none(record.value), TimerRequest):
                 has_fired[event.owner, record.key, event.key, event.timer_id, event.fire_at_ms] = False
-        for record in self._records.of(*[f"timer.fired.{owner}" for owner in TIMER_OWNERS]):
-            told = self._codec.decode_or_none(record.value)
-            if isinstance(told, TimerFired) and record.topic.endswith(f".{told.owner}"):
-                timer = (told.owner, record.key, told.key, told.timer_id, told.fire_at_ms)
+        for record in self._records.iter_records(*[f"timer.fired.{owner}" for owner in TIMER_OWNERS]):
+            fired = self._codec.decode_or_none(record.value)
+            if isinstance(fired, TimerFired) and record.topic.endswith(f".{fired.owner}"):
+                timer = (fired.owner, record.key, fired.key, fired.timer_id, fired.fire_at_ms)
                 if timer in has_fired:
                     has_fired[timer] = True
                     continue
-            if not self._aged("timer.requests"):
+            if not self._has_unread_deletions("timer.requests"):
                 message = "no step asked for this timer, so somebody else wrote it"
-                report.fault("foreign", record, message)
+                report.add_fault("foreign", record, message)
         if self._newest_ms is None:
-            return _Checked(report)
-        due_ms = self._newest_ms - CLOCKS_APART_MS
-        return _Checked(report, timers=[timer for timer in has_fired if timer[4] >= due_ms and not has_fired[timer]])
+            return _CheckResult(report)
+        due_ms = self._newest_ms - CLOCK_SKEW_MS_MAX
+        return _CheckResult(
+            report, timers=[timer for timer in has_fired if timer[4] >= due_ms and not has_fired[timer]]
+        )
 
-    def _aged(self, topic: str) -> bool:
-        """Whether Kafka has deleted records of a topic that were never read."""
-        return any(start > self._since.ends.get(at, 0) for at, start in self._starts.items() if at[0] == topic)
+    def _has_unread_deletions(self, topic: str) -> bool:
+        """Check whether Kafka has deleted records of a topic that were never read."""
+        return any(
+            start > self._since.ends.get(topic_partition, 0)
+            for topic_partition, start in self._starts.items()
+            if topic_partition[0] == topic
+        )
 
 
-def _digest(key: bytes, value: bytes) -> bytes:
-    """What makes two records of a topic the same."""
+def _hash_record(key: bytes, value: bytes) -> bytes:
+    """Hash the key and value, which identify a record within its topic."""
     return hashlib.sha256(b"%d:%b%b" % (len(key), key, value)).digest()

@@ -1,4 +1,4 @@
-"""Carry out what a run wants: submit intents, ask people, set timers, and journal every step. Pure.
+"""Execute the effects of a run: submit intents, ask people, set timers, and journal every step. Pure.
 
 The intents of a run pass the gate like any other. People who decide about them see the whole chain: who began the run,
 with which payload, and the reviewed result of each earlier step.
@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from sluicegate.policies.documents.definition import RUN, Step, Unclear
-from sluicegate.policies.people.requests import Asked, RuleSaid, asking_rule, said_in
-from sluicegate.policies.workflows.run import Act, AskPeople, Ended, Said, Wake, Withdraw
-from sluicegate.processors.turn.requests import request_by, send_request, withdraw
-from sluicegate.processors.turn.turn import ERASED
-from sluicegate.processors.workflows.state import FORGET, Known, Returned, result_name
+from sluicegate.policies.documents.definition import WHOLE_RUN, ExpressionError, Step
+from sluicegate.policies.people.requests import RequestedAction, RuleSettings, make_ask_rule, settings_from_ask
+from sluicegate.policies.workflows.run import EndRun, OpenRequest, StartTimer, StepEvent, SubmitAction, Withdraw
+from sluicegate.processors.base.context import ERASED_REASON
+from sluicegate.processors.base.requests import build_request, send_request, withdraw_request
+from sluicegate.processors.workflows.state import CLEANUP_TIMER, LoadedRun, StepResult, result_name
 from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import (
     Ask,
@@ -27,119 +27,121 @@ from sluicegate.schemas.events import (
     TimeoutWord,
     Withdrawal,
 )
-from sluicegate.schemas.ids import WORKFLOW, derived_id
+from sluicegate.schemas.ids import WORKFLOW, derive_id
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import NONE, SALT_BYTES, job_hash
 
 if TYPE_CHECKING:
-    from sluicegate.policies.workflows.course import Course
+    from sluicegate.policies.workflows.state_machine import RunStateMachine
 
 CONTEXT_BYTES_MAX: Final = 100_000
 """How much of the earlier steps reviewers are shown."""
 LAYER: Final = "workflow"
 """The layer of the rule in a run's own approval request."""
 ENGINE_VERSION: Final = "1"
-UNMADE: Final = "its input cannot be made: "
+INPUT_ERROR_PREFIX: Final = "its input cannot be made: "
 """How the reason begins when an action fails because its input cannot be made."""
 
 
-def do(now: Known, course: Course) -> None:
-    """Carry out what the run wants done, in order, and write where it is."""
+def apply_effects(loaded: LoadedRun, course: RunStateMachine) -> None:
+    """Execute the run's pending effects in order, and save its state."""
     while course.effects:
         effects, course.effects = course.effects, []
         for effect in effects:
-            _EFFECTS[type(effect)](now, course, effect)
-    now.save()
+            _EFFECT_HANDLERS[type(effect)](loaded, course, effect)
+    loaded.save()
 
 
-def _withdraw(now: Known, course: Course, effect: Withdraw) -> None:
-    turn, reason = now.turn, now.run.reason
+def _withdraw(loaded: LoadedRun, course: RunStateMachine, effect: Withdraw) -> None:
+    ctx, reason = loaded.ctx, loaded.run.reason
     if effect.asked:
-        withdraw(turn, now.request_id(effect.step, effect.attempt), reason)
+        withdraw_request(ctx, loaded.request_id(effect.step, effect.attempt), reason)
         return
-    agent_id, job = _agent_of(now, effect.step), now.job_id(effect.step, effect.attempt)
-    intent = Withdrawal(job_id=job, agent_id=agent_id, reason=reason or "the run goes on without it")
-    turn.send("job.intents", agent_id, intent, derived_id("withdrawal", agent_id, job))
+    agent_id, job_id = _get_agent_id(loaded, effect.step), loaded.job_id(effect.step, effect.attempt)
+    withdrawal = Withdrawal(job_id=job_id, agent_id=agent_id, reason=reason or "the run goes on without it")
+    ctx.send("job.intents", agent_id, withdrawal, derive_id("withdrawal", agent_id, job_id))
 
 
-def _wake(now: Known, course: Course, effect: Wake) -> None:
-    fire_at_ms = now.turn.at_ms + int(effect.sec * 1000)
-    now.turn.arm(f"{effect.what}/{effect.attempt}/{effect.step}", fire_at_ms)
+def _set_timer(loaded: LoadedRun, course: RunStateMachine, effect: StartTimer) -> None:
+    fire_at_ms = loaded.ctx.at_ms + int(effect.sec * 1000)
+    loaded.ctx.set_timer(f"{effect.what}/{effect.attempt}/{effect.step}", fire_at_ms)
 
 
-def _end(now: Known, course: Course, effect: Ended) -> None:
-    now.turn.journal(
+def _end_run(loaded: LoadedRun, course: RunStateMachine, effect: EndRun) -> None:
+    loaded.ctx.journal(
         RunEnded,
-        run_id=now.turn.key,
-        workflow=now.begun.workflow,
+        run_id=loaded.ctx.key,
+        workflow=loaded.start.workflow,
         outcome=effect.outcome,
         reason=effect.reason or None,
-        output=_output(now),
-        took_ms=now.turn.at_ms - now.begun.at_ms,
+        output=_get_run_output(loaded),
+        took_ms=loaded.ctx.at_ms - loaded.start.at_ms,
     )
     # The ids of its jobs are made of the run's id, so the run is kept for as long as the gate keeps them.
-    now.turn.arm(f"{FORGET}/0/", now.turn.at_ms + now.turn.control.settings.idempotency_window_sec * 1000)
-
-
-def _say(now: Known, course: Course, said: Said) -> None:
-    step = now.definition.steps.get(said.step)
-    acts = step is not None and step.topic
-    asks = said.word == "requested" and step is not None and now.run.steps[said.step].carrier is None
-    now.turn.journal(
-        StepChanged,
-        run_id=now.turn.key,
-        workflow=now.begun.workflow,
-        step=said.step,
-        word=said.word,
-        attempt=said.attempt,
-        job_id=now.job_id(said.step, said.attempt) if acts else None,
-        request_id=now.request_id(said.step, said.attempt) if asks and not acts else None,
-        reason=said.reason,
-        branch=said.branch,
+    loaded.ctx.set_timer(
+        f"{CLEANUP_TIMER}/0/", loaded.ctx.at_ms + loaded.ctx.control.settings.idempotency_window_sec * 1000
     )
 
 
-def _agent_of(now: Known, step: str) -> str:
-    found = now.definition.steps.get(step)
-    return WORKFLOW + (now.begun.workflow if found is None else found.workflow)
+def _journal_step(loaded: LoadedRun, course: RunStateMachine, change: StepEvent) -> None:
+    step = loaded.definition.steps.get(change.step)
+    is_action = step is not None and step.topic
+    has_own_request = change.word == "requested" and step is not None and loaded.run.steps[change.step].carrier is None
+    loaded.ctx.journal(
+        StepChanged,
+        run_id=loaded.ctx.key,
+        workflow=loaded.start.workflow,
+        step=change.step,
+        word=change.word,
+        attempt=change.attempt,
+        job_id=loaded.job_id(change.step, change.attempt) if is_action else None,
+        request_id=loaded.request_id(change.step, change.attempt) if has_own_request and not is_action else None,
+        reason=change.reason,
+        branch=change.branch,
+    )
+
+
+def _get_agent_id(loaded: LoadedRun, step: str) -> str:
+    step_definition = loaded.definition.steps.get(step)
+    return WORKFLOW + (loaded.start.workflow if step_definition is None else step_definition.workflow)
 
 
 # --- intents
 
 
-def _act(now: Known, course: Course, act: Act) -> None:
+def _submit_action(loaded: LoadedRun, course: RunStateMachine, act: SubmitAction) -> None:
     """Submit one attempt of an action. The action fails if its input cannot be made."""
-    turn, step = now.turn, now.definition.steps[act.step]
-    agent_id, job = _agent_of(now, act.step), now.job_id(act.step, act.attempt)
-    approval = None if act.approval is None else now.definition.steps[act.approval]
+    ctx, step = loaded.ctx, loaded.definition.steps[act.step]
+    agent_id, job_id = _get_agent_id(loaded, act.step), loaded.job_id(act.step, act.attempt)
+    approval = None if act.approval is None else loaded.definition.steps[act.approval]
     try:
-        sealed = turn.control.read(parts_of, now, step, agent_id, job, act.approval or act.step)
-    except (Unclear, TypeError, ValueError) as problem:
-        course.unmade(act.step, act.attempt, f"{UNMADE}{problem}")
+        parts = ctx.control.read_sealed(build_intent_parts, loaded, step, agent_id, job_id, act.approval or act.step)
+    except (ExpressionError, TypeError, ValueError) as problem:
+        course.unmade(act.step, act.attempt, f"{INPUT_ERROR_PREFIX}{problem}")
         return
     intent = Intent(
-        job_id=job,
+        job_id=job_id,
         agent_id=agent_id,
         agent_version=ENGINE_VERSION,
         topic=step.topic,
         risk_tags=list(step.risk_tags),
-        payload=sealed.payload,
-        job_hash=sealed.job_hash,
-        context=sealed.context,
-        confidence=sealed.confidence,
-        parents=_parents(now),
-        run_id=turn.key,
-        on_behalf_of=now.begun.on_behalf_of,
-        ask=None if approval is None else _wanted(approval, step.retry.attempts),
-        correlation_id=now.begun.correlation_id,
-        tenant=turn.control.tenant,
-        constraints=_json(dict(step.constraints)).decode() if step.constraints else "{}",
-        began_by=now.begun.agent_id,
+        payload=parts.payload,
+        job_hash=parts.job_hash,
+        context=parts.context,
+        confidence=parts.confidence,
+        parents=_get_parent_jobs(loaded),
+        run_id=ctx.key,
+        on_behalf_of=loaded.start.on_behalf_of,
+        ask=None if approval is None else _build_ask(approval, step.retry.attempts),
+        correlation_id=loaded.start.correlation_id,
+        tenant=ctx.control.tenant,
+        constraints=_to_json(dict(step.constraints)).decode() if step.constraints else "{}",
+        began_by=loaded.start.agent_id,
     )
-    turn.send("job.intents", agent_id, intent, derived_id("intent", agent_id, job, intent.job_hash))
+    ctx.send("job.intents", agent_id, intent, derive_id("intent", agent_id, job_id, intent.job_hash))
 
 
-class Parts(msgspec.Struct, frozen=True):
+class IntentParts(msgspec.Struct, frozen=True):
     """The parts of an intent that are made from earlier results."""
 
     payload: Sealed
@@ -148,107 +150,121 @@ class Parts(msgspec.Struct, frozen=True):
     confidence: float | None
 
 
-def parts_of(now: Known, step: Step, agent_id: str, job: str, asked: str) -> Parts:
-    """Payload and context of a job, sealed under its key. Raises Unclear if a value is missing or erased."""
-    control, tags = now.turn.control, list(step.risk_tags)
-    content, most = _json(now.values.payload(now.run, step)), control.settings.payload_bytes_max - SALT_BYTES
-    if len(content) > most:
-        raise Unclear(f"it would have {len(content)} bytes, limit {most}; use `input` to pass only what the step needs")
-    names = now.values.names(now.run, step)
+def build_intent_parts(loaded: LoadedRun, step: Step, agent_id: str, job_id: str, context_step: str) -> IntentParts:
+    """Build a job's payload and context, sealed under its key.
+
+    Raises ExpressionError if a value is missing or erased.
+    """
+    control, tags = loaded.ctx.control, list(step.risk_tags)
+    content, cap = (
+        _to_json(loaded.values.build_payload(loaded.run, step)),
+        control.settings.payload_bytes_max - SALT_BYTES,
+    )
+    if len(content) > cap:
+        raise ExpressionError(
+            f"it would have {len(content)} bytes, limit {cap}; use `input` to pass only what the step needs"
+        )
+    names = loaded.values.build_names(loaded.run, step)
     confidence = None if step.confidence is None else float(step.confidence.value(names))
-    key, key_id = control.agent_key(agent_id), job_key(control.tenant, agent_id, now.turn.at_ms, job).text
-    salt, case = key.salt(job), f"{job}#context"
+    key, key_id = control.agent_key(agent_id), job_key(control.tenant, agent_id, loaded.ctx.at_ms, job_id).text
+    salt, context_id = key.salt(job_id), f"{job_id}#context"
     try:
-        return Parts(
-            payload=control.keys.seal(content, salt, key_id, job),
-            context=control.keys.seal(_chain(now, asked), key.salt(case), key_id, case),
+        return IntentParts(
+            payload=control.keys.seal(content, salt, key_id, job_id),
+            context=control.keys.seal(_build_context(loaded, context_step), key.salt(context_id), key_id, context_id),
             job_hash=job_hash(content, step.topic, agent_id, tags, salt),
             confidence=confidence,
         )
     except KeyErased:
-        raise Unclear(ERASED) from None
+        raise ExpressionError(ERASED_REASON) from None
 
 
-def _wanted(approval: Step, attempts: int = 1) -> Ask:
-    """The approval that the gate asks people for. It covers all attempts of the action."""
-    silence: TimeoutWord = "escalate" if approval.on_timeout == "escalate" else "deny"
+def _build_ask(approval: Step, attempts: int = 1) -> Ask:
+    """Build the approval that the gate asks people for. It covers all attempts of the action."""
+    on_timeout: TimeoutWord = "escalate" if approval.on_timeout == "escalate" else "deny"
     timeout_sec = None if approval.timeout_sec is None else max(1, int(approval.timeout_sec))
     reason = approval.reason if attempts == 1 else f"{approval.reason} (up to {attempts} attempts if it fails)"
-    return Ask(reason=reason, timeout_sec=timeout_sec, on_timeout=silence, approvals=approval.approvals)
+    return Ask(reason=reason, timeout_sec=timeout_sec, on_timeout=on_timeout, approvals=approval.approvals)
 
 
-def _parents(now: Known) -> list[str]:
-    """The jobs of the finished steps."""
-    found = [now.turn.get(result_name(name), Returned) for name in dict.fromkeys(now.run.finished)]
-    return [each.job_id for each in found if each is not None]
+def _get_parent_jobs(loaded: LoadedRun) -> list[str]:
+    """Return the job ids of the finished steps."""
+    results = [loaded.ctx.get(result_name(name), StepResult) for name in dict.fromkeys(loaded.run.finished)]
+    return [result.job_id for result in results if result is not None]
 
 
-def _chain(now: Known, step: str) -> bytes:
-    """What reviewers see: who began the run, with which payload, and the result of each earlier step."""
-    begun = now.begun
-    before = []
-    for name in dict.fromkeys(now.run.finished):
+def _build_context(loaded: LoadedRun, step: str) -> bytes:
+    """Build what reviewers see: who began the run, with which payload, and the result of each earlier step."""
+    start = loaded.start
+    earlier_steps = []
+    for name in dict.fromkeys(loaded.run.finished):
         try:
-            result = now.values.result(now.run, name)
-        except Unclear as problem:
+            result = loaded.values.get_result(loaded.run, name)
+        except ExpressionError as problem:
             result = str(problem)
-        before.append({"step": name, "result": result})
+        earlier_steps.append({"step": name, "result": result})
     try:
-        began_with = now.values.trigger()
-    except Unclear as problem:
+        began_with = loaded.values.get_trigger()
+    except ExpressionError as problem:
         began_with = str(problem)
     chain: dict[str, Any] = {
-        "workflow": begun.workflow,
-        "run": now.turn.key,
-        "step": step or begun.workflow,
-        "began_by": begun.agent_id,
+        "workflow": start.workflow,
+        "run": loaded.ctx.key,
+        "step": step or start.workflow,
+        "began_by": start.agent_id,
         "began_with": began_with,
-        "steps_before": before,
+        "steps_before": earlier_steps,
     }
-    content = _json(chain)
+    content = _to_json(chain)
     if len(content) > CONTEXT_BYTES_MAX:
-        for each in (*before, chain):
-            name = "result" if "result" in each else "began_with"
-            size = len(_json(each[name]))
-            if size > CONTEXT_BYTES_MAX // (len(before) + 1):
-                each[name] = f"left out, it has {size} bytes"
-        content = _json(chain)
+        for section in (*earlier_steps, chain):
+            name = "result" if "result" in section else "began_with"
+            size = len(_to_json(section[name]))
+            if size > CONTEXT_BYTES_MAX // (len(earlier_steps) + 1):
+                section[name] = f"left out, it has {size} bytes"
+        content = _to_json(chain)
     return content
 
 
-def _json(value: Any) -> bytes:
+def _to_json(value: Any) -> bytes:
     """JSON with sorted keys, so that running a step again gives the same bytes."""
     return msgspec.json.encode(value, order="sorted")
 
 
-# --- requests of the run's own
+# --- the run's own approval requests
 
 
-def _ask(now: Known, course: Course, ask: AskPeople) -> None:
-    """Ask people in a request of the run's own, when no intent asks for the approval."""
-    turn, policy = now.turn, now.turn.control.policy
-    step, agent_id = now.definition.steps.get(ask.step), _agent_of(now, ask.step)
-    topic = f"workflow.{now.begun.workflow}.{ask.step}" if ask.step != RUN else f"workflow.{now.begun.workflow}"
-    request_id = now.request_id(ask.step, ask.attempt)
+def _request_approval(loaded: LoadedRun, course: RunStateMachine, ask: OpenRequest) -> None:
+    """Open the run's own approval request, for an approval that no intent asks for."""
+    ctx, policy = loaded.ctx, loaded.ctx.control.policy
+    step, agent_id = loaded.definition.steps.get(ask.step), _get_agent_id(loaded, ask.step)
+    topic = (
+        f"workflow.{loaded.start.workflow}.{ask.step}" if ask.step != WHOLE_RUN else f"workflow.{loaded.start.workflow}"
+    )
+    request_id = loaded.request_id(ask.step, ask.attempt)
     try:
-        payload, hashed_payload = turn.control.read(shown, now, ask.step, agent_id, topic, request_id)
+        payload, hashed_payload = ctx.control.read_sealed(
+            seal_request_payload, loaded, ask.step, agent_id, topic, request_id
+        )
     except KeyErased:
-        course.resolved(ask.step, ask.attempt, "failed", ERASED)  # nobody could see what to decide about
+        course.resolved(ask.step, ask.attempt, "failed", ERASED_REASON)  # nobody could see what to decide about
         return
-    rule = asking_rule(LAYER, ask.step or "run", ask.reason)
-    action, asked = policy.action(topic), Asked(agent_id, topic, frozenset(), {})
-    terms = policy.requests.terms([rule], action, asked, silence_approves=False, own={LAYER: _said_of(step)})
-    beginner = turn.control.owner(now.begun.agent_id)
-    request = request_by(
-        turn,
-        terms.timeout_sec or turn.control.settings.request_timeout_sec,
+    rule = make_ask_rule(LAYER, ask.step or "run", ask.reason)
+    action, subject = policy.get_action(topic), RequestedAction(agent_id, topic, frozenset(), {})
+    terms = policy.requests.resolve_settings(
+        [rule], action, subject, timeout_may_approve=False, layer_settings={LAYER: _get_step_terms(step)}
+    )
+    run_owner = ctx.control.get_agent_owner(loaded.start.agent_id)
+    request = build_request(
+        ctx,
+        terms.timeout_sec or ctx.control.settings.request_timeout_sec,
         request_id=request_id,
         kind="step",
         queue=terms.queue,
         tier=terms.tier,
         job_id=request_id,
         agent_id=agent_id,
-        excluded=[] if beginner is None else [beginner],
+        excluded=[] if run_owner is None else [run_owner],
         agent_version=ENGINE_VERSION,
         topic=topic,
         payload=payload,
@@ -256,56 +272,62 @@ def _ask(now: Known, course: Course, ask: AskPeople) -> None:
         rules=[rule],
         reason=ask.reason,
         attempt=ask.attempt,
-        parents=_parents(now),
-        run_id=turn.key,
-        on_behalf_of=now.begun.on_behalf_of,
-        correlation_id=now.begun.correlation_id,
+        parents=_get_parent_jobs(loaded),
+        run_id=ctx.key,
+        on_behalf_of=loaded.start.on_behalf_of,
+        correlation_id=loaded.start.correlation_id,
         choices=list(ask.choices),
         on_timeout=terms.on_timeout,
         thresholds=terms.thresholds,
     )
-    send_request(turn, request)
+    send_request(ctx, request)
 
 
-def shown(now: Known, step: str, agent_id: str, topic: str, request_id: str) -> tuple[Sealed, str]:
-    """The sealed payload of a run's own request, and its hash."""
-    control = now.turn.control
-    content, salt = _chain(now, step), control.agent_key(agent_id).salt(request_id)
-    key_id = job_key(control.tenant, agent_id, now.turn.at_ms, request_id).text
+def seal_request_payload(
+    loaded: LoadedRun, step: str, agent_id: str, topic: str, request_id: str
+) -> tuple[Sealed, str]:
+    """Return the sealed payload of a run's own approval request, and its hash."""
+    control = loaded.ctx.control
+    content, salt = _build_context(loaded, step), control.agent_key(agent_id).salt(request_id)
+    key_id = job_key(control.tenant, agent_id, loaded.ctx.at_ms, request_id).text
     return control.keys.seal(content, salt, key_id, request_id), job_hash(content, topic, agent_id, [], salt)
 
 
-def _said_of(step: Step | None) -> RuleSaid:
-    """A step's own terms for its request. An action that took too long has none."""
+def _get_step_terms(step: Step | None) -> RuleSettings:
+    """Return a step's own terms for its approval request. An action that took too long has none."""
     if step is None or step.topic:
-        return RuleSaid(on_timeout="deny")
-    return said_in(_wanted(step), by_policy=True)
+        return RuleSettings(on_timeout="deny")
+    return settings_from_ask(_build_ask(step), by_policy=True)
 
 
-def _output(now: Known) -> Sealed | None:
-    last = now.values.last(now.run, None)
-    return None if last is None or now.run.outcome != "completed" else now.turn.control.read(output_of, now, last)
+def _get_run_output(loaded: LoadedRun) -> Sealed | None:
+    last_step = loaded.values.find_last_step(loaded.run, None)
+    return (
+        None
+        if last_step is None or loaded.run.outcome != "completed"
+        else loaded.ctx.control.read_sealed(seal_run_output, loaded, last_step)
+    )
 
 
-def output_of(now: Known, last: str) -> Sealed | None:
-    """What the run returns: the reviewed result of its last action, sealed under the key of its trigger."""
-    trigger = now.begun.trigger
+def seal_run_output(loaded: LoadedRun, last_step: str) -> Sealed | None:
+    """Return the run's output: the reviewed result of its last action, sealed under the key of its trigger."""
+    trigger = loaded.start.trigger
     try:
-        content = _json(now.values.result(now.run, last))
-        if len(content) > now.turn.control.settings.payload_bytes_max:
+        content = _to_json(loaded.values.get_result(loaded.run, last_step))
+        if len(content) > loaded.ctx.control.settings.payload_bytes_max:
             return None  # `output` may repeat values; the result itself is in job.results
         key_id = "" if trigger.algorithm == NONE else trigger.key_id
-        salt = now.turn.control.agent_key(_agent_of(now, last)).salt(f"{now.turn.key}#output")
-        return now.turn.control.keys.seal(content, salt, key_id, f"{now.turn.key}#output")
-    except (Unclear, SealingError):
+        salt = loaded.ctx.control.agent_key(_get_agent_id(loaded, last_step)).salt(f"{loaded.ctx.key}#output")
+        return loaded.ctx.control.keys.seal(content, salt, key_id, f"{loaded.ctx.key}#output")
+    except (ExpressionError, SealingError):
         return None
 
 
-_EFFECTS: Final[dict[type, Callable[[Known, Course, Any], None]]] = {
-    Said: _say,
-    Act: _act,
-    AskPeople: _ask,
+_EFFECT_HANDLERS: Final[dict[type, Callable[[LoadedRun, RunStateMachine, Any], None]]] = {
+    StepEvent: _journal_step,
+    SubmitAction: _submit_action,
+    OpenRequest: _request_approval,
     Withdraw: _withdraw,
-    Wake: _wake,
-    Ended: _end,
+    StartTimer: _set_timer,
+    EndRun: _end_run,
 }

@@ -1,7 +1,7 @@
 """The workflow engine: a trigger begins a run, and each of its actions is an intent like any other. One key per run.
 
-Pure. `policies.workflows` says which step follows which. Here, answers from the gate, outputs, the desk and `watch` are
-passed to the run, and `effects` carries out what the run then wants. Only the gate decides whether an action may run. A
+Pure. `policies.workflows` says which step follows which. Here, answers from the gate, outputs, the desk and `timers`
+are passed to the run, and `effects` executes what follows from them. Only the gate decides whether an action may run. A
 run keeps the definition it began with.
 """
 
@@ -10,25 +10,32 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from sluicegate.policies.documents.definition import RUN, Unclear
-from sluicegate.policies.workflows.course import Course
-from sluicegate.policies.workflows.library import definition_of
-from sluicegate.policies.workflows.run import StepOutcome, TimerWord, new_run
-from sluicegate.processors.gate.limits import seal_fault
-from sluicegate.processors.turn.turn import ERASED, PAYLOAD_ERASED, REMEMBERED_MS, Handlers, Processor, said_by
-from sluicegate.processors.workflows.effects import do
+from sluicegate.policies.documents.definition import WHOLE_RUN, ExpressionError
+from sluicegate.policies.workflows.library import load_definition
+from sluicegate.policies.workflows.run import StepOutcome, TimerKind, new_run
+from sluicegate.policies.workflows.state_machine import RunStateMachine
+from sluicegate.processors.base.context import (
+    ENTRY_RETENTION_MS,
+    ERASED_REASON,
+    PAYLOAD_ERASED,
+    Handlers,
+    Processor,
+    get_decider,
+)
+from sluicegate.processors.gate.limits import check_envelope
+from sluicegate.processors.workflows.effects import apply_effects
 from sluicegate.processors.workflows.state import (
-    BEGUN,
-    FORGET,
-    RUN_STATE,
-    Begun,
-    Known,
-    Obeyed,
-    Returned,
-    RunCard,
-    RunTurn,
-    known,
-    opened,
+    CLEANUP_TIMER,
+    RUN_ENTRY,
+    START_ENTRY,
+    ExecutedCommand,
+    LoadedRun,
+    RunContext,
+    RunStart,
+    RunState,
+    StepResult,
+    load_run,
+    open_json,
     result_name,
 )
 from sluicegate.schemas.events import (
@@ -46,97 +53,97 @@ from sluicegate.schemas.events import (
     Trigger,
 )
 from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.names import misspelt_ids
+from sluicegate.schemas.files.names import check_ids
 
 RUN_ID_CHARS_MAX: Final = 64
 """Limited, because the ids of a run's jobs begin with it."""
-PASSING: Final = ("intents_per_min_max", "in_flight_max", "open_requests_max", "stale")
+TRANSIENT_CODES: Final = ("intents_per_min_max", "in_flight_max", "open_requests_max", "stale")
 """Refusals that are not about the job itself: it is submitted again a little later."""
-WORDS: Final[tuple[TimerWord, ...]] = ("timeout", "again", "wait")
+TIMER_KINDS: Final[tuple[TimerKind, ...]] = ("timeout", "again", "wait")
 
 
 def addressed(topic: str, event: Event) -> bool:
-    """Of resolutions the engine reads only those of its own requests."""
+    """Accept only the resolutions of the engine's own requests, and all other inputs."""
     if topic == "approval.resolutions":
         return getattr(event, "origin", "workflows") == "workflows"
     return True
 
 
-# --- what begins and steers a run
+# --- triggers and commands
 
 
-def on_trigger(turn: RunTurn, event: Trigger) -> None:
+def on_trigger(ctx: RunContext, event: Trigger) -> None:
     """Begin a run, once, or refuse the trigger with the reason."""
-    fault = _signer_fault(turn, event) or _trigger_fault(turn, event)
+    fault = _check_signer(ctx, event) or _check_trigger(ctx, event)
     if fault is not None:
-        _refuse(turn, event, *fault)
+        _refuse(ctx, event, *fault)
         return
-    now = known(turn)
-    if now is not None and now.begun.trigger == event.payload:
-        turn.note("trigger", "repeated: the run has already begun")
+    loaded = load_run(ctx)
+    if loaded is not None and loaded.start.trigger == event.payload:
+        ctx.note("trigger", "repeated: the run has already begun")
         return
-    if turn.card.begun:
+    if ctx.state.begun:
         message = f"run id `{event.run_id}` was already used; use a new id"
-        _refuse(turn, event, "id_reused", message)
+        _refuse(ctx, event, "id_reused", message)
         return
-    workflows, policy = turn.control.policy.workflows, turn.control.policy
-    name = workflows.begun_by(event.trigger) or ""
-    begun = Begun(
+    workflows, policy = ctx.control.policy.workflows, ctx.control.policy
+    name = workflows.find_by_trigger(event.trigger) or ""
+    start = RunStart(
         workflow=name,
-        documents=workflows.text(name),
+        documents=workflows.to_json(name),
         trigger=event.payload,
         agent_id=event.agent_id,
-        at_ms=turn.at_ms,
+        at_ms=ctx.at_ms,
         on_behalf_of=event.on_behalf_of,
         correlation_id=event.correlation_id,
     )
-    definition = definition_of(begun.documents, name)
-    turn.journal(
+    definition = load_definition(start.documents, name)
+    ctx.journal(
         RunStarted,
         run_id=event.run_id,
         workflow=name,
         trigger=event.trigger,
         agent_id=event.agent_id,
-        definition_hash=workflows.digest(name),
+        definition_hash=workflows.compute_digest(name),
         policy_snapshot=policy.snapshot_name,
         policy_digest=policy.snapshot_digest,
         steps=list(definition.steps),
         on_behalf_of=event.on_behalf_of,
         correlation_id=event.correlation_id,
     )
-    turn.card.begun = True
-    turn.put(BEGUN, begun)
-    now = Known(turn, begun, new_run(definition))
-    course = _course(now)
+    ctx.state.begun = True
+    ctx.put(START_ENTRY, start)
+    loaded = LoadedRun(ctx, start, new_run(definition))
+    course = _build_course(loaded)
     course.begin()
-    do(now, course)
+    apply_effects(loaded, course)
 
 
-def _course(now: Known) -> Course:
-    return now.turn.control.read(Course, now.definition, now.run, now.values.names)
+def _build_course(loaded: LoadedRun) -> RunStateMachine:
+    return loaded.ctx.control.read_sealed(RunStateMachine, loaded.definition, loaded.run, loaded.values.build_names)
 
 
-def _signer_fault(turn: RunTurn, event: Trigger) -> tuple[str, str] | None:
-    checked = turn.checked()
+def _check_signer(ctx: RunContext, event: Trigger) -> tuple[str, str] | None:
+    checked = ctx.verify_input()
     principal = checked.principal
     if checked.code is not None:
         return checked.code, checked.message
     if principal is None or principal.kind != "agent" or principal.id != event.agent_id:
         return "agent_mismatch", f"not signed by agent `{event.agent_id}`; write under your own id"
-    if turn.key != event.run_id:
-        return "misrouted", f"written under key `{turn.key}`; use the run id as key"
+    if ctx.key != event.run_id:
+        return "misrouted", f"written under key `{ctx.key}`; use the run id as key"
     scope = f"agent:{event.agent_id}"
-    if scope in turn.control.state.pauses:  # other pauses only hold the run's actions
+    if scope in ctx.control.state.pauses:  # other pauses only hold the run's actions
         return "paused", f"`{scope}` is paused; start the run again after it is resumed"
     return None
 
 
-def _trigger_fault(turn: RunTurn, event: Trigger) -> tuple[str, str] | None:
-    """What is wrong with a correctly signed trigger, or None."""
-    control = turn.control
+def _check_trigger(ctx: RunContext, event: Trigger) -> tuple[str, str] | None:
+    """Return (code, message) if a correctly signed trigger is invalid, else None."""
+    control = ctx.control
     if not 0 < len(event.run_id) <= RUN_ID_CHARS_MAX:
         return "malformed", f"a run id must have 1 to {RUN_ID_CHARS_MAX} characters"
-    misspelt = misspelt_ids(event)
+    misspelt = check_ids(event)
     if misspelt is not None:
         return "malformed", misspelt
     if event.tenant != control.tenant:
@@ -144,7 +151,7 @@ def _trigger_fault(turn: RunTurn, event: Trigger) -> tuple[str, str] | None:
             "malformed",
             f"this is tenant `{control.tenant}`, not `{event.tenant[:80]}`; name the tenant you write to",
         )
-    fault = seal_fault(event.payload, event.agent_id, event.run_id, control)
+    fault = check_envelope(event.payload, event.agent_id, event.run_id, control)
     if fault is not None:
         return "malformed", fault[1]
     if len(event.payload.content) > control.settings.payload_bytes_max:
@@ -152,70 +159,70 @@ def _trigger_fault(turn: RunTurn, event: Trigger) -> tuple[str, str] | None:
             "payload_bytes_max",
             f"the payload has {len(event.payload.content)} bytes; send a reference to large data",
         )
-    workflow = control.policy.workflows.begun_by(event.trigger)
+    workflow = control.policy.workflows.find_by_trigger(event.trigger)
     if workflow is None:
         triggers = control.policy.workflows.triggers
-        said = f"no workflow has the trigger `{event.trigger[:80]}`"
+        message = f"no workflow has the trigger `{event.trigger[:80]}`"
         return (
             "unknown_trigger",
-            f"{said}; {suggest(event.trigger, triggers) if triggers else 'publish a workflow first'}",
+            f"{message}; {suggest(event.trigger, triggers) if triggers else 'publish a workflow first'}",
         )
-    if not control.policy.workflows.may_begin(event.agent_id, workflow):
+    if not control.policy.workflows.can_start(event.agent_id, workflow):
         return "not_permitted", f"`{event.agent_id}` may not start workflow `{workflow}`; its `agents` say who may"
-    return control.read(payload_fault, turn, event)
+    return control.read_sealed(check_trigger_payload, ctx, event)
 
 
-def payload_fault(turn: RunTurn, event: Trigger) -> tuple[str, str] | None:
-    """What is wrong with the payload of a trigger, or None."""
+def check_trigger_payload(ctx: RunContext, event: Trigger) -> tuple[str, str] | None:
+    """Return (code, message) if the payload of a trigger is invalid, else None."""
     try:
-        payload = opened(turn, event.payload)
-    except Unclear as problem:
-        return (PAYLOAD_ERASED if str(problem) == ERASED else "malformed"), str(problem)
+        payload = open_json(ctx, event.payload)
+    except ExpressionError as problem:
+        return (PAYLOAD_ERASED if str(problem) == ERASED_REASON else "malformed"), str(problem)
     return None if isinstance(payload, dict) else ("malformed", "the payload of a trigger must be a JSON object")
 
 
-def on_command(turn: RunTurn, event: RunCommand) -> None:
+def on_command(ctx: RunContext, event: RunCommand) -> None:
     """Cancel, pause, resume or retry a run for an operator. The agent that began it may only cancel it."""
-    checked, now = turn.checked(), known(turn)
+    checked, loaded = ctx.verify_input(), load_run(ctx)
     principal = checked.principal
     by = "" if principal is None else principal.key_id
-    own = now is not None and by == f"agent/{now.begun.agent_id}" and event.word == "cancel"
+    is_own_cancel = loaded is not None and by == f"agent/{loaded.start.agent_id}" and event.word == "cancel"
     if checked.code is not None:
-        _refuse(turn, event, checked.code, checked.message)
+        _refuse(ctx, event, checked.code, checked.message)
         return
-    if principal is None or (principal.kind != "operator" and not own):
+    if principal is None or (principal.kind != "operator" and not is_own_cancel):
         message = "only an operator can do this; the agent that began the run can only cancel it"
-        _refuse(turn, event, "wrong_signer", message)
+        _refuse(ctx, event, "wrong_signer", message)
         return
-    if now is None or turn.key != event.run_id:
-        _refuse(turn, event, "unknown_run", f"there is no run `{event.run_id[:80]}` here")
+    if loaded is None or ctx.key != event.run_id:
+        _refuse(ctx, event, "unknown_run", f"there is no run `{event.run_id[:80]}` here")
         return
-    met = f"command/{by}/{event.command_id}"
-    if turn.get(met, Obeyed) is not None:
-        _refuse(turn, event, "repeated", f"command `{event.command_id[:80]}` was already carried out")
+    command_entry = f"command/{by}/{event.command_id}"
+    if ctx.get(command_entry, ExecutedCommand) is not None:
+        _refuse(ctx, event, "repeated", f"command `{event.command_id[:80]}` was already carried out")
         return
-    course = _course(now)
-    reason = None if own else event.reason  # what an agent says is never our word
-    fault = _steered(course, event, reason or f"cancelled by {by}")
+    course = _build_course(loaded)
+    reason = None if is_own_cancel else event.reason  # an agent's text is never used as a reason
+    fault = _apply_command(course, event, reason or f"cancelled by {by}")
     if fault is not None:
-        _refuse(turn, event, "not_now", fault)
+        _refuse(ctx, event, "not_now", fault)
         return
-    forget_at_ms = turn.at_ms + REMEMBERED_MS  # later copies are refused as stale
-    turn.put(met, Obeyed(forget_at_ms))
-    turn.retire(met, forget_at_ms)
-    turn.journal(
+    forget_at_ms = ctx.at_ms + ENTRY_RETENTION_MS  # later copies are refused as stale
+    ctx.put(command_entry, ExecutedCommand(forget_at_ms))
+    ctx.schedule_deletion(command_entry, forget_at_ms)
+    ctx.journal(
         RunChanged,
-        run_id=turn.key,
-        workflow=now.begun.workflow,
+        run_id=ctx.key,
+        workflow=loaded.start.workflow,
         word=event.word,
         by=by,
         step=event.step,
         reason=reason,
     )
-    do(now, course)
+    apply_effects(loaded, course)
 
 
-def _steered(course: Course, event: RunCommand, reason: str) -> str | None:
+def _apply_command(course: RunStateMachine, event: RunCommand, reason: str) -> str | None:
     """Carry out a command, or say why that is not possible now."""
     if event.word == "retry":
         return course.retry(event.step or "")
@@ -226,9 +233,9 @@ def _steered(course: Course, event: RunCommand, reason: str) -> str | None:
     return None if done else f"`{event.word}` changes nothing: the run is over or already in that state"
 
 
-def _refuse(turn: RunTurn, event: Trigger | RunCommand, code: str, message: str) -> None:
-    checked = turn.checked()
-    turn.refuse(
+def _refuse(ctx: RunContext, event: Trigger | RunCommand, code: str, message: str) -> None:
+    checked = ctx.verify_input()
+    ctx.refuse(
         agent_id=event.agent_id if isinstance(event, Trigger) else "",
         subject="trigger" if isinstance(event, Trigger) else "command",
         code=code,
@@ -239,126 +246,135 @@ def _refuse(turn: RunTurn, event: Trigger | RunCommand, code: str, message: str)
     )
 
 
-# --- what comes back
+# --- replies, resolutions and timers
 
 
-def on_reply(turn: RunTurn, event: Decision | Granted | Closed | Refused | Result) -> None:
-    """Pass on what gate or outputs say about one of the run's jobs."""
-    now = known(turn)
-    place = None if now is None else now.step_of(event.job_id)
-    if now is None or place is None:
-        turn.note("reply", "not about a current attempt", event.job_id)
+def on_reply(ctx: RunContext, event: Decision | Granted | Closed | Refused | Result) -> None:
+    """Pass an event from gate or outputs about one of the run's jobs to the run."""
+    loaded = load_run(ctx)
+    step_attempt = None if loaded is None else loaded.find_step(event.job_id)
+    if loaded is None or step_attempt is None:
+        ctx.note("reply", "not about a current attempt", event.job_id)
         return
-    course = _course(now)
-    if not _REPLIES[type(event)](course, now, *place, event):
-        turn.note("reply", f"`{type(event).__name__}` changes nothing", event.job_id)
-    do(now, course)
-    if not turn.journaled:
-        turn.note("reply", f"`{type(event).__name__}`", event.job_id)
+    course = _build_course(loaded)
+    if not _REPLY_HANDLERS[type(event)](course, loaded, *step_attempt, event):
+        ctx.note("reply", f"`{type(event).__name__}` changes nothing", event.job_id)
+    apply_effects(loaded, course)
+    if not ctx.journal_count:
+        ctx.note("reply", f"`{type(event).__name__}`", event.job_id)
 
 
-def _refused(course: Course, now: Known, name: str, attempt: int, event: Refused) -> bool:
-    if event.code in PASSING:
+def _on_refused(course: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Refused) -> bool:
+    if event.code in TRANSIENT_CODES:
         return course.postponed(name, attempt, event.message)
     return course.failed(name, attempt, "failed", f"refused as `{event.code}`: {event.message}")
 
 
-def _decided(course: Course, now: Known, name: str, attempt: int, event: Decision) -> bool:
+def _on_decision(course: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Decision) -> bool:
     if event.decision == "DENY":
         return course.failed(name, attempt, "denied", event.reason)
-    now.turn.note("request", event.request_id or "", event.job_id)
+    loaded.ctx.note("request", event.request_id or "", event.job_id)
     return True
 
 
-def _returned(course: Course, now: Known, name: str, attempt: int, event: Result) -> bool:
+def _on_result(course: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Result) -> bool:
     """Keep the result for later steps, unless the run no longer waits for it."""
-    turn, entry = now.turn, result_name(name)
-    before = turn.get(entry, Returned)
-    turn.put(entry, Returned(event.job_id, event.output))
+    ctx, entry_name = loaded.ctx, result_name(name)
+    previous = ctx.get(entry_name, StepResult)
+    ctx.put(entry_name, StepResult(event.job_id, event.output))
     if event.succeeded:
-        taken = course.completed(name, attempt)
+        is_accepted = course.completed(name, attempt)
     else:
-        taken = course.failed(name, attempt, "failed", event.reason or "the worker reported a failure", again=True)
-    if not taken and before is None:
-        turn.drop(entry)
-    elif not taken and before is not None:
-        turn.put(entry, before)
-    return taken
+        is_accepted = course.failed(
+            name, attempt, "failed", event.reason or "the worker reported a failure", again=True
+        )
+    if not is_accepted and previous is None:
+        ctx.delete(entry_name)
+    elif not is_accepted and previous is not None:
+        ctx.put(entry_name, previous)
+    return is_accepted
 
 
-def _closed(course: Course, now: Known, name: str, attempt: int, event: Closed) -> bool:
-    """A job ended without a result. It may be tried again if it never ran or certainly failed."""
+def _on_closed(course: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Closed) -> bool:
+    """Handle a job that ended without a result. It may be retried if it never ran or certainly failed."""
     if event.outcome == "succeeded":
         return False
-    ends: dict[str, StepOutcome] = {"denied": "denied", "expired": "expired", "withdrawn": "withdrawn"}
-    again = event.outcome in ("failed", "lapsed")
+    step_outcomes: dict[str, StepOutcome] = {"denied": "denied", "expired": "expired", "withdrawn": "withdrawn"}
+    can_retry = event.outcome in ("failed", "lapsed")
     reason = event.reason or f"the job ended as `{event.outcome}`"
-    return course.failed(name, attempt, ends.get(event.outcome, "failed"), reason, again=again)
+    return course.failed(name, attempt, step_outcomes.get(event.outcome, "failed"), reason, again=can_retry)
 
 
-_REPLIES: Final[dict[type[Event], Callable[[Course, Known, str, int, Any], bool]]] = {
-    Decision: _decided,
-    Granted: lambda course, _now, name, attempt, _event: course.granted(name, attempt),
-    Closed: _closed,
-    Refused: _refused,
-    Result: _returned,
+_REPLY_HANDLERS: Final[dict[type[Event], Callable[[RunStateMachine, LoadedRun, str, int, Any], bool]]] = {
+    Decision: _on_decision,
+    Granted: lambda course, _loaded, name, attempt, _event: course.granted(name, attempt),
+    Closed: _on_closed,
+    Refused: _on_refused,
+    Result: _on_result,
 }
 
 
-def on_resolution(turn: RunTurn, event: Resolution) -> None:
-    """People have decided one of the run's own requests."""
-    now = known(turn)
-    steps = {} if now is None else {RUN: now.run.clock} | {name: each.attempt for name, each in now.run.steps.items()}
-    place = next((each for each in steps.items() if now and now.request_id(*each) == event.request_id), None)
-    if now is None or place is None:
-        turn.note("resolution", "not an open request")
+def on_resolution(ctx: RunContext, event: Resolution) -> None:
+    """Apply what people decided about one of the run's own requests."""
+    loaded = load_run(ctx)
+    attempts = (
+        {}
+        if loaded is None
+        else {WHOLE_RUN: loaded.run.clock} | {name: progress.attempt for name, progress in loaded.run.steps.items()}
+    )
+    step_attempt = next(
+        (candidate for candidate in attempts.items() if loaded and loaded.request_id(*candidate) == event.request_id),
+        None,
+    )
+    if loaded is None or step_attempt is None:
+        ctx.note("resolution", "not an open request")
         return
-    course = _course(now)
+    course = _build_course(loaded)
     outcome: StepOutcome = "done" if event.outcome == "approved" else event.outcome
-    last = event.verdicts[-1].reason if event.verdicts else None
-    reason = last or ("nobody answered in time" if outcome == "expired" else said_by(event) or "")
-    if not course.resolved(*place, outcome, reason, event.choice):
-        turn.note("resolution", "no longer needed")
-    do(now, course)
+    verdict_reason = event.verdicts[-1].reason if event.verdicts else None
+    reason = verdict_reason or ("nobody answered in time" if outcome == "expired" else get_decider(event) or "")
+    if not course.resolved(*step_attempt, outcome, reason, event.choice):
+        ctx.note("resolution", "no longer needed")
+    apply_effects(loaded, course)
 
 
-def on_timer(turn: RunTurn, event: TimerFired) -> None:
-    """A timer has fired: of a step, of the run, or to delete the run's state."""
-    now = known(turn)
-    word, _, rest = event.timer_id.partition("/")
+def on_timer(ctx: RunContext, event: TimerFired) -> None:
+    """Handle a timer of a step or of the run, or the one that deletes the run's state."""
+    loaded = load_run(ctx)
+    prefix, _, rest = event.timer_id.partition("/")
     number, _, name = rest.partition("/")
-    if now is None:
-        turn.note("timer", "not armed")
+    if loaded is None:
+        ctx.note("timer", "not armed")
         return
-    if word == FORGET:
-        _forget(turn, now)
+    if prefix == CLEANUP_TIMER:
+        _delete_run(ctx, loaded)
         return
-    course = _course(now)
-    what = next((each for each in WORDS if each == word), None)
-    if what is None or not number.isdigit() or not course.fired(name, int(number), what):
-        turn.note("timer", "not armed")
-    do(now, course)
-    if not turn.journaled:
-        turn.note("timer", event.timer_id)
+    course = _build_course(loaded)
+    timer_kind = next((kind for kind in TIMER_KINDS if kind == prefix), None)
+    if timer_kind is None or not number.isdigit() or not course.fired(name, int(number), timer_kind):
+        ctx.note("timer", "not armed")
+    apply_effects(loaded, course)
+    if not ctx.journal_count:
+        ctx.note("timer", event.timer_id)
 
 
-def _forget(turn: RunTurn, now: Known) -> None:
+def _delete_run(ctx: RunContext, loaded: LoadedRun) -> None:
     """Delete the state of a finished run, once its id may be used again."""
-    if now.run.outcome is None:
-        turn.note("timer", "the run is still going on")
+    if loaded.run.outcome is None:
+        ctx.note("timer", "the run is still going on")
         return
-    for name in now.definition.steps:
-        turn.drop(result_name(name))
-    turn.drop(BEGUN)
-    turn.drop(RUN_STATE)
-    turn.note("forgotten", "the idempotency window of the run is over")
+    for name in loaded.definition.steps:
+        ctx.delete(result_name(name))
+    ctx.delete(START_ENTRY)
+    ctx.delete(RUN_ENTRY)
+    ctx.note("forgotten", "the idempotency window of the run is over")
 
 
-HANDLERS: Final[Handlers[RunCard]] = {
+HANDLERS: Final[Handlers[RunState]] = {
     ("workflow.triggers", Trigger): on_trigger,
     ("workflow.triggers", RunCommand): on_command,
-    **{("workflow.replies", kind): on_reply for kind in _REPLIES},
+    **{("workflow.replies", kind): on_reply for kind in _REPLY_HANDLERS},
     ("approval.resolutions", Resolution): on_resolution,
     ("timer.fired.workflows", TimerFired): on_timer,
 }
-PROCESSOR: Final = Processor("workflows", "workflow.runs", RunCard, HANDLERS, addressed=addressed)
+PROCESSOR: Final = Processor("workflows", "workflow.runs", RunState, HANDLERS, addressed=addressed)

@@ -1,4 +1,4 @@
-"""What is wrong in a file that a person wrote: where it is and what to write instead."""
+"""Errors and warnings in hand-written files: their position and a suggested fix."""
 
 from __future__ import annotations
 
@@ -31,19 +31,19 @@ class Fault(msgspec.Struct, frozen=True, order=True):
         return f"{where}: {self.severity}: {self.message}; {self.fix}"
 
 
-def nearest(name: str, known: Iterable[str], cutoff: float = 0.6) -> str | None:
-    """The known name that is most similar to ``name``, or None."""
-    found = difflib.get_close_matches(name.lower(), sorted(known), n=1, cutoff=cutoff)
-    return found[0] if found else None
+def find_nearest(name: str, candidates: Iterable[str], cutoff: float = 0.6) -> str | None:
+    """Return the known name that is most similar to ``name``, or None."""
+    matches = difflib.get_close_matches(name.lower(), sorted(candidates), n=1, cutoff=cutoff)
+    return matches[0] if matches else None
 
 
-def suggest(name: str, known: Iterable[str], listed_max: int = 12) -> str:
-    """The fix for an unknown name: the most similar known name, otherwise a list of the known names."""
-    names = sorted(known)
-    found = nearest(name, names)
-    if found is not None:
-        return f"did you mean `{found}`?"
+def suggest(name: str, candidates: Iterable[str], listed_max: int = 12) -> str:
+    """Return the fix for an unknown name: the most similar known name, otherwise a list of the known names."""
+    names = sorted(candidates)
+    closest = find_nearest(name, names)
+    if closest is not None:
+        return f"did you mean `{closest}`?"
     if not names:
         return "remove it"
-    shown = ", ".join(f"`{each}`" for each in names[:listed_max])
-    return f"use one of {shown}" + (", ..." if len(names) > listed_max else "")
+    listing = ", ".join(f"`{candidate}`" for candidate in names[:listed_max])
+    return f"use one of {listing}" + (", ..." if len(names) > listed_max else "")

@@ -10,12 +10,12 @@ from typing import Any, Final, TypeVar, Union, get_args, get_origin
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.names import PATTERN_WORDS
+from sluicegate.schemas.files.names import PATTERN_DESCRIPTIONS
 from sluicegate.schemas.files.source import Source
 
 M = TypeVar("M", bound=BaseModel)
 
-_WANTED: Final = {
+_EXPECTED_TYPES: Final = {
     "string_type": "text",
     "bool_type": "`true` or `false`",
     "int_type": "a whole number",
@@ -41,112 +41,116 @@ _SIZES: Final = {
 }
 
 
-class Strict(BaseModel):
-    """A mapping with these keys and no others; nothing is converted."""
+class StrictModel(BaseModel):
+    """A model that forbids unknown keys and converts no values."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True, protected_namespaces=())
 
 
-class Refused(ValueError):
-    """What a model's own check raises: what is wrong, and what to do."""
+class InvalidValue(ValueError):
+    """Raised by a model's own validator, with a message and a suggested fix."""
 
     def __init__(self, message: str, fix: str) -> None:
         super().__init__(message)
         self.fix = fix
 
 
-def validated(source: Source, model: type[M]) -> M | None:
-    """The source as this model; None when it has faults, which are recorded in ``source``."""
-    return None if source.root is None else validated_part(source, model, (), source.root.plain())
+def validate_source(source: Source, model: type[M]) -> M | None:
+    """Validate the source against a model. Return None if it has faults, which are recorded in ``source``."""
+    return None if source.root is None else validate_part(source, model, (), source.root.to_plain())
 
 
-def validated_part(source: Source, model: type[M], at: tuple[str | int, ...], value: Any) -> M | None:
-    """The value at a path of the source as this model; None when it has faults, which are recorded there."""
+def validate_part(source: Source, model: type[M], at: tuple[str | int, ...], value: Any) -> M | None:
+    """Validate the value at a path against a model. Return None if it has faults, which are recorded in ``source``."""
     try:
         return model.model_validate(value)
     except ValidationError as problem:
         for error in problem.errors():
-            within = tuple(error["loc"])
-            message, fix = _explained(source, model, within, error)
-            path = at + (within[:-1] if error["type"] == "missing" else within)
-            at_key = error["type"] == "extra_forbidden" or within[-1:] == ("[key]",)
-            source.fault(path, message, fix, at_key=at_key)
+            location = tuple(error["loc"])
+            message, fix = _explain_error(source, model, location, error)
+            path = at + (location[:-1] if error["type"] == "missing" else location)
+            at_key = error["type"] == "extra_forbidden" or location[-1:] == ("[key]",)
+            source.add_fault(path, message, fix, at_key=at_key)
         return None
 
 
-def _explained(source: Source, model: type[BaseModel], path: Sequence[str | int], error: Any) -> tuple[str, str]:
-    """(message, fix) for one of pydantic's errors."""
+def _explain_error(source: Source, model: type[BaseModel], path: Sequence[str | int], error: Any) -> tuple[str, str]:
+    """Return (message, fix) for one of pydantic's errors."""
     kind: str = error["type"]
     context = error.get("ctx", {})
-    given = error.get("input")
+    value = error.get("input")
     name = path[-1] if path else ""
     if kind == "extra_forbidden":
-        return f"unknown key `{name}`", suggest(str(name), _fields_at(model, path[:-1]))
+        return f"unknown key `{name}`", suggest(str(name), _get_fields_at(model, path[:-1]))
     if kind == "missing":
         return f"`{name}` is missing", f"add `{name}`"
     if kind == "literal_error":
-        words = context["expected"].replace(" or ", ", ").split(", ")
-        known = [each.strip("'") if each.startswith("'") else each.lower() for each in words]  # `True` is YAML's `true`
-        if given is None or isinstance(given, dict | list):
-            return f"expected one word, found {_shown(given)}", suggest("", known)
-        return f"{source.quoted(_shown(given))} is not a known value", suggest(_shown(given), known)
-    if kind in _WANTED:
-        return _wrong_type(source, kind, given)
+        expected = context["expected"].replace(" or ", ", ").split(", ")
+        options = [
+            text.strip("'") if text.startswith("'") else text.lower() for text in expected
+        ]  # `True` is YAML's `true`
+        if value is None or isinstance(value, dict | list):
+            return f"expected one word, found {_describe_value(value)}", suggest("", options)
+        return f"{source.quote(_describe_value(value))} is not a known value", suggest(_describe_value(value), options)
+    if kind in _EXPECTED_TYPES:
+        return _explain_wrong_type(source, kind, value)
     if kind in _RANGES:
-        key, words = _RANGES[kind]
-        return f"{source.quoted(str(given))} is out of range", f"write a number {words} {context[key]:.15g}"
+        key, expected = _RANGES[kind]
+        return f"{source.quote(str(value))} is out of range", f"write a number {expected} {context[key]:.15g}"
     if kind in _SIZES:
         message, fix = _SIZES[kind]
         return f"`{name}` {message.format(**context)}", fix
     if kind == "string_pattern_mismatch":
-        allowed = PATTERN_WORDS.get(context["pattern"], f"text that matches `{context['pattern']}`")
-        return f"{source.quoted(str(given))} is not valid here", f"use {allowed}"
-    own = context.get("error")
-    if isinstance(own, Refused):
-        return str(own), own.fix
+        allowed = PATTERN_DESCRIPTIONS.get(context["pattern"], f"text that matches `{context['pattern']}`")
+        return f"{source.quote(str(value))} is not valid here", f"use {allowed}"
+    cause = context.get("error")
+    if isinstance(cause, InvalidValue):
+        return str(cause), cause.fix
     return str(error["msg"]).removesuffix("."), "change this value"
 
 
-def _wrong_type(source: Source, kind: str, given: Any) -> tuple[str, str]:
-    wanted = _WANTED[kind]
-    fix = f"write {wanted}"
-    if kind == "string_type" and given is not None:
+def _explain_wrong_type(source: Source, kind: str, value: Any) -> tuple[str, str]:
+    expected = _EXPECTED_TYPES[kind]
+    fix = f"write {expected}"
+    if kind == "string_type" and value is not None:
         fix += ", in quotes"
-    elif kind == "list_type" and isinstance(given, str):
-        fix = f'write `["{given}"]`' if not source.secret else fix
-    elif isinstance(given, str) and _UNQUOTED.fullmatch(given):
+    elif kind == "list_type" and isinstance(value, str):
+        fix = f'write `["{value}"]`' if not source.secret else fix
+    elif isinstance(value, str) and _UNQUOTED.fullmatch(value):
         fix += ", without quotes"
-    if given is None or isinstance(given, dict | list):
-        return f"expected {wanted}, found {_shown(given)}", fix
-    found = "" if source.secret else f", found {'the text ' if isinstance(given, str) else ''}`{_shown(given)}`"
-    return f"expected {wanted}{found}", fix
+    if value is None or isinstance(value, dict | list):
+        return f"expected {expected}, found {_describe_value(value)}", fix
+    actual = (
+        "" if source.secret else f", found {'the text ' if isinstance(value, str) else ''}`{_describe_value(value)}`"
+    )
+    return f"expected {expected}{actual}", fix
 
 
-def _shown(value: Any) -> str:
-    words = {dict: "a mapping", list: "a list", type(None): "nothing"}
-    return words.get(type(value), str(value).lower() if isinstance(value, bool) else str(value)[:80])
+def _describe_value(value: Any) -> str:
+    descriptions = {dict: "a mapping", list: "a list", type(None): "nothing"}
+    return descriptions.get(type(value), str(value).lower() if isinstance(value, bool) else str(value)[:80])
 
 
-def _fields_at(model: type[BaseModel], path: Sequence[str | int]) -> list[str]:
-    """The keys that are allowed at ``path``."""
-    here: Any = model
+def _get_fields_at(model: type[BaseModel], path: Sequence[str | int]) -> list[str]:
+    """Return the keys that are allowed at ``path``."""
+    current: Any = model
     for step in path:
-        if isinstance(here, type) and issubclass(here, BaseModel):
-            fields = {field.alias or name: field.annotation for name, field in here.model_fields.items()}
-            here = _bare(fields.get(str(step)))
+        if isinstance(current, type) and issubclass(current, BaseModel):
+            fields = {field.alias or name: field.annotation for name, field in current.model_fields.items()}
+            current = _unwrap_annotation(fields.get(str(step)))
         else:
-            arguments = get_args(here)
-            here = _bare(arguments[-1]) if arguments else None
-    if isinstance(here, type) and issubclass(here, BaseModel):
-        return [field.alias or name for name, field in here.model_fields.items()]
+            arguments = get_args(current)
+            current = _unwrap_annotation(arguments[-1]) if arguments else None
+    if isinstance(current, type) and issubclass(current, BaseModel):
+        return [field.alias or name for name, field in current.model_fields.items()]
     return []
 
 
-def _bare(annotation: Any) -> Any:
-    """The annotation without `Annotated` and without `None`."""
+def _unwrap_annotation(annotation: Any) -> Any:
+    """Return the annotation without `Annotated` and without `None`."""
     while hasattr(annotation, "__metadata__"):
         annotation = annotation.__origin__
     if get_origin(annotation) in (Union, types.UnionType):
-        real = [each for each in get_args(annotation) if each is not type(None)]
-        return _bare(real[-1])
+        members = [member for member in get_args(annotation) if member is not type(None)]
+        return _unwrap_annotation(members[-1])
     return annotation

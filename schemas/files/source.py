@@ -36,15 +36,15 @@ class Node:
         self.text = text
         self.size = 1
 
-    def plain(self) -> Json:
-        """The value without positions."""
+    def to_plain(self) -> Json:
+        """Return the value without positions."""
         if self.kind == "map":
-            return {key.value: value.plain() for key, value in self.value}
+            return {key.value: value.to_plain() for key, value in self.value}
         if self.kind == "list":
-            return [item.plain() for item in self.value]
+            return [item.to_plain() for item in self.value]
         return self.value  # type: ignore[no-any-return]
 
-    def child(self, step: str | int) -> tuple[Node | None, Node] | None:
+    def get_child(self, step: str | int) -> tuple[Node | None, Node] | None:
         """(key, value) for a key, (None, item) for an index, or None when there is none."""
         if self.kind == "map":
             return next(((key, value) for key, value in self.value if key.value == step), None)
@@ -67,7 +67,7 @@ class Source:
         self.faults: list[Fault] = []
         self._misread: set[tuple[int, int]] = set()
 
-    def fault(
+    def add_fault(
         self,
         path: Sequence[str | int],
         message: str,
@@ -80,15 +80,15 @@ class Source:
         node = self.root or Node("scalar", None, 0, 0)
         key: Node | None = None
         for step in path:
-            found = node.child(step)
-            if found is not None:
-                key, node = found
-        spot = key if at_key and key is not None else node
-        if (spot.line, spot.column) in self._misread:
+            child = node.get_child(step)
+            if child is not None:
+                key, node = child
+        target = key if at_key and key is not None else node
+        if (target.line, target.column) in self._misread:
             return  # this value could not be read, which is reported already
-        text = spot.text or (key.text if key is not None else "")
-        line = spot.line + self.above
-        self.faults.append(Fault(self.file, line, spot.column, text, message, fix, severity))
+        text = target.text or (key.text if key is not None else "")
+        line = target.line + self.above
+        self.faults.append(Fault(self.file, line, target.column, text, message, fix, severity))
 
     @property
     def has_text(self) -> bool:
@@ -96,48 +96,48 @@ class Source:
 
         Documents that an earlier version published are still in use, so newer checks apply to files only.
         """
-        return self.line_of(()) > 0
+        return self.get_line(()) > 0
 
-    def line_of(self, path: Sequence[str | int]) -> int:
-        """The line, from 1, of ``path`` or of its nearest existing parent; 0 for a document from the log."""
+    def get_line(self, path: Sequence[str | int]) -> int:
+        """Return the line, from 1, of ``path`` or of its nearest existing parent; 0 for a document from the log."""
         node = self.root or Node("scalar", None, 0, 0)
         for step in path:
-            found = node.child(step)
-            node = found[1] if found is not None else node
+            child = node.get_child(step)
+            node = child[1] if child is not None else node
         return node.line
 
-    def fault_at(self, line: int, column: int, text: str, message: str, fix: str) -> None:
+    def add_fault_at(self, line: int, column: int, text: str, message: str, fix: str) -> None:
         """Record that the text at this position cannot be read."""
         if line:
             self._misread.add((line, column))
         self.faults.append(Fault(self.file, line + self.above, column, text, message, fix))
 
-    def quoted(self, value: str) -> str:
-        """The value for a message."""
+    def quote(self, value: str) -> str:
+        """Quote a value for a message, or hide it if the source is secret."""
         return "this value" if self.secret else f"`{value[:80]}`"
 
 
-def source_of_document(file: str, document: Any) -> Source:
-    """The tree of a document that is already parsed. It has no positions."""
+def to_source(file: str, document: Any) -> Source:
+    """Return the tree of a document that is already parsed. It has no positions."""
     source = Source(file)
     if not isinstance(document, dict):
-        source.fault_at(0, 0, "", "the document must be a mapping", "publish the parsed file")
+        source.add_fault_at(0, 0, "", "the document must be a mapping", "publish the parsed file")
         return source
-    source.root = _node_of(source, document, 1)
+    source.root = _to_node(source, document, 1)
     return source
 
 
-def _node_of(source: Source, value: Any, depth: int) -> Node:
+def _to_node(source: Source, value: Any, depth: int) -> Node:
     if depth > DEPTH_MAX:
-        source.fault_at(0, 0, "", f"nested deeper than {DEPTH_MAX} levels", "flatten it")
+        source.add_fault_at(0, 0, "", f"nested deeper than {DEPTH_MAX} levels", "flatten it")
         return Node("scalar", None, 0, 0)
     if isinstance(value, dict):
         pairs = [
-            (Node("scalar", key, 0, 0, str(key)), _node_of(source, each, depth + 1)) for key, each in value.items()
+            (Node("scalar", key, 0, 0, str(key)), _to_node(source, item, depth + 1)) for key, item in value.items()
         ]
         return Node("map", pairs, 0, 0)
     if isinstance(value, list):
-        return Node("list", [_node_of(source, each, depth + 1) for each in value], 0, 0)
+        return Node("list", [_to_node(source, item, depth + 1) for item in value], 0, 0)
     node = Node("scalar", value, 0, 0, "" if value is None else str(value))
     check_value(source, node)
     return node
@@ -145,24 +145,24 @@ def _node_of(source: Source, value: Any, depth: int) -> Node:
 
 def check_value(source: Source, node: Node) -> None:
     """Refuse what JSON and RFC 8785 cannot hold: huge or infinite numbers, broken text."""
-    value, shown = node.value, source.quoted(node.text[:40])
+    value, quoted = node.value, source.quote(node.text[:40])
     message, fix = "", "put it in quotes, or write a smaller number"
     if isinstance(value, bool) or value is None:
         return
     if isinstance(value, int) and abs(value) > INTEGER_MAX:
-        message = f"{shown} is outside the whole numbers that JSON can hold exactly (up to {INTEGER_MAX})"
+        message = f"{quoted} is outside the whole numbers that JSON can hold exactly (up to {INTEGER_MAX})"
     elif isinstance(value, float) and not math.isfinite(value):
-        message, fix = f"{shown} is not a finite number", "write plain decimal digits"
-    elif isinstance(value, str) and any("\ud800" <= letter <= "\udfff" for letter in value):
+        message, fix = f"{quoted} is not a finite number", "write plain decimal digits"
+    elif isinstance(value, str) and any("\ud800" <= char <= "\udfff" for char in value):
         message, fix = "the text is not valid Unicode: it has half of a surrogate pair", "write whole characters"
     elif not isinstance(value, int | float | str):
-        message, fix = f"{shown} has a type that JSON does not have", "write text or a number"
+        message, fix = f"{quoted} has a type that JSON does not have", "write text or a number"
     if message:
         node.value = None
-        source.fault_at(node.line, node.column, node.text, message, fix)
+        source.add_fault_at(node.line, node.column, node.text, message, fix)
 
 
-class Builder:
+class TreeBuilder:
     """Builds a tree from a flat series of scalars, starts and ends, without recursion."""
 
     def __init__(self, source: Source) -> None:
@@ -170,7 +170,7 @@ class Builder:
         self.root: Node | None = None
         self.stack: list[tuple[Node, list[Node]]] = []
         self.nodes = 0
-        self.full = False
+        self.is_full = False
 
     def start(self, kind: str, line: int, column: int) -> Node:
         node = Node(kind, [], line, column)
@@ -182,7 +182,7 @@ class Builder:
     def end(self) -> Node:
         node, items = self.stack.pop()
         node.size = 1 + sum(item.size for item in items)
-        node.value = items if node.kind == "list" else self._pairs(items)
+        node.value = items if node.kind == "list" else self._pair_items(items)
         self.add(node)
         return node
 
@@ -196,42 +196,42 @@ class Builder:
             self.root = node
 
     def _stop(self, node: Node, message: str) -> None:
-        if not self.full:
-            self.source.fault_at(node.line, node.column, node.text, message, "make the document smaller")
-        self.full = True
+        if not self.is_full:
+            self.source.add_fault_at(node.line, node.column, node.text, message, "make the document smaller")
+        self.is_full = True
 
-    def _pairs(self, items: list[Node]) -> list[tuple[Node, Node]]:
+    def _pair_items(self, items: list[Node]) -> list[tuple[Node, Node]]:
         pairs: list[tuple[Node, Node]] = []
         seen: dict[str, Node] = {}
         for key, value in zip(items[::2], items[1::2], strict=False):
             if key.kind != "scalar" or not isinstance(key.value, str):
-                self.source.fault_at(
+                self.source.add_fault_at(
                     key.line, key.column, key.text, f"the key `{key.text}` is not text", "put it in quotes"
                 )
             elif key.value in seen:
                 first = seen[key.value]
                 message = f"the key `{key.value}` is written twice, first in line {first.line + self.source.above}"
-                self.source.fault_at(key.line, key.column, key.text, message, "remove one of them")
+                self.source.add_fault_at(key.line, key.column, key.text, message, "remove one of them")
             else:
                 seen[key.value] = key
                 pairs.append((key, value))
         return pairs
 
 
-def mapping_of(value: Any) -> dict[str, Any]:
-    """The value if it is a mapping, else an empty one: the wrong type is reported elsewhere."""
+def as_mapping(value: Any) -> dict[str, Any]:
+    """Return the value if it is a mapping, else an empty one: the wrong type is reported elsewhere."""
     return value if isinstance(value, dict) else {}
 
 
-def mappings_in(value: Any) -> Iterator[tuple[int, dict[str, Any]]]:
-    """The mappings of a list, each with its index."""
+def iter_mappings(value: Any) -> Iterator[tuple[int, dict[str, Any]]]:
+    """Yield the mappings of a list, each with its index."""
     for index, item in enumerate(value if isinstance(value, list) else ()):
         if isinstance(item, dict):
             yield index, item
 
 
-def texts_in(value: Any) -> Iterator[tuple[int, str]]:
-    """The texts of a list, each with its index."""
+def iter_strings(value: Any) -> Iterator[tuple[int, str]]:
+    """Yield the strings of a list, each with its index."""
     for index, item in enumerate(value if isinstance(value, list) else ()):
         if isinstance(item, str):
             yield index, item

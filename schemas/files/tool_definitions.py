@@ -8,13 +8,13 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 KEYS: Final = ("title", "description", "annotations", "inputSchema", "outputSchema")
-"""What a model reads of a tool, and what a draft is made from."""
+"""The fields of a tool that a model reads, and that a draft is made from."""
 CHANGES_MAX: Final = 20
 SHOWN_CHARS_MAX: Final = 400
 
 
 def definition_text(tool: Mapping[str, Any]) -> str:
-    """An entry of `tools/list` as JSON in ASCII, the same for every order of keys."""
+    """Return an entry of `tools/list` as ASCII JSON that does not depend on the order of keys."""
     return json.dumps(_normalize({key: tool[key] for key in KEYS if tool.get(key)}), sort_keys=True)
 
 
@@ -33,22 +33,22 @@ def definition_hash(text: str) -> str:
 
 
 def describe_changes(recorded: str, current: str) -> dict[str, Any]:
-    """For people: `was` and `now` of each place where two texts of `definition_text` differ."""
+    """Return `was` and `now` for each path at which two results of `definition_text` differ, for display."""
     changes = list(_compare(json.loads(recorded), json.loads(current), ""))
-    more = {"more": f"{len(changes) - CHANGES_MAX} further changes"} if len(changes) > CHANGES_MAX else {}
-    return dict(changes[:CHANGES_MAX]) | more
+    overflow = {"more": f"{len(changes) - CHANGES_MAX} further changes"} if len(changes) > CHANGES_MAX else {}
+    return dict(changes[:CHANGES_MAX]) | overflow
 
 
-def _compare(old: Any, new: Any, place: str) -> Iterator[tuple[str, dict[str, str]]]:
+def _compare(old: Any, new: Any, path: str) -> Iterator[tuple[str, dict[str, str]]]:
     if isinstance(old, dict) and isinstance(new, dict):
         for key in sorted({*old, *new}):
-            yield from _compare(old.get(key), new.get(key), f"{place}.{key[:100]}".removeprefix("."))
+            yield from _compare(old.get(key), new.get(key), f"{path}.{key[:100]}".removeprefix("."))
     elif old != new:
         was, now = (side if isinstance(side, str) else json.dumps(side) for side in (old, new))
         # From just before the first difference, so that none hides behind a long beginning.
-        first = next((at for at, pair in enumerate(zip(was, now, strict=False)) if len(set(pair)) > 1), None)
+        first = next((index for index, pair in enumerate(zip(was, now, strict=False)) if len(set(pair)) > 1), None)
         start = max(0, (min(len(was), len(now)) if first is None else first) - SHOWN_CHARS_MAX // 4)
-        yield place, {"was": _excerpt(was, start), "now": _excerpt(now, start)}
+        yield path, {"was": _excerpt(was, start), "now": _excerpt(now, start)}
 
 
 def _excerpt(text: str, start: int) -> str:

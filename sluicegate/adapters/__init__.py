@@ -1,19 +1,22 @@
-"""The light client of the door, and adapters for agent frameworks. Nothing here needs Kafka."""
+"""The light client of the agent API, and adapters for agent frameworks. Nothing here needs Kafka."""
 
 from __future__ import annotations
 
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from sluicegate.schemas import former_names
+
 if TYPE_CHECKING:
-    from sluicegate.adapters.client import AsyncDoor, Door, Failed, Status, constraints
+    from sluicegate.adapters.client import AsyncClient, Client, Failed, Status, constraints
     from sluicegate.adapters.function import gated
 
-__all__ = ["AsyncDoor", "Door", "Failed", "Status", "constraints", "gated"]
+__all__ = ["AsyncClient", "Client", "Failed", "Status", "constraints", "gated"]
 
 
 def __getattr__(name: str) -> Any:
     """Import on first use, so that a command which only drafts a policy loads no HTTP client."""
+    name = former_names.ADAPTERS.get(name, name)
     if name not in __all__:
         raise AttributeError(name)
     return getattr(import_module(f"sluicegate.adapters.{'function' if name == 'gated' else 'client'}"), name)

@@ -1,32 +1,42 @@
-"""The light client: `Door`, and `AsyncDoor` for asyncio. It needs a URL and a token, and no Kafka."""
+"""The light client: `Client`, and `AsyncClient` for asyncio. It needs a URL and a token, and no Kafka."""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import secrets
+import sys
 import time
 from abc import ABC, abstractmethod
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Coroutine, Iterator, Sequence
-from contextlib import aclosing, closing, contextmanager
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator, Sequence
+from contextlib import aclosing, closing, contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import fields
 from typing import Any, Final, Generic, NoReturn, Self, TypedDict, TypeVar, Unpack
 
-import anyio
 import httpcore2
 
-from sluicegate.adapters.connection import Busy, Exchange, make_connection
-from sluicegate.adapters.life import RELAYED_TRACEPARENT, Life, Patience, Request, about, live, permit, watch
+from sluicegate.adapters.async_pool import AsyncPool
+from sluicegate.adapters.connection import Exchange, RetryableResponse, make_connection
+from sluicegate.adapters.lifecycle import (
+    RELAYED_TRACEPARENT,
+    Lifecycle,
+    Request,
+    WaitBudget,
+    build_job_request,
+    obtain_permission,
+    poll_pending,
+    run_lifecycle,
+)
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported, message_of
-from sluicegate.adapters.transport import ERRORS
+from sluicegate.adapters.transport import TRANSPORT_ERRORS
 from sluicegate.schemas.traceparent import TRACEPARENT, current_traceparent
 
-__all__ = ["AsyncDoor", "Door", "Failed", "Refused", "Status", "Unreported", "constraints", "message_of", "new_id"]
+__all__ = ["AsyncClient", "Client", "Failed", "Refused", "Status", "Unreported", "constraints", "message_of", "new_id"]
 
 WAIT_SEC: Final = 30.0
-_TOOLS: Final = Request("GET", "/v1/tools", {})
-_FIELDS: Final = {each.name for each in fields(Status)} - {"error", "permitted_here", "submission"}
+_TOOLS_REQUEST: Final = Request("GET", "/v1/tools", {})
+_STATUS_FIELDS: Final = {field.name for field in fields(Status)} - {"error", "permitted_here", "submission"}
 _CONSTRAINTS: Final[ContextVar[dict[str, Any]]] = ContextVar("constraints")
 
 Answer = TypeVar("Answer")
@@ -58,12 +68,12 @@ class JobOptions(TypedDict, total=False):
 
 
 def new_id() -> str:
-    """A random job id or claim."""
+    """Return a random job id or claim."""
     return secrets.token_hex(16)
 
 
 def constraints() -> dict[str, Any]:
-    """Read the limits of the running job, inside a gated function or tool.
+    """Return the current permission's constraints by name. Raises LookupError outside a gated function or tool.
 
     Returns:
         The constraints of its permission, by name.
@@ -75,7 +85,7 @@ def constraints() -> dict[str, Any]:
 
 
 @contextmanager
-def _under(permission: Status) -> Iterator[None]:
+def _set_constraints(permission: Status) -> Iterator[None]:
     token = _CONSTRAINTS.set(permission.constraints or {})
     try:
         yield
@@ -83,12 +93,12 @@ def _under(permission: Status) -> Iterator[None]:
         _CONSTRAINTS.reset(token)
 
 
-def _never(_: Any) -> NoReturn:
+def _never_run(_: Any) -> NoReturn:
     raise AssertionError("this life runs nothing")
 
 
-def _status(body: dict[str, Any]) -> Status:
-    return Status(**{name: body[name] for name in _FIELDS & body.keys()})  # a newer door may say more
+def _parse_status(body: dict[str, Any]) -> Status:
+    return Status(**{name: body[name] for name in _STATUS_FIELDS & body.keys()})  # a newer API may send more fields
 
 
 def _send_with(pool: httpcore2.ConnectionPool, exchange: Exchange) -> dict[str, Any]:
@@ -96,9 +106,9 @@ def _send_with(pool: httpcore2.ConnectionPool, exchange: Exchange) -> dict[str, 
         try:
             with closing(pool.handle_request(exchange.request)) as response:
                 response.read()
-            return exchange.body(response)
-        except (*ERRORS, Busy) as error:
-            time.sleep(exchange.pause_after(error))
+            return exchange.parse_response(response)
+        except (*TRANSPORT_ERRORS, RetryableResponse) as error:
+            time.sleep(exchange.compute_backoff(error))
 
 
 class _Operations(ABC, Generic[Answer, Output]):
@@ -110,16 +120,16 @@ class _Operations(ABC, Generic[Answer, Output]):
         self._clients: dict[object, Any] = {}
 
     @abstractmethod
-    def _ask(self, request: Request) -> Answer: ...
+    def _request_status(self, request: Request) -> Answer: ...
 
     @abstractmethod
-    def _live(self, life: Life, run: Callable[[Any], Output]) -> Answer: ...
+    def _drive(self, lifecycle: Lifecycle, run: Callable[[Any], Output]) -> Answer: ...
 
-    def _exchange(self, request: Request) -> Exchange:
-        door = self._connection
+    def _build_exchange(self, request: Request) -> Exchange:
+        connection = self._connection
         if TRACEPARENT.fullmatch(traceparent := RELAYED_TRACEPARENT.get() or current_traceparent()):
-            door = door._replace(headers=door.headers | {"traceparent": traceparent})
-        return Exchange(request.method, request.path, request.given, door, self._retry_sec * request.patience)
+            connection = connection._replace(headers=connection.headers | {"traceparent": traceparent})
+        return Exchange(request.method, request.path, request.given, connection, self._retry_sec * request.patience)
 
     def call(
         self,
@@ -159,8 +169,13 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        submission, waits = {"topic": topic, "payload": payload, **options}, Patience(wait_sec, work_sec)
-        return self._live(live(permit(job_id or new_id(), claim or new_id(), submission, waits), waits, enforces), run)
+        submission, budget = {"topic": topic, "payload": payload, **options}, WaitBudget(wait_sec, work_sec)
+        return self._drive(
+            run_lifecycle(
+                obtain_permission(job_id or new_id(), claim or new_id(), submission, budget), budget, enforces
+            ),
+            run,
+        )
 
     def resume(
         self,
@@ -172,7 +187,7 @@ class _Operations(ABC, Generic[Answer, Output]):
         work_sec: float = WAIT_SEC,
         enforces: Collection[str] = (),
     ) -> Answer:
-        """Go on with a `call` that any process of this agent has begun.
+        """Continue, as `call` does, a job that any process of this agent submitted. ``run`` must fit its topic.
 
         Args:
             job_id: The id of the job.
@@ -190,13 +205,15 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        waits = Patience(wait_sec, work_sec)
-        return self._live(live(permit(job_id, claim or new_id(), None, waits), waits, enforces), run)
+        budget = WaitBudget(wait_sec, work_sec)
+        return self._drive(
+            run_lifecycle(obtain_permission(job_id, claim or new_id(), None, budget), budget, enforces), run
+        )
 
     def prepare(
         self, topic: str, payload: Any, *, job_id: str, claim: str, wait_sec: float, **options: Unpack[JobOptions]
     ) -> Answer:
-        """Do the first half of `call`: submit a job and wait for its permission.
+        """Do the first half of `call`. If the job is `permitted`, follow at once with `call` and the same ``claim``.
 
         Args:
             topic: The kind of action, such as `job.refund.pay`.
@@ -214,7 +231,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             Unavailable: The agent API does not answer.
         """
         submission = {"topic": topic, "payload": payload, **options}
-        return self._live(permit(job_id, claim, submission, Patience(wait_sec, WAIT_SEC)), _never)
+        return self._drive(obtain_permission(job_id, claim, submission, WaitBudget(wait_sec, WAIT_SEC)), _never_run)
 
     def wait(self, job_id: str, *, wait_sec: float = WAIT_SEC) -> Answer:
         """Wait while a job is `pending`. It changes nothing.
@@ -230,7 +247,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        return self._live(watch(job_id, Patience(wait_sec, 0)), _never)
+        return self._drive(poll_pending(job_id, WaitBudget(wait_sec, 0)), _never_run)
 
     def submit(
         self,
@@ -261,11 +278,11 @@ class _Operations(ABC, Generic[Answer, Output]):
             Unavailable: The agent API does not answer.
         """
         ids = {"job_id": job_id or new_id(), "claim": claim or new_id()}
-        given = {"topic": topic, "payload": payload, "wait_sec": wait_sec, **ids, **options}
-        return self._ask(Request("POST", "/v1/jobs", given))
+        body = {"topic": topic, "payload": payload, "wait_sec": wait_sec, **ids, **options}
+        return self._request_status(Request("POST", "/v1/jobs", body))
 
     def start(self, job_id: str, *, claim: str | None = None, wait_sec: float = WAIT_SEC) -> Answer:
-        """Take the permission for a job that exists.
+        """Ask for permission and wait as `submit` does, for a job that already exists.
 
         Args:
             job_id: The id of the job.
@@ -279,7 +296,9 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        return self._ask(about(job_id, "POST", "/start", claim=claim or new_id(), wait_sec=wait_sec))
+        return self._request_status(
+            build_job_request(job_id, "POST", "/start", claim=claim or new_id(), wait_sec=wait_sec)
+        )
 
     def get(self, job_id: str, *, wait_sec: float = WAIT_SEC) -> Answer:
         """Wait until a job has ended, is `ready` or has a new question. It changes nothing.
@@ -295,10 +314,10 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        return self._ask(about(job_id, "GET", wait_sec=wait_sec))
+        return self._request_status(build_job_request(job_id, "GET", wait_sec=wait_sec))
 
     def report(self, job_id: str, output: Any, *, succeeded: bool = True, wait_sec: float = WAIT_SEC) -> Answer:
-        """Hand in the output of a permitted job, and wait for its review.
+        """Report the output of a permitted job, and wait for its review, 55 s at most.
 
         Args:
             job_id: The id of the job.
@@ -313,7 +332,9 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        return self._ask(about(job_id, "POST", "/output", output=output, succeeded=succeeded, wait_sec=wait_sec))
+        return self._request_status(
+            build_job_request(job_id, "POST", "/output", output=output, succeeded=succeeded, wait_sec=wait_sec)
+        )
 
     def withdraw(self, job_id: str) -> Answer:
         """End a job that has not started.
@@ -328,7 +349,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: With the code `too_late` if the job has started.
             Unavailable: The agent API does not answer.
         """
-        return self._ask(about(job_id, "DELETE"))
+        return self._request_status(build_job_request(job_id, "DELETE"))
 
     def answer(self, job_id: str, answer: Any) -> Answer:
         """Answer the `reviewer_question` of a job.
@@ -344,10 +365,10 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        return self._ask(about(job_id, "POST", "/answer", answer=answer))
+        return self._request_status(build_job_request(job_id, "POST", "/answer", answer=answer))
 
 
-class Door(_Operations[Status, Any]):
+class Client(_Operations[Status, Any]):
     """One agent's client of the agent API. Threads may share it.
 
     Args:
@@ -362,14 +383,14 @@ class Door(_Operations[Status, Any]):
 
     Example:
         ```python
-        with Door() as client:
+        with Client() as client:
             status = client.call("job.refund.pay", {"amount": 40}, lambda payload: pay(**payload))
             print(status.text)
         ```
     """
 
     def tools(self) -> dict[str, Any]:
-        """Ask what the agent may do.
+        """Return what the agent may ask for: `agent_id`, `tools` and `patterns`, as in `GET /v1/tools`.
 
         Returns:
             `agent_id`, `tools` and `patterns`, as in `GET /v1/tools`.
@@ -378,7 +399,7 @@ class Door(_Operations[Status, Any]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        return self._send(_TOOLS)
+        return self._send(_TOOLS_REQUEST)
 
     def close(self) -> None:
         """Close the connections. Jobs stay as they are."""
@@ -392,53 +413,56 @@ class Door(_Operations[Status, Any]):
         self.close()
 
     def _send(self, request: Request) -> dict[str, Any]:
-        exchange, process = self._exchange(request), os.getpid()  # a forked child must not read its parent's answers
-        if process not in self._clients:
-            self._clients.setdefault(process, httpcore2.ConnectionPool(**self._connection.pool))
-        return _send_with(self._clients[process], exchange)
+        exchange, pid = (
+            self._build_exchange(request),
+            os.getpid(),
+        )  # a forked child must not read its parent's responses
+        if pid not in self._clients:
+            self._clients.setdefault(pid, httpcore2.ConnectionPool(**self._connection.pool))
+        return _send_with(self._clients[pid], exchange)
 
-    def _ask(self, request: Request) -> Status:
-        return _status(self._send(request))
+    def _request_status(self, request: Request) -> Status:
+        return _parse_status(self._send(request))
 
-    def _live(self, life: Life, run: Callable[[Any], Any]) -> Status:
-        step = next(life)
+    def _drive(self, lifecycle: Lifecycle, run: Callable[[Any], Any]) -> Status:
+        step = next(lifecycle)
         try:
             while True:
                 try:
                     if isinstance(step, Request):
-                        result = self._ask(step)
+                        result = self._request_status(step)
                     else:
-                        with _under(step):
+                        with _set_constraints(step):
                             result = run(step.payload)
-                except BaseException as error:  # noqa: BLE001  # the life raises what it does not handle
-                    step = life.throw(error)
+                except BaseException as error:  # noqa: BLE001  # the generator re-raises what it does not handle
+                    step = lifecycle.throw(error)
                 else:
-                    step = life.send(result)
+                    step = lifecycle.send(result)
         except StopIteration as end:
             status: Status = end.value
             return status
 
 
-class AsyncDoor(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
-    """`Door` for asyncio, with the same arguments and methods, in any number of event loops.
+class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
+    """`Client` for asyncio, with the same arguments and methods, in any number of event loops.
 
     It cancels a `run` at its `max_runtime_sec`.
 
     Example:
         ```python
-        async with AsyncDoor() as client:
+        async with AsyncClient() as client:
             status = await client.call("job.refund.pay", {"amount": 40}, lambda payload: pay(**payload))
         ```
     """
 
     async def tools(self) -> dict[str, Any]:
-        """As `Door.tools`."""
-        return await self._send(_TOOLS)
+        """As `Client.tools`."""
+        return await self._send(_TOOLS_REQUEST)
 
     async def aclose(self) -> None:
-        """Close the connections of this event loop. The end of `asyncio.run` does that too."""
-        if held := self._clients.get(asyncio.get_running_loop()):
-            await held[1].aclose()
+        """Close the connections. Jobs stay as they are."""
+        if pool := self._clients.pop(os.getpid(), None):
+            pool.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -446,56 +470,48 @@ class AsyncDoor(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
-    async def _holding(self, loop: object) -> AsyncGenerator[httpcore2.AsyncConnectionPool]:
-        """Connections belong to one loop. A loop that ends closes its generators, and so this client."""
-        client = httpcore2.AsyncConnectionPool(**self._connection.pool)
-        try:
-            yield client
-        finally:
-            self._clients.pop(loop, None)
-            await client.aclose()
-
     async def _send(self, request: Request) -> dict[str, Any]:
-        exchange, loop = self._exchange(request), asyncio.get_running_loop()
+        exchange, pid = self._build_exchange(request), os.getpid()
+        if pid not in self._clients:
+            self._clients.setdefault(pid, AsyncPool(**self._connection.pool))
+        pool = self._clients[pid]
         while True:
-            if loop not in self._clients:
-                holder = self._holding(loop)
-                self._clients[loop] = await anext(holder), holder
             try:
-                async with aclosing(await self._clients[loop][0].handle_async_request(exchange.request)) as response:
+                async with aclosing(await pool.send(exchange.request)) as response:
                     await response.aread()
-                return exchange.body(response)
-            except (*ERRORS, Busy) as error:
-                await asyncio.sleep(exchange.pause_after(error))
+                return exchange.parse_response(response)
+            except (*TRANSPORT_ERRORS, RetryableResponse) as error:
+                await asyncio.sleep(exchange.compute_backoff(error))
 
-    async def _ask(self, request: Request) -> Status:
+    async def _request_status(self, request: Request) -> Status:
         if request.patience:
-            return _status(await self._send(request))
+            return _parse_status(await self._send(request))
         # A request without retries cleans up after a cancellation. That may come again, and a thread outlasts it.
-        sending = asyncio.get_running_loop().run_in_executor(None, self._send_and_close, self._exchange(request))
-        with anyio.CancelScope(shield=True):
+        sending = asyncio.get_running_loop().run_in_executor(None, self._send_and_close, self._build_exchange(request))
+        anyio = sys.modules.get("anyio")  # if the program uses it, it repeats a cancellation at each `await`
+        with anyio.CancelScope(shield=True) if anyio else nullcontext():
             body = await asyncio.shield(sending)
-        return _status(body)
+        return _parse_status(body)
 
     def _send_and_close(self, exchange: Exchange) -> dict[str, Any]:
         with httpcore2.ConnectionPool(**self._connection.pool) as pool:
             return _send_with(pool, exchange)
 
-    async def _live(self, life: Life, run: Callable[[Any], Awaitable[Any]]) -> Status:
-        step = next(life)
+    async def _drive(self, lifecycle: Lifecycle, run: Callable[[Any], Awaitable[Any]]) -> Status:
+        step = next(lifecycle)
         try:
             while True:
                 try:
                     if isinstance(step, Request):
-                        result = await self._ask(step)
+                        result = await self._request_status(step)
                     else:
-                        with _under(step):
+                        with _set_constraints(step):
                             async with asyncio.timeout(constraints().get("max_runtime_sec")):
                                 result = await run(step.payload)
-                except BaseException as error:  # noqa: BLE001  # the life raises what it does not handle
-                    step = life.throw(error)
+                except BaseException as error:  # noqa: BLE001  # the generator re-raises what it does not handle
+                    step = lifecycle.throw(error)
                 else:
-                    step = life.send(result)
+                    step = lifecycle.send(result)
         except StopIteration as end:
             status: Status = end.value
             return status

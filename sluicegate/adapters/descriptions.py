@@ -1,4 +1,4 @@
-"""What review sees of the objects and errors of a tool, and how they are made again after a redaction."""
+"""Describe a tool's objects and errors for review, and rebuild them after a redaction."""
 
 from __future__ import annotations
 
@@ -11,27 +11,27 @@ from sluicegate.adapters.values import Described, to_text
 
 
 def describe_items(container: Any, describe: Callable[[Any], Any]) -> Described:
-    """A dict, list or tuple whose items are seen through ``describe``."""
+    """Describe a dict, list or tuple by applying ``describe`` to its items."""
     if isinstance(container, dict):
         return Described(container, {key: describe(item) for key, item in container.items()})
     return Described(container, [describe(item) for item in container])
 
 
 def describe_error(error: BaseException) -> Described:
-    """An error with the other texts that its traceback shows. A redacted one keeps only its class and message."""
+    """Describe an error with the other texts of its traceback. A redacted one keeps only its class and message."""
     description: dict[str, Any] = {"type": type(error).__name__, "message": str(error)}
     pending, texts = [traceback.TracebackException.from_exception(error, limit=0, compact=True)], list[str]()
-    for each in pending:
-        texts += each.format_exception_only()
-        pending += filter(None, (each.__cause__, each.__context__, *(each.exceptions or ())))
+    for link in pending:
+        texts += link.format_exception_only()
+        pending += filter(None, (link.__cause__, link.__context__, *(link.exceptions or ())))
     if texts[1:]:
         description["causes"] = texts[1:]
 
     def rebuild(reviewed: Any) -> BaseException:
         message = to_text(reviewed.get("message", reviewed))
-        for kind in type(error).__mro__:
+        for error_class in type(error).__mro__:
             with suppress(Exception):  # it needs more than a message
-                if isinstance(rebuilt := kind(message), BaseException):
+                if isinstance(rebuilt := error_class(message), BaseException):
                     return rebuilt
         return RuntimeError(message)
 

@@ -1,6 +1,6 @@
-"""From tool definitions, as in MCP's `tools/list`, to the texts of a first policy. Pure.
+"""Draft the texts of a first policy from tool definitions, as in MCP's `tools/list`. Pure.
 
-All that a server says is a claim. Its words appear only as quoted values, never in a comment or a reason, which people
+A server's claims are untrusted. Its text appears only as quoted values, never in a comment or a reason, which people
 take for ours. `sluicegate/admin/draft_folder.py` puts these texts into a folder.
 """
 
@@ -27,7 +27,7 @@ _WRITES: Final = frozenset(
     "save send set shell shutdown start stop submit update upload upsert write".split()
 )
 _ALSO_NOUNS: Final = frozenset("commit merge patch post refund run transfer".split())
-"""They count unless the name begins as `get_commit` does."""
+"""These count as writes, unless the name begins with a read verb, as `get_commit` does."""
 _READS: Final = frozenset("describe find get list read search show view".split())
 _PROGRAMS: Final = frozenset("cmd command script sql".split())
 _LOOKS_UP: Final = frozenset("browse cat fetch glob grep lookup ls query stat".split())
@@ -50,81 +50,81 @@ class Guess(NamedTuple):
     tool: Mapping[str, Any]
 
 
-def guesses(server: str, tools: Iterable[Mapping[str, Any] | Guess]) -> list[Guess]:
-    """One guess for each topic. A tool has a `name`, and may have `description`, `inputSchema` and `annotations`."""
-    found: dict[str, Guess] = {}
+def guess_effects(server: str, tools: Iterable[Mapping[str, Any] | Guess]) -> list[Guess]:
+    """Return one guess per topic. A tool has a `name`, and may have `description`, `inputSchema`, `annotations`."""
+    by_topic: dict[str, Guess] = {}
     for tool in tools:
-        if isinstance(tool, Guess):  # a tool that we know ourselves
-            found[tool.topic] = tool
+        if isinstance(tool, Guess):  # a built-in entry
+            by_topic[tool.topic] = tool
             continue
         topic = tool_topic(server, tool["name"])
         shared = Guess(topic, "delete", "Several tools have this topic", {})
-        found[topic] = shared if topic in found else Guess(topic, *_effect(tool), tool)
-    return list(found.values())
+        by_topic[topic] = shared if topic in by_topic else Guess(topic, *_guess_effect(tool), tool)
+    return list(by_topic.values())
 
 
-def _part(mapping: Mapping[str, Any], name: str) -> Mapping[str, Any]:
-    return found if isinstance(found := mapping.get(name), dict) else {}
+def _get_object(mapping: Mapping[str, Any], name: str) -> Mapping[str, Any]:
+    return value if isinstance(value := mapping.get(name), dict) else {}
 
 
-def _hints(tool: Mapping[str, Any]) -> dict[str, bool]:
-    said = _part(tool, "annotations")
-    return {name: said[name] for name in _HINTS if isinstance(said.get(name), bool)}
+def _get_hints(tool: Mapping[str, Any]) -> dict[str, bool]:
+    tool_hints = _get_object(tool, "annotations")
+    return {name: tool_hints[name] for name in _HINTS if isinstance(tool_hints.get(name), bool)}
 
 
 def _split_name(name: str) -> list[str]:
     return [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name)]
 
 
-def _effect(tool: Mapping[str, Any]) -> tuple[Effect, str]:
-    hints, name = _hints(tool), tool["name"]
+def _guess_effect(tool: Mapping[str, Any]) -> tuple[Effect, str]:
+    hints, name = _get_hints(tool), tool["name"]
     words = _split_name(name)
     writes = _WRITES if _READS.intersection(words[:2]) and "and" not in words else _WRITES | _ALSO_NOUNS
-    its = "The server calls it read-only, but its" if hints.get("readOnlyHint") else "Its"
-    if found := _DELETES.intersection(words):
-        return "delete", f"{its} name says `{min(found)}`"
+    prefix = "The server calls it read-only, but its" if hints.get("readOnlyHint") else "Its"
+    if matched := _DELETES.intersection(words):
+        return "delete", f"{prefix} name says `{min(matched)}`"
     if hints.get("destructiveHint"):
         return "delete", "The server says that it can destroy data"
-    if found := writes.intersection(words):
-        return "write", f"{its} name says `{min(found)}`"
-    if found := _PROGRAMS.intersection(_part(_part(tool, "inputSchema"), "properties")):
-        return "write", f"{its} argument `{min(found)}` could do anything"
+    if matched := writes.intersection(words):
+        return "write", f"{prefix} name says `{min(matched)}`"
+    if matched := _PROGRAMS.intersection(_get_object(_get_object(tool, "inputSchema"), "properties")):
+        return "write", f"{prefix} argument `{min(matched)}` could do anything"
     if not name.isascii():
-        return "write", f"{its} name has unusual letters"
+        return "write", f"{prefix} name has unusual letters"
     if is_result_tool(name):
         return "read", "The proxy's own tool, which a hook may see"
     if not hints.get("readOnlyHint"):
         return "write", "The server does not say that it only reads"
     if hints.get("openWorldHint"):
-        return "write", f"{its} arguments go to the outside"
+        return "write", f"{prefix} arguments go to the outside"
     return "read", "The server says that it only reads"
 
 
-def _fails_by_its_input(guess: Guess) -> bool:
-    """Whether a tool runs code or seems to read. A wrong guess here allows no call, so its name is enough."""
+def _can_fail_by_input(guess: Guess) -> bool:
+    """Check whether a tool runs code or seems to read. A wrong guess permits no call, so its name is enough."""
     if guess.why == READS_WEB:
         return True
     words = _split_name(guess.tool.get("name", ""))
-    arguments = _part(_part(guess.tool, "inputSchema"), "properties")
+    arguments = _get_object(_get_object(guess.tool, "inputSchema"), "properties")
     runs_code = guess.why == RUNS_COMMAND or _SHELLS.intersection(words) or _SHELL_ARGUMENTS.intersection(arguments)
-    looks_up = _hints(guess.tool).get("readOnlyHint") or (_READS | _LOOKS_UP).intersection(words)
+    looks_up = _get_hints(guess.tool).get("readOnlyHint") or (_READS | _LOOKS_UP).intersection(words)
     return bool(runs_code or (looks_up and guess.effect == "write" and _WRITES.isdisjoint(words)))
 
 
-def action_text(guess: Guess, schema: Mapping[str, Any]) -> str:
-    """The tool as an entry of `actions.yaml`. ``schema`` is one that a policy accepts, or empty."""
-    claims = ", ".join(f"{name} {json.dumps(value)}" for name, value in _hints(guess.tool).items())
+def render_action(guess: Guess, schema: Mapping[str, Any]) -> str:
+    """Render the tool as an entry of `actions.yaml`. ``schema`` is one that a policy accepts, or empty."""
+    claims = ", ".join(f"{name} {json.dumps(value)}" for name, value in _get_hints(guess.tool).items())
     lines = [f"# The server claims: {claims or 'nothing'}."] if guess.tool else []
     lines.append(f'- topics: ["{guess.topic}"]')
-    said, name = guess.tool.get("description"), guess.tool.get("name", "")
+    description, name = guess.tool.get("description"), guess.tool.get("name", "")
     if not name.isascii():  # its topic does not show which tool this is
-        said = f"{name}: {said}" if said else name
-    if isinstance(said, str) and said.strip():
-        plain = "".join(letter for letter in " ".join(said.split()) if letter.isprintable()).replace('"', "'")
-        quoted = f'The server says: "{plain[:QUOTED_CHARS_MAX]}{"..." * (len(plain) > QUOTED_CHARS_MAX)}"'
+        description = f"{name}: {description}" if description else name
+    if isinstance(description, str) and description.strip():
+        printable = "".join(char for char in " ".join(description.split()) if char.isprintable()).replace('"', "'")
+        quoted = f'The server says: "{printable[:QUOTED_CHARS_MAX]}{"..." * (len(printable) > QUOTED_CHARS_MAX)}"'
         lines.append(f"  description: {json.dumps(quoted, ensure_ascii=False)}")
     lines.append(f"  risk_tags: {_TAGS[guess.effect]}")
-    if _fails_by_its_input(guess):
+    if _can_fail_by_input(guess):
         lines.append("  failures_count: false  # a red test or a missing file is no error of the agent")
     if guess.effect == "delete":
         lines.append("  reversible: false")
@@ -135,8 +135,8 @@ def action_text(guess: Guess, schema: Mapping[str, Any]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def common_text(server: str) -> str:
-    """The entry of `actions.yaml` for all tools of a server. Here and below, ``server`` is a `topic_word`."""
+def render_server_action(server: str) -> str:
+    """Render the `actions.yaml` entry for all tools of a server. Here and below, ``server`` is a `to_topic_segment`."""
     return f"""\
 # All tools of `{server}`, also future ones. An entry above this one can say otherwise for its tool.
 - topics: ["job.{server}.*"]
@@ -145,20 +145,20 @@ def common_text(server: str) -> str:
 """
 
 
-def rules_text(server: str, guessed: Sequence[Guess], *, lets_run: bool) -> str:
-    """A layer in observe mode, with one rule for each tool. Rules name topics, because an agent can add tags.
+def render_rules(server: str, guessed: Sequence[Guess], *, lets_run: bool) -> str:
+    """Render a layer in observe mode, with one rule per tool. Rules name topics, because an agent can add tags.
 
-    Unless it ``lets_run``, the tools get the folder's default while it observes.
+    Without ``lets_run``, the tools get the folder's default decision while the layer is in observe mode.
     """
     rules = "".join(
         f"""\
-  - id: "{_rule_id(each.topic, number)}"
-    match: {{ topics: ["{each.topic}"] }}
-    decision: {"allow" if each.effect == "read" else "require_approval"}
-    reason: "{each.why}"
+  - id: "{_make_rule_id(guess.topic, number)}"
+    match: {{ topics: ["{guess.topic}"] }}
+    decision: {"allow" if guess.effect == "read" else "require_approval"}
+    reason: "{guess.why}"
 
 """
-        for number, each in enumerate(sorted(guessed, key=lambda each: each.effect != "read"))
+        for number, guess in enumerate(sorted(guessed, key=lambda guess: guess.effect != "read"))
     )
     return f"""\
 # Which tools of `{server}` wait for a person. This is a draft from their names and from what the server claims, so
@@ -180,13 +180,13 @@ rules:
 """
 
 
-def _rule_id(topic: str, number: int) -> str:
+def _make_rule_id(topic: str, number: int) -> str:
     word = topic.rpartition(".")[2]
     return word if len(word) <= 90 else f"{word[:90]}.{number}"
 
 
-def first_texts(agent: str, person: str) -> dict[str, str]:
-    """What a new folder needs besides actions and rules, by file name."""
+def render_initial_files(agent: str, person: str) -> dict[str, str]:
+    """Return the files that a new folder needs besides actions and rules, by file name."""
     return {
         "bundle.yaml": "# What no rule matches waits for a person.\ndefault: require_approval\n",
         "agents.yaml": f"""\

@@ -7,7 +7,7 @@ import inspect
 from collections.abc import Callable, Collection, Coroutine
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, Unpack, cast, overload
 
-from sluicegate.adapters.client import WAIT_SEC, AsyncDoor, Door, JobOptions, Status, new_id
+from sluicegate.adapters.client import WAIT_SEC, AsyncClient, Client, JobOptions, Status, new_id
 from sluicegate.schemas.errors import BadInput
 
 P = ParamSpec("P")
@@ -15,7 +15,7 @@ Answer_co = TypeVar("Answer_co", covariant=True)
 
 
 class Gated(Protocol, Generic[P, Answer_co]):
-    """A function under `gated`. A call returns a `Status`, and raises as `Door.call` does.
+    """A function under `gated`. A call returns a `Status`, and raises as `Client.call` does.
 
     Example:
         ```python
@@ -26,10 +26,10 @@ class Gated(Protocol, Generic[P, Answer_co]):
     """
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Answer_co:
-        """Ask for a new job."""
+        """Submit the call as a new job."""
 
     def once(self, key: str) -> Callable[P, Answer_co]:
-        """Make a call safe to repeat: with the same key, the same call after a crash is the same job.
+        """Return the function with an idempotency key (letters, digits, `_.:@+=-`): a repeated call is the same job.
 
         Args:
             key: Your own key, of letters, digits and `_.:@+=-`.
@@ -39,7 +39,7 @@ class Gated(Protocol, Generic[P, Answer_co]):
         """
 
     def resume(self, job_id: str, *, wait_sec: float = WAIT_SEC) -> Answer_co:
-        """Go on with a call that was not `done`, in any process.
+        """Continue a call that was not ``done``, in any process. Raises BadInput for a job of another topic.
 
         Args:
             job_id: That of the call's status.
@@ -66,8 +66,9 @@ def gated(
     *,
     wait_sec: float = WAIT_SEC,
     enforces: Collection[str] = (),
-    door: Door | AsyncDoor | None = None,
+    client: Client | AsyncClient | None = None,
     work_sec: float = WAIT_SEC,
+    door: Client | AsyncClient | None = None,
     **options: Unpack[JobOptions],
 ) -> _Decorator:
     """Make each call of a function, plain or `async`, a job. Its arguments by name are the payload.
@@ -76,8 +77,9 @@ def gated(
         topic: The kind of action, such as `job.refund.pay`.
         wait_sec: How many seconds a call waits for a person.
         enforces: The constraints that the function keeps. With any other one, it is not called.
-        door: The client of the agent API; by default the first call makes one from the environment.
+        client: The client of the agent API; by default the first call makes one from the environment.
         work_sec: How many seconds a call waits at least for a worker.
+        door: The former name of `client`.
         **options: More about the job, such as `question` and `context`; see `JobOptions`.
 
     Returns:
@@ -98,18 +100,18 @@ def gated(
     """
     if callable(topic):
         raise BadInput('`@gated` needs a topic; write `@gated("job.refund.pay")`')
-    return _make_decorator(topic, door, enforces, {"wait_sec": wait_sec, "work_sec": work_sec, **options})
+    return _make_decorator(topic, client or door, enforces, {"wait_sec": wait_sec, "work_sec": work_sec, **options})
 
 
 def _make_decorator(
-    topic: str, door: Door | AsyncDoor | None, enforces: Collection[str], options: dict[str, Any]
+    topic: str, client: Client | AsyncClient | None, enforces: Collection[str], options: dict[str, Any]
 ) -> _Decorator:
     def decorate(function: Callable[..., Any]) -> Any:
-        signature, kind = inspect.signature(function), AsyncDoor if inspect.iscoroutinefunction(function) else Door
-        _check(function, signature)
-        if door is not None and not isinstance(door, kind):
-            raise BadInput(f"the door of `{topic}` does not fit its function; use `{kind.__name__}`")
-        client: Callable[[], Any] = functools.cache(lambda: door or kind())
+        signature, kind = inspect.signature(function), AsyncClient if inspect.iscoroutinefunction(function) else Client
+        _check_gateable(function, signature)
+        if client is not None and not isinstance(client, kind):
+            raise BadInput(f"the client of `{topic}` does not fit its function; use `{kind.__name__}`")
+        get_client: Callable[[], Any] = functools.cache(lambda: client or kind())
 
         def run(payload: Any) -> Any:
             bound = inspect.BoundArguments(signature, payload)
@@ -119,17 +121,17 @@ def _make_decorator(
             def call(*args: Any, **kwargs: Any) -> Any:
                 bound, job_id = signature.bind(*args, **kwargs), f"{topic}:{new_id() if key is None else key}"
                 bound.apply_defaults()  # rules and reviewers see all that the function gets
-                return client().call(topic, dict(bound.arguments), run, job_id=job_id, enforces=enforces, **options)
+                return get_client().call(topic, dict(bound.arguments), run, job_id=job_id, enforces=enforces, **options)
 
             async def call_async(*args: Any, **kwargs: Any) -> Any:
                 return await call(*args, **kwargs)
 
-            return functools.wraps(function)(call if kind is Door else call_async)
+            return functools.wraps(function)(call if kind is Client else call_async)
 
         def resume(job_id: str, *, wait_sec: float = WAIT_SEC) -> Any:
             if not job_id.startswith(f"{topic}:"):  # else a permission to read could run a function that pays
                 raise BadInput(f"job `{job_id}` is no call of `{topic}`; resume it with the function that began it")
-            return client().resume(job_id, run, wait_sec=wait_sec, enforces=enforces)
+            return get_client().resume(job_id, run, wait_sec=wait_sec, enforces=enforces)
 
         wrapper = once(None)
         wrapper.once, wrapper.resume = once, resume
@@ -138,7 +140,7 @@ def _make_decorator(
     return cast(_Decorator, decorate)
 
 
-def _check(function: Callable[..., Any], signature: inspect.Signature) -> None:
+def _check_gateable(function: Callable[..., Any], signature: inspect.Signature) -> None:
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise BadInput("a generator cannot be gated, because its output is reviewed as a whole; return a list")
     if next(iter(signature.parameters), "") in ("self", "cls"):

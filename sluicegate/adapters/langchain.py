@@ -15,7 +15,7 @@ from langgraph.types import Command, Interrupt
 
 from sluicegate.adapters.langchain_call import ANSWERS, Call, is_parked
 from sluicegate.adapters.langchain_hooks import install
-from sluicegate.adapters.tools import JOB, ToolGate
+from sluicegate.adapters.tools import JOB_ID_KEY, ToolGate
 from sluicegate.schemas.errors import BadInput
 
 Result = ToolMessage | Command[Any]
@@ -68,24 +68,24 @@ class Sluicegate(ToolGate[Sequence[Interrupt], Command[Any]], AgentMiddleware[An
                     raise BadInput(f"the model's provider runs `{name}`, so it cannot be gated; name it in `ungated`")
 
     def make_call(self, request: ToolCallRequest) -> Call:
-        """The call of a request. Some models number their calls anew in each message, so the message counts too."""
-        call, state, place = request.tool_call, request.state, request.runtime.execution_info
+        """Build the call for a request. Some models reuse call ids in each message, so the message counts too."""
+        call, state, execution = request.tool_call, request.state, request.runtime.execution_info
         messages = state.get("messages") if isinstance(state, dict) else getattr(state, "messages", state)
-        asking = (
+        message_ids = (
             message.id
             for message in reversed(messages if isinstance(messages, list) else [])
-            if any(each["id"] == call["id"] for each in getattr(message, "tool_calls", ()))
+            if any(tool_call["id"] == call["id"] for tool_call in getattr(message, "tool_calls", ()))
         )
-        turn = next(asking, None) or (place and place.task_id)
-        return Call(self, call, request.runtime.config, (place and place.thread_id, turn))
+        message_id = next(message_ids, None) or (execution and execution.task_id)
+        return Call(self, call, request.runtime.config, (execution and execution.thread_id, message_id))
 
     def job_ids(self, parked: Sequence[Interrupt]) -> list[str]:
-        return [each.value[JOB] for each in parked if is_parked(each)]
+        return [interrupt.value[JOB_ID_KEY] for interrupt in parked if is_parked(interrupt)]
 
-    def _resumed(self, parked: Sequence[Interrupt], pending: Collection[str]) -> Command[Any]:
-        if not (ours := list(filter(is_parked, parked))):
+    def _build_resume(self, parked: Sequence[Interrupt], pending: Collection[str]) -> Command[Any]:
+        if not (gate_interrupts := list(filter(is_parked, parked))):
             raise BadInput("no interrupt of this run is Sluicegate's; answer them with your own `Command(resume=...)`")
-        return Command(resume={each.id: {ANSWERS: each.value.get(ANSWERS)} for each in ours})
+        return Command(resume={interrupt.id: {ANSWERS: interrupt.value.get(ANSWERS)} for interrupt in gate_interrupts})
 
 
 def _with_args(request: ToolCallRequest, args: Any) -> ToolCallRequest:
@@ -93,7 +93,7 @@ def _with_args(request: ToolCallRequest, args: Any) -> ToolCallRequest:
 
 
 def _find_gate(wrapper: Any) -> Sluicegate | None:
-    """The gate in a chain of middleware, which `create_agent` hands on as nested closures."""
+    """Find the gate in a chain of middleware, which `create_agent` passes on as nested closures."""
     functions = [wrapper]
     for function in functions:
         if isinstance(gate := getattr(function, "__self__", None), Sluicegate):
@@ -105,8 +105,8 @@ def _find_gate(wrapper: Any) -> Sluicegate | None:
     return None
 
 
-def _enclose_middleware(initialize: Any) -> Any:
-    """Middleware before the gate may run a tool itself instead of passing the call on. That tool is gated too."""
+def _wrap_tool_node_init(initialize: Any) -> Any:
+    """Wrap `ToolNode.__init__` so that a tool is also gated when middleware before the gate runs it itself."""
 
     @wraps(initialize)
     def initialize_node(node: ToolNode, *args: Any, **options: Any) -> None:
@@ -130,4 +130,4 @@ def _enclose_middleware(initialize: Any) -> Any:
 
 
 install()
-ToolNode.__init__ = _enclose_middleware(ToolNode.__init__)  # type: ignore[method-assign]
+ToolNode.__init__ = _wrap_tool_node_init(ToolNode.__init__)  # type: ignore[method-assign]

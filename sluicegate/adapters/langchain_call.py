@@ -19,7 +19,7 @@ from langgraph.types import Interrupt
 from sluicegate.adapters.langchain_hooks import SCOPE, Scope
 from sluicegate.adapters.langchain_results import KIND, describe, format_content, get_kind, rebuild
 from sluicegate.adapters.status import Failed, Status
-from sluicegate.adapters.tools import JOB, ToolGate, job_id_of
+from sluicegate.adapters.tools import JOB_ID_KEY, ToolGate, job_id_of
 
 ANSWERS: Final = "answers"
 """The key by which a parked call keeps what the user has answered to the tool's own interrupts."""
@@ -34,11 +34,11 @@ class NoResult(ToolException):
 
 def is_parked(interrupt: Interrupt) -> bool:
     """Whether an interrupt is the gate's."""
-    return isinstance(interrupt.value, dict) and JOB in interrupt.value
+    return isinstance(interrupt.value, dict) and JOB_ID_KEY in interrupt.value
 
 
 def _make_interrupt_id(job_id: str) -> str:
-    """Not the id that `interrupt` would choose, so that no tool takes the gate's resume for its user's answer."""
+    """Return an id unlike that of `interrupt`, so that no tool mistakes the gate's resume for its user's answer."""
     return job_id_of(job_id).removeprefix("call-")
 
 
@@ -50,7 +50,7 @@ def _is_signal(outcome: Any) -> bool:
 
 
 def _get_arguments(tool: BaseTool, tool_input: Any) -> dict[str, Any]:
-    """Without those that the framework has injected."""
+    """Return a tool's arguments without those that the framework has injected."""
     if not isinstance(tool_input, dict):
         return {next(iter(tool.args), "input"): tool_input}
     arguments = tool._filter_injected_args(tool_input)  # noqa: SLF001
@@ -58,17 +58,19 @@ def _get_arguments(tool: BaseTool, tool_input: Any) -> dict[str, Any]:
 
 
 class Call(Scope):
-    """``call`` has `name`, `args` and `id`; without an id its result is no message. ``place`` is where it was made."""
+    """One tool call, made at ``place``. ``call`` has `name`, `args` and `id`; without an id it returns no message."""
 
     def __init__(self, gate: ToolGate[Any, Any], call: Any, config: Any, place: Any, outer: Call | None = None) -> None:
         super().__init__(config)
         self._gate, self._name, self._args, self._id = gate, call["name"], call["args"], call["id"]
-        self._values = config.get("configurable", {})
+        self._configurable = config.get("configurable", {})
         self._job_id = self._first_job_id = job_id_of(*place, self._id, self._name, self._args)
         # A retry and a tool's loop make the same call again. Each is a job, with the same number after a resume.
-        self.counters: Any = outer.counters if outer else self._values.setdefault(_COUNTERS_KEY, defaultdict(count))
+        self.counters: Any = (
+            outer.counters if outer else self._configurable.setdefault(_COUNTERS_KEY, defaultdict(count))
+        )
         # LangGraph resumes a node from its start. A sub-agent's step is a node; a tool that a tool invokes is not.
-        self._waits_in_place = outer is not None and outer.is_running_in(self._values.get("checkpoint_ns"))
+        self._waits_in_place = outer is not None and outer.is_running_in(self._configurable.get("checkpoint_ns"))
         self._is_running: bool = False
         self._permitted: list[Any] = []
         self._outcome: Any = None  # what the tool has returned or raised; after review, what the framework gets
@@ -79,15 +81,15 @@ class Call(Scope):
 
     def is_running_in(self, namespace: str | None) -> bool:
         """Whether the tool runs now, in the node with this checkpoint namespace. None stands for any node."""
-        return self._is_running and namespace in (None, self._values.get("checkpoint_ns"))
+        return self._is_running and namespace in (None, self._configurable.get("checkpoint_ns"))
 
     def execute(self, run: Callable[[Any], Any]) -> Any:
         """Call ``run(args)`` if that is permitted. Returns or raises what it did, after review."""
 
         def run_and_report(args: Any) -> Any:
-            with self._running(args):
+            with self._track_run(args):
                 self._outcome = run(args)
-            return self._report()
+            return self._build_report()
 
         try:
             if self._name in self._gate.ungated:
@@ -106,9 +108,9 @@ class Call(Scope):
         """`execute` for asyncio."""
 
         async def run_and_report(args: Any) -> Any:
-            with self._running(args):
+            with self._track_run(args):
                 self._outcome = await run(args)
-            return self._report()
+            return self._build_report()
 
         try:
             if self._name in self._gate.ungated:
@@ -124,7 +126,7 @@ class Call(Scope):
         return self._deliver()
 
     def run_tool(self, tool: BaseTool, tool_input: Any, options: dict[str, Any], run: Any, *, is_async: bool) -> Any:
-        """The permitted tool runs once, with the permitted arguments. Every other start is a call of its own."""
+        """Run the permitted tool once, with the permitted arguments. Every other start becomes a call of its own."""
         args, config = _get_arguments(tool, tool_input), options["config"]
         if self._permitted and tool.name == self._name and args == _get_arguments(tool, self._permitted[0]):
             self._permitted.clear()
@@ -159,7 +161,7 @@ class Call(Scope):
             SCOPE.reset(token)
 
     @contextmanager
-    def _running(self, args: Any) -> Iterator[None]:
+    def _track_run(self, args: Any) -> Iterator[None]:
         self._permitted, self.is_holding = [args], self._name not in self._gate.ungated
         self._is_running = True
         self._restore_answers()
@@ -173,14 +175,16 @@ class Call(Scope):
         finally:
             self._permitted, self.is_holding, self._is_running = [], False, False
 
-    def _report(self) -> Any:
-        """The document for review: the tool's own value, if nothing else can be seen of the call."""
+    def _build_report(self) -> Any:
+        """Return the document for review: just the tool's value, if the call exposes nothing else. Raises Failed."""
         if self._name in self._gate.ungated:
             return None
         outcome = self._outcome
         document = self._describe_outcome()
-        if shown := [describe(each.value) for each in self.events if each.needs_review and each.value is not outcome]:
-            document = {KIND: "streamed", "result": document, "events": shown}
+        if event_documents := [
+            describe(event.value) for event in self.events if event.needs_review and event.value is not outcome
+        ]:
+            document = {KIND: "streamed", "result": document, "events": event_documents}
         self._document = document
         if isinstance(outcome, Exception) and not isinstance(outcome, ParentCommand):
             raise Failed(document, interrupted=_is_signal(outcome)) from outcome
@@ -191,7 +195,7 @@ class Call(Scope):
     def _describe_outcome(self) -> Any:
         outcome = self._outcome
         if isinstance(outcome, GraphInterrupt):
-            return [None if is_parked(each) else describe(each.value) for each in outcome.args[0]]
+            return [None if is_parked(interrupt) else describe(interrupt.value) for interrupt in outcome.args[0]]
         if self._id is None or not isinstance(outcome, ToolMessage):
             return (
                 {KIND: "list", "items": describe(outcome)}
@@ -207,12 +211,12 @@ class Call(Scope):
         return document | {"content": describe(content)}
 
     def _conclude(self, status: Status) -> bool:
-        """Take the reviewed outcome of a job. False if it raised in an earlier try, so that this is a retry."""
+        """Apply the reviewed outcome of a job. Return False if it raised in an earlier try, so this is a retry."""
         document, events = status.output, []
         is_reviewed = status.run_by == "agent" and status.review in ("passed", "redacted")
         if is_reviewed and document is self._document:
             self.events = [
-                each.replace_result(self._outcome) if each.name == "on_tool_end" else each for each in self.events
+                event.replace_result(self._outcome) if event.name == "on_tool_end" else event for event in self.events
             ]
             return True
         if is_reviewed and get_kind(document) == "streamed":
@@ -238,7 +242,10 @@ class Call(Scope):
         interrupts = self._outcome.args[0]
         reviewed = zip(interrupts, values if isinstance(values, list) else [message] * len(interrupts), strict=True)
         return GraphInterrupt(
-            [each if is_parked(each) else dataclasses.replace(each, value=rebuild(value)) for each, value in reviewed]
+            [
+                interrupt if is_parked(interrupt) else dataclasses.replace(interrupt, value=rebuild(value))
+                for interrupt, value in reviewed
+            ]
         )
 
     def _rebuild_outcome(self, document: Any, status: Status) -> Any:
@@ -255,7 +262,7 @@ class Call(Scope):
         return NoResult(text) if self._id is None else self._make_message(text, is_ok=False)
 
     def _replace_outcome(self, outcome: Any, reviewed_events: Any = ()) -> None:
-        """Every held run still ends. What else was held goes out as review left it, or not at all."""
+        """Set the outcome and end every held run. Other held events are sent as review left them, or dropped."""
         reviewed, held, self.events = list(reviewed_events), self.events, []
         for event in held:
             if reviewed and event.needs_review and event.value is not self._outcome:
@@ -271,34 +278,38 @@ class Call(Scope):
 
     def _was_awaited(self, status: Status) -> bool:
         """Whether the run is resumed for this job, and the node is not being retried."""
-        place = getattr(self._values.get("__pregel_runtime"), "execution_info", None)
-        is_resumed = _make_interrupt_id(status.job_id) in self._values.get(_RESUME_MAP_KEY, {})
-        return is_resumed and getattr(place, "node_attempt", 1) == 1
+        execution = getattr(self._configurable.get("__pregel_runtime"), "execution_info", None)
+        is_resumed = _make_interrupt_id(status.job_id) in self._configurable.get(_RESUME_MAP_KEY, {})
+        return is_resumed and getattr(execution, "node_attempt", 1) == 1
 
     def _park(self, status: Status) -> GraphInterrupt:
-        """A tool that has asked its user may need a new approval. LangGraph would forget the answer meanwhile."""
-        value: dict[str, Any] = {JOB: status.job_id, "tool": self._name, "state": status.state}
+        """Build the interrupt that parks the call, with the user's answers, which LangGraph would otherwise forget."""
+        value: dict[str, Any] = {JOB_ID_KEY: status.job_id, "tool": self._name, "state": status.state}
         was_interrupted = status.job_id != self._job_id
-        if was_interrupted and (scratchpad := self._values.get(_SCRATCHPAD_KEY)):
+        if was_interrupted and (scratchpad := self._configurable.get(_SCRATCHPAD_KEY)):
             self._restore_answers()
-            by_id = {key: each for key, each in self._values.get(_RESUME_MAP_KEY, {}).items() if not _is_resume(each)}
+            by_id = {
+                key: answer
+                for key, answer in self._configurable.get(_RESUME_MAP_KEY, {}).items()
+                if not _is_resume(answer)
+            }
             if scratchpad.resume:  # the answers are the tool's own, not those of a sub-agent
-                self._values["__pregel_send"]([("__resume__", scratchpad.resume)])
+                self._configurable["__pregel_send"]([("__resume__", scratchpad.resume)])
                 by_id = {}
             has_bare = scratchpad.get_null_resume(True) is not None
             value[ANSWERS] = {"job_id": self._job_id, "by_id": by_id, "has_bare": has_bare}
         return GraphInterrupt([Interrupt(value, _make_interrupt_id(status.job_id))])
 
     def _restore_answers(self) -> None:
-        """After the gate's resume, the tool finds the answers that it has not read yet, and no others."""
-        resume_map = self._values.get(_RESUME_MAP_KEY, {})
-        kept = [each[ANSWERS] or {} for each in list(resume_map.values()) if _is_resume(each)]
-        for answers in kept:
+        """After the gate's resume, give the tool the answers that it has not read yet, and no others."""
+        resume_map = self._configurable.get(_RESUME_MAP_KEY, {})
+        saved_answers = [resume[ANSWERS] or {} for resume in list(resume_map.values()) if _is_resume(resume)]
+        for answers in saved_answers:
             if answers.get("job_id") == self._job_id:
                 resume_map.update(answers["by_id"])
-        if kept and not any(answers.get("has_bare") for answers in kept):
+        if saved_answers and not any(answers.get("has_bare") for answers in saved_answers):
             # An answer without an id stays in the checkpoint after it is read, and would answer the next question too.
-            self._values[_SCRATCHPAD_KEY].get_null_resume(True)
+            self._configurable[_SCRATCHPAD_KEY].get_null_resume(True)
 
 
 def _is_resume(value: Any) -> bool:

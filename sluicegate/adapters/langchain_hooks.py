@@ -1,7 +1,7 @@
-"""What middleware cannot reach in LangChain: tools that start inside a tool, and the events that show an output.
+"""Patches for what LangChain middleware cannot reach: tools started inside a tool, and events that expose output.
 
 LangChain has no extension point for either, so `install` wraps seven of its functions. Outside a tool call of a gated
-agent they do what they did.
+agent they behave as before.
 """
 
 from __future__ import annotations
@@ -23,12 +23,19 @@ from sluicegate.adapters.threads import make_inherited_variable
 
 _SCOPE_KEY: Final = "__pregel_sluicegate_scope"  # LangGraph keeps keys with this prefix out of streams and checkpoints
 _RUNTIME_KEY: Final = "__pregel_runtime"
-_ENDS: Final = ("on_tool_end", "on_chain_end", "on_retriever_end")
-_HELD: Final = (*_ENDS, "on_tool_error", "on_chain_error", "on_retriever_error", "on_custom_event", "on_text")
+_END_EVENTS: Final = ("on_tool_end", "on_chain_end", "on_retriever_end")
+_HELD_EVENTS: Final = (
+    *_END_EVENTS,
+    "on_tool_error",
+    "on_chain_error",
+    "on_retriever_error",
+    "on_custom_event",
+    "on_text",
+)
 _handle_event, _ahandle_event = manager.handle_event, manager.ahandle_event
 
 
-class Event(NamedTuple):
+class HeldEvent(NamedTuple):
     """A held callback, whose last argument is ``value``; or without a ``name``, a call of the writer ``target``."""
 
     name: str
@@ -40,10 +47,10 @@ class Event(NamedTuple):
     @property
     def needs_review(self) -> bool:
         """Whether it shows something other than the result."""
-        return self.name not in _ENDS and not isinstance(self.value, GraphBubbleUp)
+        return self.name not in _END_EVENTS and not isinstance(self.value, GraphBubbleUp)
 
-    def replace_result(self, outcome: Any) -> Event:
-        """The end of the same run, with the reviewed ``outcome``."""
+    def replace_result(self, outcome: Any) -> HeldEvent:
+        """Return the end or error event of the same run, with the reviewed ``outcome``."""
         run = self.name.rpartition("_")[0]
         if isinstance(outcome, BaseException):
             return self._replace(name=f"{run}_error", value=outcome)
@@ -51,7 +58,7 @@ class Event(NamedTuple):
         return self._replace(name=f"{run}_end", value=inner_values.get(run, outcome))
 
     def send(self, handle: Any = _handle_event) -> Any:
-        """Deliver it."""
+        """Deliver the event to its handlers or writer."""
         if not self.name:
             return self.target(self.value)
         return handle(self.target, self.name, *self.args, self.value, **self.kwargs)
@@ -68,56 +75,56 @@ class Scope(ABC):
 
     def __init__(self, config: Any) -> None:
         self.config, self.is_holding = config, False
-        self.events: list[Event] = []
+        self.events: list[HeldEvent] = []
         self.returned: tuple[Any, Any] | None = None  # the tool's own value, and the content that was made of it
         self._run_ids: set[Any] = set()
 
     @abstractmethod
     def run_tool(self, tool: BaseTool, tool_input: Any, options: dict[str, Any], run: Any, *, is_async: bool) -> Any:
-        """A tool starts in this scope. ``run(scope, tool_input)`` runs it."""
+        """Handle a tool that starts in this scope. ``run(scope, tool_input)`` runs it."""
 
     @abstractmethod
     def is_in_tool(self) -> bool:
         """Whether the permitted tool has started, so that any tool that starts now is a call of its own."""
 
-    def _is_own(self, metadata: Any) -> bool:
+    def _is_own_run(self, metadata: Any) -> bool:
         key = "langgraph_checkpoint_ns"
         return (metadata or {}).get(key) in (None, self.config.get("metadata", {}).get(key))
 
     def hold(self, handlers: Any, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
-        """Whether a callback has to wait for review."""
-        if name.endswith("_start") and self._is_own(kwargs.get("metadata")):
+        """Hold a callback back if it must wait for review; return whether it was held."""
+        if name.endswith("_start") and self._is_own_run(kwargs.get("metadata")):
             self._run_ids.add(kwargs["run_id"])
-        is_held = self.is_holding and name in _HELD and kwargs["run_id"] in self._run_ids
+        is_held = self.is_holding and name in _HELD_EVENTS and kwargs["run_id"] in self._run_ids
         if is_held:
-            self.events.append(Event(name, args[-1], handlers, args[:-1], kwargs))
+            self.events.append(HeldEvent(name, args[-1], handlers, args[:-1], kwargs))
         return is_held
 
-    def _delay(self, write: Callable[[Any], None]) -> Callable[[Any], None]:
+    def _wrap_writer(self, write: Callable[[Any], None]) -> Callable[[Any], None]:
         def hold_or_write(chunk: Any) -> None:
-            if self.is_holding and self._is_own(ensure_config().get("metadata")):
+            if self.is_holding and self._is_own_run(ensure_config().get("metadata")):
                 chunk = copy.copy(chunk)  # a tool may write one dict again and again
                 context = copy_context()  # a writer finds its namespace there
-                self.events.append(Event("", chunk, lambda reviewed: context.run(write, reviewed)))
+                self.events.append(HeldEvent("", chunk, lambda reviewed: context.run(write, reviewed)))
             else:
                 write(chunk)
 
         return hold_or_write
 
     def bind_config(self, config: Any) -> Any:
-        """A config that holds what is written to the stream, and carries this scope into threads of the tool's own."""
+        """Return a config that holds back stream writes and carries this scope into the tool's own threads."""
         values = config.get("configurable", {}) | {_SCOPE_KEY: self}
         if runtime := values.get(_RUNTIME_KEY):
-            values[_RUNTIME_KEY] = runtime.override(stream_writer=self._delay(runtime.stream_writer))
+            values[_RUNTIME_KEY] = runtime.override(stream_writer=self._wrap_writer(runtime.stream_writer))
         return config | {"configurable": values}
 
     def bind_argument(self, argument: Any) -> Any:
-        """The same for an argument that is a `ToolRuntime`."""
+        """Bind a `ToolRuntime` argument to this scope as `bind_config` does; return others unchanged."""
         if not isinstance(argument, ToolRuntime):
             return argument
         bound: Any = copy.copy(argument)
-        bound.config, bound.stream_writer = self.bind_config(argument.config), self._delay(argument.stream_writer)
-        bound.emit_output_delta = self._delay(argument.emit_output_delta)
+        bound.config, bound.stream_writer = self.bind_config(argument.config), self._wrap_writer(argument.stream_writer)
+        bound.emit_output_delta = self._wrap_writer(argument.emit_output_delta)
         return bound
 
 
@@ -131,10 +138,10 @@ def _wrap_run(original: Any, *, is_async: bool) -> Any:
             return original(tool, tool_input, *args, **options)
         options["config"] = options.get("config") or ensure_config()
 
-        def run_in(scope: Scope, given: Any) -> Any:
-            if isinstance(given, dict):
-                given = {name: scope.bind_argument(argument) for name, argument in given.items()}
-            return original(tool, given, *args, **options | {"config": scope.bind_config(options["config"])})
+        def run_in(scope: Scope, scoped_input: Any) -> Any:
+            if isinstance(scoped_input, dict):
+                scoped_input = {name: scope.bind_argument(argument) for name, argument in scoped_input.items()}
+            return original(tool, scoped_input, *args, **options | {"config": scope.bind_config(options["config"])})
 
         return outer.run_tool(tool, tool_input, options, run_in, is_async=is_async)
 
@@ -145,7 +152,7 @@ def _wrap_run(original: Any, *, is_async: bool) -> Any:
 
 
 def _wrap_ainvoke(original: Any) -> Any:
-    """LangChain moves all of a sync tool's call into a thread. There, no cancellation would end its wait."""
+    """Keep a nested sync tool's wait out of the thread that LangChain would use, where it cannot be cancelled."""
 
     @wraps(original)
     async def ainvoke(tool: BaseTool, *args: Any, **options: Any) -> Any:
@@ -178,5 +185,5 @@ def install() -> None:
     vars(manager).update(handle_event=handle_event, ahandle_event=ahandle_event)
     for name in ("run", "arun"):
         setattr(BaseTool, name, _wrap_run(getattr(BaseTool, name), is_async=name == "arun"))
-    for kind in (StructuredTool, Tool):
-        setattr(kind, "ainvoke", _wrap_ainvoke(kind.ainvoke))  # noqa: B010
+    for tool_class in (StructuredTool, Tool):
+        setattr(tool_class, "ainvoke", _wrap_ainvoke(tool_class.ainvoke))  # noqa: B010

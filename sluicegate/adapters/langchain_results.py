@@ -1,4 +1,4 @@
-"""LangChain's results and errors as documents for review, and the way back, also from the log in another process."""
+"""Convert LangChain's results and errors to documents for review and back, also from the log in another process."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ _SOURCES: Final = ("base64", "data", "url", "image_url", "source", "file", "file
 
 
 def get_kind(document: Any) -> Any:
-    """The name of the class that a document describes; None for a tool's own value."""
+    """Return the name of the class that a document describes; None for a tool's own value."""
     return document.get(KIND) if isinstance(document, dict) else None
 
 
 def describe(value: Any) -> Any:
-    """A value with a document in place of each of the framework's objects."""
+    """Return the value with a document in place of each of the framework's objects."""
     name = next((name for name, kind in _CLASSES.items() if isinstance(value, kind)), None)
     if isinstance(value, _MODELS):
         fields = {key: part for key, part in value if key != "type" and (part or key.endswith("content"))}
@@ -53,17 +53,17 @@ def describe(value: Any) -> Any:
 
 
 def _list_details(error: BaseException | None) -> list[str]:
-    """What a traceback or a handler of errors shows besides the message."""
+    """Return the texts that a traceback or an error handler shows besides the message."""
     chain = []
     while error is not None and error not in chain:
         chain.append(error)
         error = error.__cause__ or error.__context__
-    shown = [each for each in chain if not isinstance(each, GraphBubbleUp)]
-    return [text for each in shown for text in (str(each), repr(each), *getattr(each, "__notes__", ()))][1:]
+    errors = [cause for cause in chain if not isinstance(cause, GraphBubbleUp)]
+    return [text for cause in errors for text in (str(cause), repr(cause), *getattr(cause, "__notes__", ()))][1:]
 
 
 def rebuild(document: Any, raised: object = None) -> Any:
-    """The reverse of `describe`, for a reviewed document. An error gets the class of ``raised``, if that is one."""
+    """Reverse `describe` for a reviewed document. An error gets the class of ``raised``, if that is an exception."""
     if not isinstance(document, dict):
         return type(document)(map(rebuild, document)) if type(document) in (list, tuple) else document
     name = get_kind(document)
@@ -77,10 +77,10 @@ def rebuild(document: Any, raised: object = None) -> Any:
 
 
 def _rebuild_error(name: str, message: str, raised: object) -> Exception:
-    """Without the attributes and causes of the original, which hold raw text."""
-    kind: Any = type(raised) if isinstance(raised, Exception) else getattr(builtins, name, ToolException)
+    """Rebuild an error without the attributes and causes of the original, which hold unreviewed text."""
+    error_class: Any = type(raised) if isinstance(raised, Exception) else getattr(builtins, name, ToolException)
     with suppress(Exception):  # the class may need its attributes to make its text
-        error = kind.__new__(kind)
+        error = error_class.__new__(error_class)
         error.args = (message,)
         if isinstance(error, Exception) and str(error) in (message, repr(message)) and repr(error):
             return error
@@ -88,17 +88,19 @@ def _rebuild_error(name: str, message: str, raised: object) -> Exception:
 
 
 def format_content(content: Any) -> Any:
-    """Reviewed content as LangChain gives it to a model. A picture or file that has lost its data becomes a text."""
+    """Format reviewed content as LangChain gives it to a model. A picture or file that lost its data becomes text."""
     if isinstance(content, list):
         content = [
-            {"type": "text", "text": note} if isinstance(block, dict) and (note := _find_gap(block)) else block
+            {"type": "text", "text": note}
+            if isinstance(block, dict) and (note := _find_redaction_mark(block))
+            else block
             for block in content
         ]
     return msg_content_output(_format_output(content, None, "", "", "success").content)  # type: ignore[union-attr]
 
 
-def _find_gap(block: dict[str, Any]) -> str | None:
+def _find_redaction_mark(block: dict[str, Any]) -> str | None:
     if block.get("type") not in ("image", "image_url", "file", "document", "audio", "video"):
         return None
-    gap = _MARK.search(str([block.get(key) for key in _SOURCES]))
-    return gap and gap[0]
+    mark = _MARK.search(str([block.get(key) for key in _SOURCES]))
+    return mark and mark[0]

@@ -22,16 +22,16 @@ from pydantic import BaseModel
 
 from sluicegate.adapters.client import Failed, Status, message_of, new_id
 from sluicegate.adapters.descriptions import describe_error, describe_items
-from sluicegate.adapters.life import LOGGER
+from sluicegate.adapters.lifecycle import LOGGER
 from sluicegate.adapters.threads import make_inherited_variable
 from sluicegate.adapters.tools import ToolGate, job_id_of
-from sluicegate.adapters.values import Described, fields_of, rebuild_object, to_text
+from sluicegate.adapters.values import Described, get_fields, rebuild_object, to_text
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
 
 State = RunState[Any, Any]
 Gateable = TypeVar("Gateable", FunctionTool, Agent[Any])
-_ENCLOSING_CALL: Final[ContextVar[_Calls | None]] = make_inherited_variable("enclosing_call")
-_TEXT: Final = "__str__"
+_ENCLOSING_CALL: Final[ContextVar[_GatedInvoker | None]] = make_inherited_variable("enclosing_call")
+_TEXT_KEY: Final = "__str__"
 """The key under which review sees the text of an object, if that may show more than its fields."""
 _Invoker = sdk._FailureHandlingFunctionToolInvoker
 
@@ -52,7 +52,7 @@ class Sluicegate(ToolGate[State, State]):
     """
 
     def gated(self, what: Gateable) -> Gateable:
-        """Gate a tool, or an agent with all its tools and the agents that it hands off to or runs.
+        """Return a gated copy of a tool, or of an agent with its tools and the agents that it hands off to or runs.
 
         Args:
             what: The tool or the agent. It is not changed.
@@ -67,30 +67,30 @@ class Sluicegate(ToolGate[State, State]):
         return gated
 
     def job_ids(self, parked: State) -> list[str]:
-        return list(_ours(parked))
+        return list(_find_gate_interruptions(parked))
 
-    def _resumed(self, parked: State, pending: Collection[str]) -> State:
-        ours = _ours(parked)
-        if not ours:
+    def _build_resume(self, parked: State, pending: Collection[str]) -> State:
+        interruptions = _find_gate_interruptions(parked)
+        if not interruptions:
             raise BadInput("no interruption of this run is Sluicegate's; approve or reject them yourself")
-        for job_id in ours.keys() - pending:
-            parked.approve(ours[job_id])
+        for job_id in interruptions.keys() - pending:
+            parked.approve(interruptions[job_id])
         return parked
 
 
-def _ours(state: State) -> dict[str, ToolApprovalItem]:
-    """By job id. An interruption for a tool's own `needs_approval` is not ours to approve."""
+def _find_gate_interruptions(state: State) -> dict[str, ToolApprovalItem]:
+    """Return Sluicegate's interruptions by job id, without those for a tool's own `needs_approval`."""
     return {
-        job_id_of(calls.name, item.call_id, _parsed(item.arguments)): item
+        job_id_of(invoker.name, item.call_id, _parse_arguments(item.arguments)): item
         for item in state.get_interruptions()
         for tool in item.agent.tools
-        if isinstance(calls := getattr(tool, "on_invoke_tool", None), _Calls)
-        and calls.parks
-        and calls.name == item.qualified_name
+        if isinstance(invoker := getattr(tool, "on_invoke_tool", None), _GatedInvoker)
+        and invoker.parks
+        and invoker.name == item.qualified_name
     }
 
 
-def _parsed(arguments: str | None) -> Any:
+def _parse_arguments(arguments: str | None) -> Any:
     try:
         return json.loads(arguments or "{}")
     except ValueError:
@@ -98,18 +98,18 @@ def _parsed(arguments: str | None) -> Any:
 
 
 class _Copier(NamedTuple):
-    """Makes gated copies. ``copies`` has each agent and its copy, by id, because agents may hand off in a circle."""
+    """Makes gated copies. ``copies`` has each agent and its copy, by id, because agents may hand off in a cycle."""
 
     gate: Sluicegate
     parks: bool
     copies: dict[int, tuple[Agent[Any], Agent[Any]]]
 
     def fork(self) -> _Copier:
-        """For agents that are made at run time, and must not be kept."""
+        """Return a copier with its own cache, for agents that are created at run time and must not be retained."""
         return self._replace(copies=dict(self.copies))
 
     def copy_part(self, part: Any) -> Any:
-        if isinstance(part, _GatedAgent) or isinstance(getattr(part, "on_invoke_tool", None), _Calls):
+        if isinstance(part, _GatedAgent) or isinstance(getattr(part, "on_invoke_tool", None), _GatedInvoker):
             return part
         if isinstance(part, Agent):
             return self._copy_agent(part)
@@ -143,17 +143,17 @@ class _Copier(NamedTuple):
         return gated
 
     def _copy_tool(self, original: FunctionTool) -> FunctionTool:
-        tool, calls = copy.copy(original), _Calls(self, original)
-        tool.on_invoke_tool, tool.timeout_seconds = calls, None  # the time at the door does not count
+        tool, invoker = copy.copy(original), _GatedInvoker(self, original)
+        tool.on_invoke_tool, tool.timeout_seconds = invoker, None  # the time at the agent API does not count
         if original._agent_instance is not None:
             tool._agent_instance = self.copy_part(original._agent_instance)
-        if calls.parks:
-            tool.needs_approval = calls.must_wait
+        if invoker.parks:
+            tool.needs_approval = invoker.must_wait
         return tool
 
 
 class _GatedAgent(Agent[Any]):
-    """An agent that also gates what it gets later, and whose clones do."""
+    """An agent that also gates tools and handoffs that are added later. So do its clones."""
 
     copier: ClassVar[_Copier]
 
@@ -167,37 +167,37 @@ class _GatedAgent(Agent[Any]):
 
     async def get_all_tools(self, run_context: Any) -> list[Any]:
         self.gate_parts()
-        own = {id(tool) for tool in self.tools}
+        own_tool_ids = {id(tool) for tool in self.tools}
         # A parked run does not keep the tools of MCP servers, so these wait in place.
         copier, tools = self.copier.fork()._replace(parks=False), await super().get_all_tools(run_context)
-        return [tool if id(tool) in own or self._is_exempt(tool) else copier.copy_part(tool) for tool in tools]
+        return [tool if id(tool) in own_tool_ids or self._is_exempt(tool) else copier.copy_part(tool) for tool in tools]
 
     def _is_exempt(self, tool: Any) -> bool:
         origin = getattr(tool, "_tool_origin", None)
         return origin is not None and origin.mcp_server_name in self.copier.gate.ungated
 
 
-def _gate_agent_of_run(agent: Agent[Any], given: Any) -> Agent[Any]:
-    """The agent with which a run starts: inside a gated tool, a gated copy."""
+def _gate_agent_of_run(agent: Agent[Any], run_input: Any) -> Agent[Any]:
+    """Return the agent with which a run starts: inside a gated tool, a gated copy."""
     if isinstance(agent, _GatedAgent):
         agent.gate_parts()  # before the SDK notes its tools, which must not change under concurrent runs
-    elif (calls := _ENCLOSING_CALL.get()) is not None:
+    elif (invoker := _ENCLOSING_CALL.get()) is not None:
         # Only `as_tool` passes a parked run on to the run around it.
-        copier = calls.copier if agent is calls.tool._agent_instance else _Copier(calls.copier.gate, False, {})
-        if isinstance(given, RunState) and not isinstance(given._current_agent, _GatedAgent):
+        copier = invoker.copier if agent is invoker.tool._agent_instance else _Copier(invoker.copier.gate, False, {})
+        if isinstance(run_input, RunState) and not isinstance(run_input._current_agent, _GatedAgent):
             advice = f"load the state of `{agent.name}` with `gate.gated(agent)`"
-            LOGGER.warning("`%s` cannot delegate: %s", calls.name, advice)
+            LOGGER.warning("`%s` cannot delegate: %s", invoker.name, advice)
             raise BadInput(f"a gated tool resumes an agent that is not gated; {advice}")
         try:
             agent = copier.copy_part(agent)
         except BadInput as error:
-            LOGGER.warning("`%s` cannot delegate: %s", calls.name, error)  # the SDK hides the errors of tools
+            LOGGER.warning("`%s` cannot delegate: %s", invoker.name, error)  # the SDK hides the errors of tools
             raise
     return agent
 
 
 def _hook_into_sdk() -> None:
-    """The SDK has no extension points for these. For other agents and tools than ours nothing changes."""
+    """Patch the SDK where it has no extension points. Agents and tools that are not gated are unaffected."""
     runner: Any = AgentRunner
     approvals: Any = _approvals
     invoker_class: Any = _Invoker
@@ -214,8 +214,8 @@ def _hook_into_sdk() -> None:
 
     def make_default_approval(outcome: Any, tool: Any, invoker: Any, arguments: str) -> Any:
         # For empty or invalid arguments the SDK would park the run without asking `must_wait`.
-        is_ours = isinstance(invoker, _Calls) and tool.needs_approval == invoker.must_wait
-        return make_approval("invoke" if is_ours else outcome, tool, invoker, arguments)
+        is_gated = isinstance(invoker, _GatedInvoker) and tool.needs_approval == invoker.must_wait
+        return make_approval("invoke" if is_gated else outcome, tool, invoker, arguments)
 
     async def invoke_gated(invoker: Any, context: ToolContext[Any], arguments: str) -> Any:
         """A gated tool may call `on_invoke_tool` of another one."""
@@ -224,7 +224,7 @@ def _hook_into_sdk() -> None:
             return await invoke(invoker, context, arguments)
         context = copy.copy(context)
         context.tool_call_id, context.tool_call = new_id(), None
-        return await _Calls(outer.copier._replace(parks=False), tool)(context, arguments)
+        return await _GatedInvoker(outer.copier._replace(parks=False), tool)(context, arguments)
 
     runner.run, runner.run_streamed, invoker_class.__call__ = run_gated, stream_gated, invoke_gated
     approvals.FunctionToolApproval = make_default_approval
@@ -234,7 +234,7 @@ _hook_into_sdk()
 
 
 class _Outcome(NamedTuple):
-    """What a tool gave. ``log_error`` puts an error that the SDK has turned into this output into trace and log."""
+    """A tool's output. ``log_error`` traces and logs an error that the SDK has turned into this output."""
 
     output: Any
     is_raised: bool = False
@@ -242,8 +242,8 @@ class _Outcome(NamedTuple):
     log_error: Any = None
 
 
-class _Calls(_Invoker):
-    """The calls of one tool. The SDK first asks `must_wait`, and can park a run only then."""
+class _GatedInvoker(_Invoker):
+    """Invokes one tool through the gate. The SDK first asks `must_wait`, and can park a run only then."""
 
     def __init__(self, copier: _Copier, tool: FunctionTool) -> None:
         self.copier, self.tool, self.name, self._gate = copier, tool, tool.qualified_name, copier.gate
@@ -253,38 +253,38 @@ class _Calls(_Invoker):
         has_checks = tool.needs_approval or tool.tool_input_guardrails
         self.parks = copier.parks and not has_checks and self.name not in self._gate.ungated
 
-    def __agents_bind_function_tool__(self, function_tool: FunctionTool) -> _Calls:
+    def __agents_bind_function_tool__(self, function_tool: FunctionTool) -> _GatedInvoker:
         return self
 
-    def prepare_arguments(self, *given: Any, **named: Any) -> Any:
-        """With this the SDK checks that a tool's own `needs_approval` has seen what the tool gets."""
-        return None if self.parks else super().prepare_arguments(*given, **named)
+    def prepare_arguments(self, *args: Any, **kwargs: Any) -> Any:
+        """Let the SDK check that a tool's own `needs_approval` has seen the arguments that the tool gets."""
+        return None if self.parks else super().prepare_arguments(*args, **kwargs)
 
     async def must_wait(self, _: object, payload: dict[str, Any], call_id: str) -> bool:
         gate, job_id = self._gate, job_id_of(self.name, call_id, payload)
         claim = self._claims.pop(job_id, None) or new_id()
         options: dict[str, Any] = {"job_id": job_id, "claim": claim, "wait_sec": gate.wait_sec}
         with suppress(SluicegateError):  # the call itself asks again, and tells the model
-            if (await gate.async_door.prepare(gate.topic(self.name), payload, **options)).pending:
+            if (await gate.async_api.prepare(gate.topic(self.name), payload, **options)).pending:
                 return True
         self._claims.setdefault(job_id, claim)
         return False
 
     async def __call__(self, context: ToolContext[Any], arguments: str) -> Any:
-        asked, tool = _parsed(arguments), copy.copy(self.tool)
+        payload, tool = _parse_arguments(arguments), copy.copy(self.tool)
         if self.name in self._gate.ungated:
             return _deliver(await self._invoke(tool, context, arguments), context)
-        if not isinstance(asked, dict):
+        if not isinstance(payload, dict):
             if not isinstance(tool.on_invoke_tool, _Invoker):
                 return _deliver(_Outcome(message_of(BadPayload()), is_sdk_text=True), context)
-            tool.on_invoke_tool._invoke_tool_impl = _reject_arguments  # the SDK words the error, and nothing runs
+            tool.on_invoke_tool._invoke_tool_impl = _reject_arguments  # the SDK formats the error, and nothing runs
             return _deliver(await self._invoke(tool, context, arguments), context)
-        job_id, run = job_id_of(self.name, context.tool_call_id, asked), partial(self._run, context, arguments)
-        status = await self._gate.acall_in_place(self.name, job_id, asked, run, claim=self._claims.pop(job_id, None))
+        job_id, run = job_id_of(self.name, context.tool_call_id, payload), partial(self._run, context, arguments)
+        status = await self._gate.acall_in_place(self.name, job_id, payload, run, claim=self._claims.pop(job_id, None))
         if not status.permitted_here and context.tool_call is not None:  # else its parked inner run would ask again
             scope_id = nested_runs.get_agent_tool_state_scope(context)
             nested_runs.drop_agent_tool_run_result(context.tool_call, scope_id=scope_id)
-        return _deliver(self._outcome(status, context), context)
+        return _deliver(self._to_outcome(status, context), context)
 
     async def _invoke(self, tool: FunctionTool, context: ToolContext[Any], arguments: str) -> _Outcome:
         token = _ENCLOSING_CALL.set(self)
@@ -297,7 +297,7 @@ class _Calls(_Invoker):
         return _Outcome(result.output, is_sdk_text=result.is_sdk_generated_error)
 
     async def _run(self, context: ToolContext[Any], arguments: str, payload: Any) -> Described:
-        if json.dumps(payload) != json.dumps(_parsed(arguments)):
+        if json.dumps(payload) != json.dumps(_parse_arguments(arguments)):
             arguments = context.tool_arguments = json.dumps(payload)
             context._function_tool_arguments = None
         tool, handled = copy.copy(self.tool), list[Exception]()
@@ -313,17 +313,17 @@ class _Calls(_Invoker):
             outcome = _Outcome(error, is_raised=True)
         if handled and isinstance(handled[0], Failed):
             raise handled[0]
-        shown = describe_error(outcome.output) if outcome.is_raised else _describe_output(tool, outcome.output)
+        description = describe_error(outcome.output) if outcome.is_raised else _describe_output(tool, outcome.output)
         if handled and not outcome.is_raised:
             outcome = outcome._replace(log_error=lambda text: log_error(tool, Exception(text), arguments, context))
-        described = Described(outcome, shown, lambda reviewed: outcome._replace(output=reviewed))
+        described = Described(outcome, description, lambda reviewed: outcome._replace(output=reviewed))
         if _has_parked_inner_run(context):
             raise Failed(described, interrupted=True)
         if handled or outcome.is_sdk_text:
             raise Failed(described)
         return described
 
-    def _outcome(self, status: Status, context: ToolContext[Any]) -> _Outcome:
+    def _to_outcome(self, status: Status, context: ToolContext[Any]) -> _Outcome:
         outcome = status.output
         if not isinstance(outcome, _Outcome):  # the job has not run, or it has run elsewhere
             if not status.ok:
@@ -331,7 +331,7 @@ class _Calls(_Invoker):
             outcome = _Outcome(outcome)
         elif status.review == "passed" or outcome.is_raised:
             return outcome
-        output = _without_broken_parts(outcome.output)
+        output = _replace_broken_parts(outcome.output)
         if (schema := self.tool.output_json_schema) is not None:
             try:
                 call: Any = context.tool_call
@@ -370,35 +370,35 @@ def _describe_output(tool: FunctionTool, output: Any) -> Any:
 
 
 def _describe(value: Any, show: Any = repr) -> Any:
-    """The model reads the `str` of a value, and so the `repr` of its parts. Review gets its structure as well."""
-    if (fields := fields_of(value)) is None:
+    """Describe a value for review: its structure, and the `str` (or `repr` of its parts) that the model reads."""
+    if (fields := get_fields(value)) is None:
         if isinstance(value, dict | list | tuple):
             return describe_items(value, _describe)
         is_plain = value is None or isinstance(value, str | int | float | bytes | Mapping | set | frozenset)
         return value if is_plain else Described(value, show(value))
     if isinstance(value, BaseModel):
         fields |= {name: getattr(value, name) for name in type(value).model_computed_fields}
-    pairs, shown = [f"{name}={part!r}" for name, part in fields.items()], show(value)
+    pairs, text = [f"{name}={part!r}" for name, part in fields.items()], show(value)
     parts = {name: _describe(part) for name, part in fields.items()}
-    if shown not in (" ".join(pairs), *(f"{name}({', '.join(pairs)})" for name in _names(type(value)))):
-        parts[_TEXT] = shown
+    if text not in (" ".join(pairs), *(f"{name}({', '.join(pairs)})" for name in _get_class_names(type(value)))):
+        parts[_TEXT_KEY] = text
     return Described(
         value, parts, lambda reviewed: rebuild_object(type(value), reviewed, partial(_describe, show=show))
     )
 
 
-def _names(kind: type) -> tuple[str, str]:
+def _get_class_names(kind: type) -> tuple[str, str]:
     return kind.__name__, kind.__qualname__
 
 
-def _without_broken_parts(output: Any) -> Any:
-    """A reviewed output in which a picture or a file that review took out, or that the log lacks, is a text."""
+def _replace_broken_parts(output: Any) -> Any:
+    """Replace with text each picture or file in a reviewed output that review removed or that the log lacks."""
     if type(output) in (list, tuple):
-        return [_without_broken_parts(item) for item in output]
+        return [_replace_broken_parts(item) for item in output]
     part: Any = ItemHelpers._maybe_get_output_as_structured_function_output(output)
     sources = [getattr(part, name, None) or "" for name in ("image_url", "file_data", "file_url", "file_id")]
     if any(source.startswith("[") or "[REDACTED" in source for source in sources):
         return ToolOutputText(text=to_text({name: field for name, field in part if field is not None}))
     if type(output) is dict:  # the text of an object may have a field that review has removed
-        return {key: _without_broken_parts(item) for key, item in output.items() if key != _TEXT}
+        return {key: _replace_broken_parts(item) for key, item in output.items() if key != _TEXT_KEY}
     return output

@@ -23,7 +23,7 @@ from sluicegate.adapters.client import new_id
 from sluicegate.adapters.descriptions import describe_error, describe_items
 from sluicegate.adapters.status import Failed, Status, message_of
 from sluicegate.adapters.threads import make_inherited_variable
-from sluicegate.adapters.tools import JOB, ToolGate, job_id_of, was_interrupted_before
+from sluicegate.adapters.tools import JOB_ID_KEY, ToolGate, job_id_of, was_interrupted_before
 from sluicegate.adapters.values import Described, encode_arguments, rebuild_object, restore, to_text
 from sluicegate.schemas.errors import BadInput, BadPayload
 
@@ -78,25 +78,30 @@ class Sluicegate(ToolGate[DeferredToolRequests, DeferredToolResults], AbstractCa
     async def wrap_tool_execute(
         self, ctx: RunContext[Any], *, call: Any, tool_def: Any, args: Any, handler: Any
     ) -> Any:
-        """Gates the tools that another capability adds outside of our toolset."""
-        if _marker(self) in (tool_def.metadata or {}) or tool_def.tool_kind in ("tool-search", "capability-load"):
+        """Gate the tools that another capability adds outside of our toolset."""
+        if _make_marker_key(self) in (tool_def.metadata or {}) or tool_def.tool_kind in (
+            "tool-search",
+            "capability-load",
+        ):
             return await handler(args)
-        return await _Call(self, call.tool_name, ctx, args, lambda given, _: handler(given)).make(parks=self.parks)
+        return await _Call(self, call.tool_name, ctx, args, lambda arguments, _: handler(arguments)).execute(
+            parks=self.parks
+        )
 
     async def wrap_output_process(self, ctx: RunContext[Any], *, output_context: Any, output: Any, handler: Any) -> Any:
-        """Gates an output function, which the framework can neither defer nor let fail."""
+        """Gate an output function, which the framework can neither defer nor let fail."""
         if not output_context.has_function:
             return await handler(output)
         name = output_context.function_name or "output"
-        call = _Call(self, name, ctx, {"output": output}, lambda given, _: handler(given["output"]))
-        return await call.make(parks=False, refusal=errors.ModelRetry)
+        call = _Call(self, name, ctx, {"output": output}, lambda arguments, _: handler(arguments["output"]))
+        return await call.execute(parks=False, refusal=errors.ModelRetry)
 
     def job_ids(self, parked: DeferredToolRequests) -> list[str]:
-        return [about[JOB] for about in parked.metadata.values() if JOB in about]
+        return [metadata[JOB_ID_KEY] for metadata in parked.metadata.values() if JOB_ID_KEY in metadata]
 
-    def _resumed(self, parked: DeferredToolRequests, pending: Collection[str]) -> DeferredToolResults:
-        ours = {call_id: about for call_id, about in parked.metadata.items() if JOB in about}
-        return parked.build_results(approvals=dict.fromkeys(ours, True), metadata=ours)
+    def _build_resume(self, parked: DeferredToolRequests, pending: Collection[str]) -> DeferredToolResults:
+        gated_calls = {call_id: metadata for call_id, metadata in parked.metadata.items() if JOB_ID_KEY in metadata}
+        return parked.build_results(approvals=dict.fromkeys(gated_calls, True), metadata=gated_calls)
 
 
 @dataclass
@@ -107,7 +112,7 @@ class GatedToolset(WrapperToolset[Any]):
 
     async def get_tools(self, ctx: RunContext[Any]) -> dict[str, ToolsetTool[Any]]:
         def mark(tool: ToolsetTool[Any]) -> ToolsetTool[Any]:
-            metadata = {**(tool.tool_def.metadata or {}), _marker(self.gate): True}
+            metadata = {**(tool.tool_def.metadata or {}), _make_marker_key(self.gate): True}
             return replace(tool, tool_def=replace(tool.tool_def, metadata=metadata))
 
         return {name: mark(tool) for name, tool in (await super().get_tools(ctx)).items()}
@@ -116,16 +121,16 @@ class GatedToolset(WrapperToolset[Any]):
         self, name: str, tool_args: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]
     ) -> Any:
         invoke = partial(self.wrapped.call_tool, name, tool=tool)
-        return await _Call(self.gate, name, ctx, tool_args, invoke, tool).make(parks=self.gate.parks)
+        return await _Call(self.gate, name, ctx, tool_args, invoke, tool).execute(parks=self.gate.parks)
 
 
-def _marker(gate: Sluicegate) -> str:
-    """The key in a tool's metadata which says that its calls reach a toolset of this gate, under whatever name."""
+def _make_marker_key(gate: Sluicegate) -> str:
+    """Return the metadata key that marks a tool whose calls reach a toolset of this gate, under whatever name."""
     return f"sluicegate_{id(gate)}"
 
 
 @contextmanager
-def _inside(gate: Sluicegate) -> Iterator[None]:
+def _set_enclosing_gate(gate: Sluicegate) -> Iterator[None]:
     token = _ENCLOSING_GATE.set(gate)
     try:
         yield
@@ -133,25 +138,25 @@ def _inside(gate: Sluicegate) -> Iterator[None]:
         _ENCLOSING_GATE.reset(token)
 
 
-def _pass_gate_on(start_run: Any) -> Any:
-    """The framework has no hook for all runs, so `Agent.iter` is wrapped. Outside a gated tool that changes nothing."""
+def _wrap_agent_iter(start_run: Any) -> Any:
+    """Wrap `Agent.iter`, as there is no hook for all runs, so that runs inside a gated tool inherit its gate."""
 
     @wraps(start_run)
     def start_gated_run(agent: Agent[Any, Any], *args: Any, **options: Any) -> Any:
         if (gate := _ENCLOSING_GATE.get()) is not None:
-            given = list(options.get("capabilities") or ())
-            present = given.copy()
+            capabilities = list(options.get("capabilities") or ())
+            present = capabilities.copy()
             agent._effective_root_capability().apply(present.append)  # noqa: SLF001
-            if not any(isinstance(each, Sluicegate) for each in present):
+            if not any(isinstance(capability, Sluicegate) for capability in present):
                 inherited = copy.copy(gate)
                 inherited.parks = False  # the tool that runs this agent does not expect it
-                options["capabilities"] = [*given, inherited]
+                options["capabilities"] = [*capabilities, inherited]
         return start_run(agent, *args, **options)
 
     return start_gated_run
 
 
-Agent.iter = _pass_gate_on(Agent.iter)  # type: ignore[method-assign]
+Agent.iter = _wrap_agent_iter(Agent.iter)  # type: ignore[method-assign]
 
 
 class _Outcome(NamedTuple):
@@ -174,57 +179,59 @@ class _Call:
     invoke: Callable[[Any, RunContext[Any]], Awaitable[Any]]
     tool: ToolsetTool[Any] | None = None
 
-    async def make(self, *, parks: bool, refusal: type[Exception] = errors.ToolFailed) -> Any:
+    async def execute(self, *, parks: bool, refusal: type[Exception] = errors.ToolFailed) -> Any:
         if self.name in self.gate.ungated:
-            with _inside(self.gate):
+            with _set_enclosing_gate(self.gate):
                 return await self.invoke(self.arguments, self.ctx)
         try:
-            asked = self._payload()
+            submitted = self._build_payload()
         except BadPayload as fault:
             raise refusal(message_of(fault)) from None
-        ctx, job_id = self.ctx, self._job_id()
+        ctx, job_id = self.ctx, self._make_job_id()
         parked = ctx.tool_call_metadata if isinstance(ctx.tool_call_metadata, dict) else {}
-        is_resumed = str(parked.get(JOB)).startswith(job_id)
+        is_resumed = str(parked.get(JOB_ID_KEY)).startswith(job_id)
         if is_resumed:  # our resume is no approval for a tool that asks for its own
             ctx = replace(ctx, tool_call_approved="approved" in parked, tool_call_metadata=parked.get("approved"))
         if ctx.tool_call_approved:  # whoever approved it may have changed its arguments
-            job_id += job_id_of(asked)[4:13]
-        acall, run = self.gate.acall if parks else self.gate.acall_in_place, partial(self._run, ctx, asked)
+            job_id += job_id_of(submitted)[4:13]
+        acall, run = self.gate.acall if parks else self.gate.acall_in_place, partial(self._run, ctx, submitted)
         # A default such as the time differs after a resume. The job keeps what was submitted.
         status = await (
-            acall(self.name, parked[JOB], None, run) if is_resumed else acall(self.name, job_id, asked, run)
+            acall(self.name, parked[JOB_ID_KEY], None, run) if is_resumed else acall(self.name, job_id, submitted, run)
         )
         if is_resumed and was_interrupted_before(status) and status.review != "withheld" and status.error is None:
-            status = await acall(self.name, job_id, asked, run)  # its signal was raised in another process
+            status = await acall(self.name, job_id, submitted, run)  # its signal was raised in another process
         if status.pending or (status.interrupted and isinstance(status.output, _Outcome)):
-            self._counts().clear()  # the framework makes this call again from its start
+            self._get_call_counts().clear()  # the framework makes this call again from its start
         if status.pending and parks:
             approval = {"approved": ctx.tool_call_metadata} if ctx.tool_call_approved else {}
-            raise errors.ApprovalRequired({JOB: status.job_id, "state": status.state, **approval})
+            raise errors.ApprovalRequired({JOB_ID_KEY: status.job_id, "state": status.state, **approval})
         return self._deliver(status, refusal)
 
-    def _counts(self) -> Counter[str]:
-        """A wrapper may call tools many times for one call of the model. A tool manager lives for one step."""
+    def _get_call_counts(self) -> Counter[str]:
+        """Count calls per tool: a wrapper may make many for one call of the model. A tool manager lasts one step."""
         by_call = vars(self.ctx.tool_manager or self.ctx).setdefault("_sluicegate_counts", {})
         counts: Counter[str] = by_call.setdefault(self.ctx.tool_call_id, Counter())
         return counts
 
-    def _job_id(self) -> str:
-        """Some models number their calls anew in each response, so its time counts too. A resumed run has a new id."""
-        ctx, counts = self.ctx, self._counts()
+    def _make_job_id(self) -> str:
+        """Derive the job id, using the response's time: some models reuse call ids, and a resumed run has a new id."""
+        ctx, counts = self.ctx, self._get_call_counts()
         if ctx.tool_call_id is None or ctx.partial_output:
             return new_id()
         counts[self.name] += 1
-        asking = (
+        response_times = (
             message.timestamp.timestamp()
             for message in reversed(ctx.messages)
             if isinstance(message, ModelResponse)
             and any(call.tool_call_id == ctx.tool_call_id for call in message.tool_calls)
         )
-        return job_id_of(next(asking, (ctx.run_id, ctx.run_step)), ctx.tool_call_id, self.name, counts[self.name])
+        return job_id_of(
+            next(response_times, (ctx.run_id, ctx.run_step)), ctx.tool_call_id, self.name, counts[self.name]
+        )
 
-    def _payload(self) -> Any:
-        """In the form of the tool's schema, which for a single argument that is a model has that model's fields."""
+    def _build_payload(self) -> Any:
+        """Build the payload as the tool's schema has it: a single argument that is a model becomes its fields."""
         payload = encode_arguments(tool_return_ta.dump_python(self.arguments, by_alias=True))[0]
         names = self.tool and self.tool.tool_def.parameters_json_schema.get("properties")
         if len(payload) == 1 and names:
@@ -233,23 +240,26 @@ class _Call:
                 return value
         return payload
 
-    def _edited_arguments(self, payload: Any, asked: Any) -> Any:
+    def _apply_edits(self, payload: Any, submitted: Any) -> Any:
         if self.tool is None:
-            return restore(payload, asked, self.arguments, is_output=False)
+            return restore(payload, submitted, self.arguments, is_output=False)
         validate = partial(self.tool.args_validator.validate_json, context=self.ctx.validation_context)
-        if validate(json.dumps(asked)) != self.arguments:  # a secret, for one, is only stars in the payload
+        if validate(json.dumps(submitted)) != self.arguments:  # a secret, for one, is only asterisks in the payload
             raise Failed("the call has not run: the arguments of this tool cannot be edited", interrupted=True)
-        own, edited = self.arguments, validate(json.dumps(payload))
-        return {name: own[name] if name in own and own[name] == value else value for name, value in edited.items()}
+        original, edited = self.arguments, validate(json.dumps(payload))
+        return {
+            name: original[name] if name in original and original[name] == value else value
+            for name, value in edited.items()
+        }
 
-    async def _run(self, ctx: RunContext[Any], asked: Any, payload: Any) -> Described:
-        is_edited = json.dumps(payload) != json.dumps(asked)
-        arguments = self._edited_arguments(payload, asked) if is_edited else self.arguments
+    async def _run(self, ctx: RunContext[Any], submitted: Any, payload: Any) -> Described:
+        is_edited = json.dumps(payload) != json.dumps(submitted)
+        arguments = self._apply_edits(payload, submitted) if is_edited else self.arguments
         # What the tool emits or enqueues waits for review with its result.
         events, messages = list[Any](), list[Any]()
         inner = replace(ctx, _event_stream_buffer=events, pending_messages=messages)
         try:
-            with _inside(self.gate):
+            with _set_enclosing_gate(self.gate):
                 result = await self.invoke(arguments, inner)
                 result = list(result) if isinstance(result, Iterator) else result
         except Failed:
@@ -278,14 +288,14 @@ class _Call:
         # There is only the JSON of the log: the job has not run, or it has run elsewhere.
         if isinstance(outcome, dict) and outcome.keys() == {"output", "events", "messages"}:
             outcome = outcome["output"]
-        given = outcome if isinstance(outcome, dict) else {}
-        if status.ok and given.get("kind") == "tool-return":
-            content = to_text(given["content"]) if given.get("content") else None
-            return ToolReturn(given.get("return_value"), content=content, metadata=given.get("metadata"))
+        document = outcome if isinstance(outcome, dict) else {}
+        if status.ok and document.get("kind") == "tool-return":
+            content = to_text(document["content"]) if document.get("content") else None
+            return ToolReturn(document.get("return_value"), content=content, metadata=document.get("metadata"))
         if status.ok:
             return outcome
-        if given.get("signal") in ("ModelRetry", "ToolFailed"):
-            raise getattr(errors, given["signal"])(to_text(given.get("message")))
+        if document.get("signal") in ("ModelRetry", "ToolFailed"):
+            raise getattr(errors, document["signal"])(to_text(document.get("message")))
         raise refusal(status.text)
 
 
@@ -325,27 +335,29 @@ def _describe_raised(error: Exception) -> Described:
 
 
 def _describe(value: Any) -> Any:
-    """What the model would read of a value. Files keep their bytes, and the framework's own objects their fields."""
+    """Describe what the model would read of a value. Files keep their bytes, and framework objects their fields."""
     if value is None or type(value) in (str, int, float, bool):
         return value
     if isinstance(value, bytes | Iterator):  # as JSON, bytes would hide their text, and an iterator be used up
         return value
     if isinstance(value, dict | list | tuple):
         return describe_items(value, _describe)
-    is_frameworks = any(kind.__module__.startswith("pydantic_ai.") for kind in type(value).__mro__)
-    if is_dataclass(value) and is_frameworks:
-        parts = {each.name: getattr(value, each.name) for each in fields(value) if each.name not in _BOOKKEEPING_FIELDS}
+    is_framework_object = any(kind.__module__.startswith("pydantic_ai.") for kind in type(value).__mro__)
+    if is_dataclass(value) and is_framework_object:
+        parts = {
+            field.name: getattr(value, field.name) for field in fields(value) if field.name not in _BOOKKEEPING_FIELDS
+        }
         parts = {name: _describe(part) for name, part in parts.items() if part is not None}
         return Described(value, parts, partial(_rebuild, value, parts))
     try:
-        shown = tool_return_ta.dump_python(value, mode="json", by_alias=True, fallback=str)
+        description = tool_return_ta.dump_python(value, mode="json", by_alias=True, fallback=str)
     except ValueError:  # fine in metadata; elsewhere the framework says so itself
-        shown = str(value)
-    return Described(value, shown, lambda reviewed: rebuild_object(type(value), reviewed, _describe))
+        description = str(value)
+    return Described(value, description, lambda reviewed: rebuild_object(type(value), reviewed, _describe))
 
 
 def _rebuild(original: Any, names: Collection[str], reviewed: dict[str, Any]) -> Any:
-    """One of the framework's objects with its reviewed fields. A file that review has broken becomes text."""
+    """Copy a framework object with its reviewed fields. A file that review has broken becomes text."""
     if is_multi_modal_content(original):
         is_text = isinstance(original, BinaryContent) and original.media_type.startswith("text/")
         source = next(iter(names))  # its bytes, URL or id

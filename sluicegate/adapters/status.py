@@ -1,4 +1,4 @@
-"""What the door says about a job, what can go wrong, and what the model may read about either."""
+"""A job's status as the agent API reports it, the client's errors, and the texts that the model may read about them."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError, Una
 NO_ANSWER: Final = "The approval service does not answer, so this call has no result. Do not repeat it. Tell the user."
 NOT_ACCEPTED: Final = "This call was not accepted by the approval service. Do not try another way. Tell the user."
 UNREPORTED: Final = "This call has run, but its output could not be reviewed. Do not run it again. Tell the user."
-_UNFIT: Final = ("unfit_payload", "not_json", "too_large", "payload_bytes_max", "intent_bytes_max")
+_BAD_ARGUMENT_CODES: Final = ("unfit_payload", "not_json", "too_large", "payload_bytes_max", "intent_bytes_max")
 
 
 @dataclass(frozen=True)
 class Status:
-    """Where a job stands: `JobStatus` of the agent API's OpenAPI document.
+    """The status of a job: `JobStatus` of the agent API's OpenAPI document. ``job_id`` identifies it in any process.
 
     Attributes:
         job_id: The job's handle in any process.
@@ -29,7 +29,7 @@ class Status:
         constraints: With a permission: its limits, by name.
         output: The reviewed output. It has the function's own objects wherever review has changed nothing.
         review: What the review did with the output.
-        reviewer_question: A question that waits for `Door.answer`.
+        reviewer_question: A question that waits for `Client.answer`.
         interrupted: Whether the run was cancelled, deferred or paused.
         payload_types: Says which types the payload's values had.
         error: What the function raised in this process; for your logs, never for the model.
@@ -67,14 +67,14 @@ class Status:
 
     @property
     def is_released(self) -> bool:
-        """Whether review has let its output out, as it is or redacted."""
+        """Whether review has released its output, unchanged or redacted."""
         return self.review not in (None, "withheld")
 
     @property
     def pending(self) -> bool:
         """Whether it waits for a person, an operator or a worker. A run that can be parked should be."""
-        ours = self.state in ("ready", "permitted") or (self.state == "running" and self.run_by == "agent")
-        return not self.done and not ours
+        is_agents_turn = self.state in ("ready", "permitted") or (self.state == "running" and self.run_by == "agent")
+        return not self.done and not is_agents_turn
 
     @property
     def text(self) -> str:
@@ -140,11 +140,11 @@ class Failed(Exception):
 
 
 def message_of(error: SluicegateError) -> str:
-    """What the model reads instead of an error of the client, whose text may name hosts and limits.
+    """Return the text that the model reads instead of a client error, which may name hosts and limits.
 
     Only a fault of the arguments is quoted, so that the model can correct it.
     """
-    if isinstance(error, BadPayload) or (isinstance(error, Refused) and error.code in _UNFIT):
+    if isinstance(error, BadPayload) or (isinstance(error, Refused) and error.code in _BAD_ARGUMENT_CODES):
         return f"This call has not run, because of its arguments: {error}"
     if isinstance(error, Unreported):
         return UNREPORTED

@@ -1,7 +1,7 @@
 """Context variables that follow a tool into the threads that it starts, so that a sub-agent there is gated too.
 
 Python gives a new thread an empty context. So, as tracing libraries do, the first use wraps `Thread.start` and
-`ThreadPoolExecutor.submit`. Outside a gated tool they do what they did.
+`ThreadPoolExecutor.submit`. Outside a gated tool they behave as before.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _VARIABLES: Final[list[ContextVar[Any]]] = []
 
 
 def make_inherited_variable(name: str) -> ContextVar[Any]:
-    """A context variable, None by default, that threads and the tasks of a thread pool inherit."""
+    """Create a context variable, None by default, that threads and the tasks of a thread pool inherit."""
     if not _VARIABLES:
         _wrap_threads()
     _VARIABLES.append(ContextVar(name, default=None))
@@ -25,7 +25,7 @@ def make_inherited_variable(name: str) -> ContextVar[Any]:
 
 
 def _bind(function: Callable[..., Any]) -> Callable[..., Any] | None:
-    """The function with the values that these variables have now; None if they have none."""
+    """Bind the function to the current values of the inherited variables; return None if none is set."""
     values = {variable: value for variable in _VARIABLES if (value := variable.get()) is not None}
 
     def run_with_values(*args: Any, **kwargs: Any) -> Any:
@@ -54,5 +54,5 @@ def _wrap_threads() -> None:
         # In an empty context: a worker that starts now also runs the later tasks of others.
         return Context().run(submit, pool, bound, *args, **kwargs)
 
-    for kind, name, wrapper in (threading.Thread, "start", start_thread), (ThreadPoolExecutor, "submit", submit_task):
-        setattr(kind, name, wrapper)
+    for owner, name, wrapper in (threading.Thread, "start", start_thread), (ThreadPoolExecutor, "submit", submit_task):
+        setattr(owner, name, wrapper)

@@ -10,12 +10,12 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Final, Generic, TypeVar
 
-from sluicegate.adapters.client import WAIT_SEC, AsyncDoor, Door, Refused, Status, message_of
-from sluicegate.adapters.life import LOGGER
+from sluicegate.adapters.client import WAIT_SEC, AsyncClient, Client, Refused, Status, message_of
+from sluicegate.adapters.lifecycle import LOGGER
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.files.names import tool_topic
 
-JOB: Final = "sluicegate_job_id"
+JOB_ID_KEY: Final = "sluicegate_job_id"
 """The key by which a parked call names its job."""
 
 TRIES_MAX: Final = 100
@@ -25,12 +25,12 @@ Resumed = TypeVar("Resumed")
 
 
 def job_id_of(*parts: Any) -> str:
-    """The same id for the same parts, in every process."""
+    """Derive a job id from the parts; it is the same in every process."""
     return "call-" + hashlib.sha256(json.dumps(parts, sort_keys=True, default=str).encode()).hexdigest()[:32]
 
 
-def try_ids(job_id: str) -> Iterator[str]:
-    """The job ids of one call. A framework runs a tool from its start after each interruption, so each is a new job."""
+def iter_try_ids(job_id: str) -> Iterator[str]:
+    """Yield the job ids of one call. A framework restarts a tool after each interruption, so each try is a new job."""
     yield job_id
     yield from (f"{job_id}.{number}" for number in range(2, TRIES_MAX + 1))
 
@@ -41,7 +41,7 @@ def was_interrupted_before(status: Status) -> bool:
 
 
 @contextmanager
-def _accepting(*codes: str) -> Iterator[None]:
+def _ignore_refusals(*codes: str) -> Iterator[None]:
     try:
         yield
     except Refused as error:
@@ -49,7 +49,7 @@ def _accepting(*codes: str) -> Iterator[None]:
             raise
 
 
-def _without_result(job_id: str, tool: str, error: SluicegateError) -> Status:
+def _to_error_status(job_id: str, tool: str, error: SluicegateError) -> Status:
     LOGGER.warning("the call of `%s` (job `%s`) has no result: %s", tool, job_id, error)
     return Status(job_id, "unknown", done=True, message=message_of(error), error=error)
 
@@ -63,7 +63,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         group: Names the topics: a tool is `job.GROUP.TOOL`.
         topics: Other topics, by name of the tool.
         ungated: The names of tools to leave out.
-        enforces: By name of the tool, the constraints that it keeps.
+        enforces: By name of the tool, the constraints that it obeys.
         wait_sec: How many seconds a call waits for a person before its run is parked. For a worker it waits 30.
         url: The address of the agent API; by default the variable `SLUICEGATE_URL`.
         token: The agent's token; by default the variable `SLUICEGATE_TOKEN`.
@@ -94,14 +94,14 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
     ) -> None:
         if isinstance(ungated, str):
             raise BadInput(f'`ungated` is a list of names; write `["{ungated}"]`')
-        self.door = Door(url, token, ca_file=ca_file, retry_sec=retry_sec)
-        self.async_door = AsyncDoor(url, token, ca_file=ca_file, retry_sec=retry_sec)
+        self.api = Client(url, token, ca_file=ca_file, retry_sec=retry_sec)
+        self.async_api = AsyncClient(url, token, ca_file=ca_file, retry_sec=retry_sec)
         self.ungated, self.wait_sec = frozenset(ungated), wait_sec
         self._group, self._topics, self._enforces = group, topics or {}, enforces or {}
 
     @abstractmethod
     def job_ids(self, parked: Parked) -> list[str]:
-        """Find the jobs that a parked run waits for.
+        """Return the ids of the jobs that a parked run waits for.
 
         Args:
             parked: The parked run, as the framework returned it.
@@ -111,10 +111,10 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         """
 
     @abstractmethod
-    def _resumed(self, parked: Parked, pending: Collection[str]) -> Resumed: ...
+    def _build_resume(self, parked: Parked, pending: Collection[str]) -> Resumed: ...
 
     def resume(self, parked: Parked, *, wait_sec: float = WAIT_SEC) -> Resumed:
-        """Wait for the jobs of a parked run. It approves no job: a call that still waits parks the run again.
+        """Wait up to ``wait_sec`` seconds for a parked run's jobs; return what the framework needs to continue it.
 
         Args:
             parked: The parked run, as the framework returned it.
@@ -128,19 +128,19 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         """
         deadline, pending = time.monotonic() + wait_sec, []
         for job_id in self.job_ids(parked):
-            with _accepting("unknown_job"):
-                if self.door.wait(job_id, wait_sec=deadline - time.monotonic()).pending:
+            with _ignore_refusals("unknown_job"):
+                if self.api.wait(job_id, wait_sec=deadline - time.monotonic()).pending:
                     pending.append(job_id)
-        return self._resumed(parked, pending)
+        return self._build_resume(parked, pending)
 
     async def aresume(self, parked: Parked, *, wait_sec: float = WAIT_SEC) -> Resumed:
         """As `resume`, for asyncio."""
         deadline, pending = time.monotonic() + wait_sec, []
         for job_id in self.job_ids(parked):
-            with _accepting("unknown_job"):
-                if (await self.async_door.wait(job_id, wait_sec=deadline - time.monotonic())).pending:
+            with _ignore_refusals("unknown_job"):
+                if (await self.async_api.wait(job_id, wait_sec=deadline - time.monotonic())).pending:
                     pending.append(job_id)
-        return self._resumed(parked, pending)
+        return self._build_resume(parked, pending)
 
     def withdraw(self, parked: Parked) -> None:
         """Give up a parked run: withdraw its jobs that have not started.
@@ -152,11 +152,11 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
             Unavailable: The agent API does not answer.
         """
         for job_id in self.job_ids(parked):
-            with _accepting("unknown_job", "too_late"):
-                self.door.withdraw(job_id)
+            with _ignore_refusals("unknown_job", "too_late"):
+                self.api.withdraw(job_id)
 
     def topic(self, tool: str) -> str:
-        """Look up the topic of a tool.
+        """Return the topic of a tool.
 
         Args:
             tool: The name of the tool.
@@ -166,42 +166,44 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         """
         return self._topics.get(tool) or tool_topic(self._group, tool)
 
-    def _options(self, tool: str) -> dict[str, Any]:
+    def _get_call_options(self, tool: str) -> dict[str, Any]:
         return {"wait_sec": self.wait_sec, "enforces": self._enforces.get(tool, ())}
 
     def call(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any], **more: Any) -> Status:
-        """`Door.call` for a tool. An error is a status too. A call that was interrupted before is a new job."""
+        """Run `Client.call` for a tool, returning errors as a status too. A call that was interrupted is a new job."""
         try:
-            for try_id in try_ids(job_id):
-                status = self.door.call(self.topic(tool), payload, run, job_id=try_id, **self._options(tool) | more)
+            for try_id in iter_try_ids(job_id):
+                status = self.api.call(
+                    self.topic(tool), payload, run, job_id=try_id, **self._get_call_options(tool) | more
+                )
                 if not was_interrupted_before(status):
                     break
         except SluicegateError as error:
-            return _without_result(job_id, tool, error)
+            return _to_error_status(job_id, tool, error)
         return status
 
     async def acall(
         self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Awaitable[Any]], **more: Any
     ) -> Status:
         """`call` for asyncio. If ``payload`` is None, the job exists."""
-        options = self._options(tool) | more
+        options = self._get_call_options(tool) | more
         try:
             if payload is None:
-                return await self.async_door.resume(job_id, run, **options)
-            for try_id in try_ids(job_id):
-                status = await self.async_door.call(self.topic(tool), payload, run, job_id=try_id, **options)
+                return await self.async_api.resume(job_id, run, **options)
+            for try_id in iter_try_ids(job_id):
+                status = await self.async_api.call(self.topic(tool), payload, run, job_id=try_id, **options)
                 if not was_interrupted_before(status):
                     break
         except SluicegateError as error:
-            return _without_result(job_id, tool, error)
+            return _to_error_status(job_id, tool, error)
         return status
 
     def call_in_place(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any]) -> Status:
-        """`call` where the run cannot be parked. Nobody comes back for the job, so it is withdrawn after the wait."""
+        """Run `call` where the run cannot be parked. Nothing resumes the job, so it is withdrawn after the wait."""
         status = self.call(tool, job_id, payload, run, wait_sec=self.wait_sec or WAIT_SEC)
         if status.pending:
             with suppress(SluicegateError):
-                return self.door.withdraw(status.job_id)
+                return self.api.withdraw(status.job_id)
         return status
 
     async def acall_in_place(
@@ -211,5 +213,5 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         status = await self.acall(tool, job_id, payload, run, wait_sec=self.wait_sec or WAIT_SEC, **more)
         if status.pending:
             with suppress(SluicegateError):
-                return await self.async_door.withdraw(status.job_id)
+                return await self.async_api.withdraw(status.job_id)
         return status

@@ -19,16 +19,16 @@ import httpcore2
 
 from sluicegate.schemas.errors import BadInput
 
-ERRORS: Final = (
+TRANSPORT_ERRORS: Final = (
     httpcore2.NetworkError, httpcore2.TimeoutException, httpcore2.ProtocolError, httpcore2.ProxyError, ssl.SSLError,
 )  # fmt: skip
-"""What a request raises when it gets no answer."""
+"""What a request raises when it gets no response."""
 IDLE_SEC_MAX: Final = 5.0
 """How long an unused connection is kept; servers close theirs later."""
 
 
 def parse_url(text: str, schemes: tuple[str, ...] = ("http", "https")) -> SplitResult | None:
-    """The parts of a URL with a host and one of these schemes; None for any other text."""
+    """Parse a URL that has a host and one of these schemes; return None for any other text."""
     try:
         address = urlsplit(text)
         _to_url(address)
@@ -51,14 +51,14 @@ def is_loopback(host: str) -> bool:
         return host == "localhost"
 
 
-def _login(address: SplitResult) -> tuple[bytes, bytes] | None:
+def _get_credentials(address: SplitResult) -> tuple[bytes, bytes] | None:
     if address.username is None:
         return None
     return unquote(address.username).encode(), unquote(address.password or "").encode()
 
 
-def pool_options(address: SplitResult, idle_max: int, context: ssl.SSLContext | None = None) -> dict[str, Any]:
-    """The arguments of a connection pool for one server. Raises BadInput if the proxy for it is unusable.
+def build_pool_options(address: SplitResult, idle_max: int, context: ssl.SSLContext | None = None) -> dict[str, Any]:
+    """Return the arguments of a connection pool for one server. Raises BadInput if its proxy is unusable.
 
     The usual variables name the proxy. Loopback never goes to one, which would get its credentials.
     """
@@ -73,33 +73,35 @@ def pool_options(address: SplitResult, idle_max: int, context: ssl.SSLContext | 
     if (proxy := parse_url(text if "://" in text else f"http://{text}", schemes)) is None:  # it may hold a password
         advice = f"give an `http://` proxy, install `socksio` for `socks5://`, or add `{host}` to NO_PROXY"
         raise BadInput(f"the proxy in {kind.upper()}_PROXY cannot be used; {advice}")
-    return options | {"proxy": httpcore2.Proxy(_to_url(proxy), _login(proxy))}
+    return options | {"proxy": httpcore2.Proxy(_to_url(proxy), _get_credentials(proxy))}
 
 
 def make_request(
     method: str, address: SplitResult, headers: Mapping[str, str], content: bytes | None, *timeouts_sec: float
 ) -> httpcore2.Request:
-    """``timeouts_sec`` are for connecting, and for each read or write. A login in the address is sent as Basic."""
+    """Build a request; ``timeouts_sec`` are (connect, read or write). Credentials in the URL are sent as Basic."""
     url, (connect_sec, other_sec) = _to_url(address), timeouts_sec
     host = f"[{url.host.decode()}]" if b":" in url.host else url.host.decode()
-    sent = {"host": host + f":{url.port}" * (url.port is not None), "user-agent": "sluicegate"}
-    sent |= {name.lower(): value for name, value in headers.items()}
-    if login := _login(address):
-        sent["authorization"] = f"Basic {base64.b64encode(b':'.join(login)).decode()}"
+    all_headers = {"host": host + f":{url.port}" * (url.port is not None), "user-agent": "sluicegate"}
+    all_headers |= {name.lower(): value for name, value in headers.items()}
+    if credentials := _get_credentials(address):
+        all_headers["authorization"] = f"Basic {base64.b64encode(b':'.join(credentials)).decode()}"
     if content is not None:
-        sent["content-length"] = str(len(content))
+        all_headers["content-length"] = str(len(content))
     timeout = {"connect": connect_sec, "read": other_sec, "write": other_sec, "pool": other_sec}
-    return httpcore2.Request(method, url, headers=[*sent.items()], content=content, extensions={"timeout": timeout})
+    return httpcore2.Request(
+        method, url, headers=[*all_headers.items()], content=content, extensions={"timeout": timeout}
+    )
 
 
 def get_header(response: httpcore2.Response, name: str) -> str:
-    """The first header of this name; empty if there is none."""
+    """Return the first header of this name; empty if there is none."""
     values = (value for key, value in response.headers if key.lower() == name.lower().encode())
     return next(values, b"").decode("ascii", "ignore")
 
 
 async def read_events(response: httpcore2.Response, bytes_max: int) -> AsyncIterator[tuple[str, bytes]]:
-    """The id (empty if it has none) and data of each server-sent event, by the HTML standard, section 9.2.6.
+    """Yield the id (empty if it has none) and data of each server-sent event (HTML standard, section 9.2.6).
 
     The stream ends at an event of more than ``bytes_max``.
     """

@@ -1,7 +1,7 @@
-"""Python values as JSON for rules, people and review, and the way back.
+"""Convert Python values to JSON for rules, people and review, and back.
 
 The JSON is only a description. A tool gets the caller's own objects, and the caller the tool's, in every place that no
-person has edited and review has not changed. NaN and half a surrogate pair stay as they are; the door takes them.
+person has edited and review has not changed. NaN and lone surrogates stay as they are; the agent API accepts them.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from zoneinfo import ZoneInfo
 from sluicegate.schemas.errors import BadPayload
 
 DEPTH_MAX: Final = 60
-"""The door's limit, less the levels of a request."""
+"""The agent API's limit, less the levels of a request."""
 OBJECT_DEPTH_MAX: Final = 4
 INT_BITS_MAX: Final = 2_000
 OPAQUE: Final = {"type": "opaque"}
-"""The types of a value that cannot be made again from its JSON."""
+"""The types of a value that cannot be rebuilt from its JSON."""
 _BINARY: Final = "data:application/octet-stream;base64,"
 _HAS_FAITHFUL_TEXT: Final = ("fractions", "ipaddress", "pydantic", "pydantic_core")
 """The packages whose objects are described by their text."""
@@ -47,7 +47,7 @@ class Described:
 
 
 def _bytes_to_text(content: bytes | bytearray | memoryview) -> str:
-    """Bytes that are text are reviewed and shown as text."""
+    """Return bytes that are text as text, so that they are reviewed as such; others as a base64 data URL."""
     try:
         text = bytes(content).decode()
     except UnicodeDecodeError:
@@ -72,45 +72,45 @@ _SCALARS: Final[dict[str, tuple[type, Callable[[Any], Any], Callable[[Any], Any]
     "memoryview": (memoryview, _bytes_to_text, lambda text: memoryview(_text_to_bytes(text))),
 }
 _SIMPLE: Final = (str, int, float, Decimal, *(kind for kind, _, _ in _SCALARS.values()))
-_KNOWN: Final = (*_SIMPLE, Enum, Mapping, list, tuple, set, frozenset, deque, range, Iterator, AsyncIterator)
+_SUPPORTED_TYPES: Final = (*_SIMPLE, Enum, Mapping, list, tuple, set, frozenset, deque, range, Iterator, AsyncIterator)
 _COLLECTIONS: Final[dict[str, Any]] = {kind.__name__: kind for kind in (list, tuple, set, frozenset, deque)}
 
 
 def encode_arguments(value: Any) -> tuple[Any, Any]:
-    """The JSON of a call's arguments, and their types for `decode`; None if they are JSON already.
+    """Return the JSON of a call's arguments, and their types for `decode`; the types are None for plain JSON.
 
-    Raises BadPayload, with the place, for an object that JSON cannot describe, a cycle or very deep nesting.
+    Raises BadPayload, with the path, for an object that JSON cannot describe, a cycle or very deep nesting.
     """
     return _encode(value, "$", 0, is_output=False)
 
 
 def to_json(output: Any) -> Any:
-    """The JSON of an output. An object of an unknown class is its text and its public attributes.
+    """Convert an output to JSON. An object of an unknown class becomes its text and its public attributes.
 
-    Raises BadPayload, with the place, for an iterator, a cycle or very deep nesting.
+    Raises BadPayload, with the path, for an iterator, a cycle or very deep nesting.
     """
     return _encode(output, "$", 0, is_output=True)[0]
 
 
 def to_text(value: Any) -> str:
-    """A text as it is, and another value as JSON."""
+    """Return a string unchanged, and any other value as JSON text."""
     plain = to_json(value)
     return plain if isinstance(plain, str) else json.dumps(plain, ensure_ascii=False)
 
 
-def fields_of(value: Any) -> dict[str, Any] | None:
-    """The fields of a model, a data class, a named tuple or the like; None for another value."""
+def get_fields(value: Any) -> dict[str, Any] | None:
+    """Return the fields of a model, a data class, a named tuple or the like; None for another value."""
     if isinstance(value, type):
         return None
     if hasattr(type(value), "model_fields"):
         return dict(value)
     if isinstance(value, SimpleNamespace):
         return vars(value)
-    names = _field_names(type(value))
+    names = _get_field_names(type(value))
     return None if names is None else {name: getattr(value, name) for name in names}
 
 
-def _field_names(kind: type) -> Any:
+def _get_field_names(kind: type) -> Any:
     if dataclasses.is_dataclass(kind):
         return [field.name for field in dataclasses.fields(kind)]
     if hasattr(kind, "__attrs_attrs__"):
@@ -118,7 +118,7 @@ def _field_names(kind: type) -> Any:
     return getattr(kind, "_fields" if issubclass(kind, tuple) else "__struct_fields__", None)
 
 
-def _encode(value: Any, place: str, depth: int, *, is_output: bool) -> tuple[Any, Any]:
+def _encode(value: Any, path: str, depth: int, *, is_output: bool) -> tuple[Any, Any]:
     while isinstance(value, Described):
         value = value.description
     kind = type(value)
@@ -127,21 +127,21 @@ def _encode(value: Any, place: str, depth: int, *, is_output: bool) -> tuple[Any
     if value is None or kind in (str, int, float, bool):
         return value, None
     if depth >= DEPTH_MAX:
-        raise BadPayload(f"`{place[:200]}` contains itself or is nested deeper than {DEPTH_MAX} levels; flatten it")
+        raise BadPayload(f"`{path[:200]}` contains itself or is nested deeper than {DEPTH_MAX} levels; flatten it")
 
     def encode_part(part: Any, step: str) -> tuple[Any, Any]:
-        return _encode(part, place + step, depth + 1, is_output=is_output)
+        return _encode(part, path + step, depth + 1, is_output=is_output)
 
-    named = {"type": "class", "name": f"{kind.__module__}:{kind.__qualname__}"}
+    class_type = {"type": "class", "name": f"{kind.__module__}:{kind.__qualname__}"}
     if isinstance(value, Enum):
         plain, types = encode_part(value.value, "")
-        return plain, named | {"of": types}
-    if (fields := fields_of(value)) is not None:
-        plain, types = _encode_mapping(fields, place, encode_part)
-        return plain, named | {"of": types}
+        return plain, class_type | {"of": types}
+    if (fields := get_fields(value)) is not None:
+        plain, types = _encode_mapping(fields, path, encode_part)
+        return plain, class_type | {"of": types}
     if isinstance(value, Mapping):
-        return _encode_mapping(value, place, encode_part)
-    if is_output and (content := _content_of(value)) is not None:
+        return _encode_mapping(value, path, encode_part)
+    if is_output and (content := _extract_content(value)) is not None:
         return encode_part(content, "")[0], OPAQUE
     if isinstance(value, list | tuple | set | frozenset | deque | KeysView | ValuesView | ItemsView | range):
         parts = [encode_part(part, f"[{index}]") for index, part in enumerate(value)]
@@ -150,14 +150,14 @@ def _encode(value: Any, place: str, depth: int, *, is_output: bool) -> tuple[Any
         items = {str(index): types for index, (_, types) in enumerate(parts) if types}
         types = {"type": kind.__name__, "of": items} if items or kind is not list else None
         return [plain for plain, _ in parts], types
-    return _encode_scalar(value, place, is_output=is_output)
+    return _encode_scalar(value, path, is_output=is_output)
 
 
-def _content_of(value: Any, levels_left: int = OBJECT_DEPTH_MAX) -> Any:
-    """What a caller can read of an output of an unknown class, if that is more than its text; else None."""
+def _extract_content(value: Any, levels_left: int = OBJECT_DEPTH_MAX) -> Any:
+    """Return what a caller can read of an object of an unknown class, if that is more than its text; else None."""
     if isinstance(value, io.BytesIO | io.StringIO):
         return value.getvalue()
-    if isinstance(value, _KNOWN) or fields_of(value) is not None:
+    if isinstance(value, _SUPPORTED_TYPES) or get_fields(value) is not None:
         return None
     if isinstance(value, Sequence) and hasattr(value, "keys"):  # a row of a database
         return {str(key): part for key, part in zip(value.keys(), value, strict=True)}
@@ -165,24 +165,24 @@ def _content_of(value: Any, levels_left: int = OBJECT_DEPTH_MAX) -> Any:
     parts = {name: getattr(value, name) for name in names if not name.startswith("_") and hasattr(value, name)}
     if not parts or isinstance(value, type | ModuleType):
         return list(value) if isinstance(value, Sequence) else None
-    # Objects refer to each other in circles, so only a few levels are followed.
-    return {"text": str(value)} | {name: _limit(part, levels_left - 1) for name, part in parts.items()}
+    # Objects can refer to each other in cycles, so only a few levels are followed.
+    return {"text": str(value)} | {name: _truncate_depth(part, levels_left - 1) for name, part in parts.items()}
 
 
-def _limit(value: Any, levels_left: int) -> Any:
+def _truncate_depth(value: Any, levels_left: int) -> Any:
     if isinstance(value, _SIMPLE) or value is None:
         return value
     if levels_left <= 0:
         return str(value)
-    if isinstance(mapping := fields_of(value) or value, Mapping):
-        return {str(key): _limit(part, levels_left - 1) for key, part in mapping.items()}
+    if isinstance(mapping := get_fields(value) or value, Mapping):
+        return {str(key): _truncate_depth(part, levels_left - 1) for key, part in mapping.items()}
     if isinstance(value, list | tuple | set):
-        return [_limit(part, levels_left - 1) for part in value]
-    return _content_of(value, levels_left) or str(value)
+        return [_truncate_depth(part, levels_left - 1) for part in value]
+    return _extract_content(value, levels_left) or str(value)
 
 
 def _encode_mapping(
-    mapping: Mapping[Any, Any], place: str, encode_part: Callable[[Any, str], tuple[Any, Any]]
+    mapping: Mapping[Any, Any], path: str, encode_part: Callable[[Any, str], tuple[Any, Any]]
 ) -> tuple[Any, Any]:
     plain, items, keys = {}, {}, {}
     for key, part in mapping.items():
@@ -191,14 +191,14 @@ def _encode_mapping(
             name, plain_key = name if isinstance(name, str) else json.dumps(name), name
             keys[name] = [plain_key, key_types]
         if name in plain:
-            raise BadPayload(f"two keys of `{place[:200]}` are the same as text; use only strings as keys")
+            raise BadPayload(f"two keys of `{path[:200]}` are the same as text; use only strings as keys")
         plain[name], types = encode_part(part, f".{name[:40]}")
         if types:
             items[name] = types
     return plain, {"type": "dict", "of": items, "keys": keys} if items or keys else None
 
 
-def _encode_scalar(value: Any, place: str, *, is_output: bool) -> tuple[Any, Any]:
+def _encode_scalar(value: Any, path: str, *, is_output: bool) -> tuple[Any, Any]:
     if isinstance(value, Decimal):
         # An argument is a number where that is exact, because rules compare only numbers.
         is_exact = not is_output and value.is_finite() and Decimal(repr(float(value))) == value
@@ -213,11 +213,11 @@ def _encode_scalar(value: Any, place: str, *, is_output: bool) -> tuple[Any, Any
     if is_described and not isinstance(value, Iterator | AsyncIterator):
         return str(value), OPAQUE
     advice = "use JSON values, bytes, Decimal, dates, UUID, paths, data classes or models"
-    raise BadPayload(f"`{place[:200]}` is a `{type(value).__name__}`, which nobody can review; {advice}")
+    raise BadPayload(f"`{path[:200]}` is a `{type(value).__name__}`, which nobody can review; {advice}")
 
 
 def decode(plain: Any, types: Any) -> Any:
-    """Make a value again from its JSON, which a person may have edited, and its types. Raises BadPayload."""
+    """Rebuild a value from its JSON, which a person may have edited, and its types. Raises BadPayload."""
     try:
         return _decode(plain, types)
     except Exception:  # noqa: BLE001  # the classes' own code runs
@@ -244,20 +244,20 @@ def _decode(plain: Any, types: Any) -> Any:
 
 
 def _construct(name: str, content: Any) -> Any:
-    """The name comes from the log, so nothing is imported, and only a class that holds data is called."""
+    """Instantiate a class by name. The name comes from the log, so nothing is imported and it must be a data class."""
     module, _, qualified = name.partition(":")
     kind: Any = reduce(getattr, qualified.split("."), sys.modules[module])
     if issubclass(kind, Enum):
         return kind(content)
     if hasattr(kind, "model_fields"):
         return kind.model_validate(content, by_name=True, by_alias=False)
-    if kind is not SimpleNamespace and _field_names(kind) is None:
+    if kind is not SimpleNamespace and _get_field_names(kind) is None:
         raise TypeError(name)
     return kind(**content)
 
 
 def restore(changed: Any, sent: Any, original: Any, *, is_output: bool) -> Any:
-    """``changed`` with the objects of ``original`` wherever it equals ``sent``, which is the JSON of ``original``.
+    """Return ``changed`` with the objects of ``original`` wherever it equals ``sent``, the JSON of ``original``.
 
     An edited argument gets the type that it had; raises BadPayload if it cannot. A part of an output that review has
     changed keeps its class if that can show exactly the reviewed fields, and is plain JSON otherwise.
@@ -268,12 +268,14 @@ def restore(changed: Any, sent: Any, original: Any, *, is_output: bool) -> Any:
         if type(changed) is not type(sent):
             return changed
         return original.rebuild(restore(changed, sent, original.description, is_output=is_output))
-    fields = fields_of(original) if is_output else None
+    fields = get_fields(original) if is_output else None
     mapping = original if isinstance(original, Mapping) else fields
     if mapping is not None and isinstance(changed, dict):
-        own = dict(zip(sent, mapping.items(), strict=True))
+        originals = dict(zip(sent, mapping.items(), strict=True))
         restored = dict(
-            (own[key][0], restore(part, sent[key], own[key][1], is_output=is_output)) if key in own else (key, part)
+            (originals[key][0], restore(part, sent[key], originals[key][1], is_output=is_output))
+            if key in originals
+            else (key, part)
             for key, part in changed.items()
         )
         return restored if fields is None else rebuild_object(type(original), restored, lambda rebuilt: rebuilt)
@@ -286,7 +288,7 @@ def restore(changed: Any, sent: Any, original: Any, *, is_output: bool) -> Any:
 
 
 def rebuild_object(kind: Any, fields: Any, describe: Callable[[Any], Any]) -> Any:
-    """A model or data class from its reviewed ``fields``, if it then shows exactly these; else the fields."""
+    """Rebuild a model or data class from reviewed ``fields`` if it then shows exactly these; else return the fields."""
     with suppress(Exception):  # the class's own code runs
         rebuilt = kind.model_validate(fields, by_name=True) if hasattr(kind, "model_validate") else kind(**fields)
         if to_json(describe(rebuilt)) == to_json(fields):

@@ -1,17 +1,17 @@
-"""The active policy as the log has it, and what activating another one changes."""
+"""Read the active policy from the log, and compare it with a policy that is about to be activated."""
 
 from __future__ import annotations
 
 import json
 from typing import TYPE_CHECKING, Any
 
-from sluicegate.clients.operator import folded_control
+from sluicegate.clients.operator import read_control_state
 from sluicegate.schemas.codec import Codec
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.control.state import ControlState, Snapshot, SnapshotEntry
-from sluicegate.streams.keys.logins import READER
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 
 if TYPE_CHECKING:
     from sluicegate.policies.snapshot.load import Bundle
@@ -19,19 +19,19 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 
-def control_state(settings: Settings, user: str = READER, *, logins: bool = False) -> ControlState:
-    """What is active and paused now, from the log. Raises Unavailable when it cannot be read to its end."""
-    from sluicegate.processors.turn.control import snapshot_terms
+def load_control_state(settings: Settings, user: str = AUDITOR_LOGIN, *, logins: bool = False) -> ControlState:
+    """Read the active policy and the pauses from the log. Raises Unavailable if it cannot be read to its end."""
+    from sluicegate.processors.base.control import load_snapshot_terms
 
-    return folded_control(settings, user, snapshot_terms, logins=logins)
+    return read_control_state(settings, user, load_snapshot_terms, logins=logins)
 
 
 def load_snapshot(settings: Settings, entry: SnapshotEntry) -> Snapshot:
     """A published snapshot with its documents. Raises Unavailable, or InvariantBroken if the log has lost it."""
-    return CheckpointedFold(settings, READER, Codec(registry_for(settings.registry_url))).load_snapshot(entry)
+    return CheckpointedFold(settings, AUDITOR_LOGIN, Codec(get_registry(settings.registry_url))).load_snapshot(entry)
 
 
-def snapshot_of(bundle: Bundle) -> Snapshot:
+def to_snapshot(bundle: Bundle) -> Snapshot:
     """The snapshot that a bundle would be published as; `appended_at_ms` is 0."""
     import rfc8785
 
@@ -39,15 +39,15 @@ def snapshot_of(bundle: Bundle) -> Snapshot:
     return Snapshot(bundle.snapshot_name, bundle.snapshot_digest, documents, 0)
 
 
-def compared(state: ControlState, bundle: Bundle, settings: StepSettings) -> dict[str, Any]:
-    """What an activation replaces: the name of the active snapshot, and the differences in words."""
-    from sluicegate.processors.verify.activation import changes
+def compare_with_active(state: ControlState, bundle: Bundle, step_settings: StepSettings) -> dict[str, Any]:
+    """Return the name of the active snapshot (`previous`) and how ``bundle`` differs from it (`difference`)."""
+    from sluicegate.processors.verify.activation import list_changes
 
     previous = None if state.active is None else state.active.name
-    return {"previous": previous, "difference": changes(state, bundle, settings)}
+    return {"previous": previous, "difference": list_changes(state, bundle, step_settings)}
 
 
-def bundle_of(snapshot: Snapshot) -> Bundle:
+def to_bundle(snapshot: Snapshot) -> Bundle:
     """The documents of a published snapshot, parsed again. Raises PolicyFaults if this version cannot read them."""
     from sluicegate.policies.snapshot.load import parse_documents
 

@@ -8,25 +8,25 @@ from typing import TYPE_CHECKING, Final
 from sluicegate.admin.reporter import Reporter
 
 if TYPE_CHECKING:
-    from sluicegate.clients.operator import Obeyed, Operator
+    from sluicegate.clients.operator import CommandResult, Operator
     from sluicegate.streams.settings import Settings
 
 
-def send(
-    out: Reporter, found: Settings, write: Callable[[Operator], str], *, operator: str = "", person: str = ""
-) -> Obeyed:
+def send_and_wait(
+    out: Reporter, settings: Settings, write: Callable[[Operator], str], *, operator: str = "", person: str = ""
+) -> CommandResult:
     """Write a command as an operator or a person, and wait until every gate has answered.
 
-    ``write`` returns the command's id. Raises BadInput without a key of theirs here.
+    ``write`` returns the command's id. Raises BadInput if their key is not in the run folder.
     """
-    from sluicegate.clients.operator import Operator, acknowledgements
+    from sluicegate.clients.operator import Operator, listen_for_acks
 
-    speaks = Operator(found, operator, person=person)
-    with speaks as speaking, acknowledgements(found) as watching, out.working("waiting for every gate"):
-        return watching.wait(write(speaking))
+    unopened = Operator(settings, operator, person=person)
+    with unopened as client, listen_for_acks(settings) as acks, out.show_status("waiting for every gate"):
+        return acks.wait(write(client))
 
 
-ADVICE: Final = {
+REFUSAL_ADVICE: Final = {
     "stale_previous": "another policy was activated first; see `sluicegate control show` and try again",
     "wrong_signer": "this key may not give that command; use the host that ran `sluicegate init`",
     "too_many_stops": "the scope is paused, but its running jobs were not asked to stop; stop a wider scope",

@@ -12,7 +12,7 @@ from sluicegate.schemas.errors import BadInput
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-FILE: Final = "policy-folder.json"
+RECORD_FILE: Final = "policy-folder.json"
 Documents = dict[str, Any]
 """Parsed policy documents by file name."""
 
@@ -28,14 +28,14 @@ class FolderRecord:
     base: Documents | None = None
     """The common ancestor of the folder and the active policy."""
     history: list[str] | None = None
-    """Digests of the activations before ``base`` was sent. While they are all, ``base`` was only proposed."""
+    """Digests of the activations before ``base`` was sent. While there is no later one, ``base`` is only proposed."""
     built_in: list[str] = field(default_factory=list)
     """Digests of the snapshots that were published from folders of Sluicegate itself."""
 
     @classmethod
     def load(cls, settings: Settings) -> Self:
         """The record of the run folder; an empty one if there is none. Raises BadInput if it cannot be read."""
-        file = settings.run_dir / FILE
+        file = settings.run_dir / RECORD_FILE
         try:
             return cls(**json.loads(file.read_bytes()))
         except FileNotFoundError:
@@ -45,20 +45,23 @@ class FolderRecord:
             raise BadInput(f"cannot read `{file}` ({error}); {advice}") from None
 
     def save(self, settings: Settings) -> None:
-        """Write the record, whole or not at all. Raises OSError."""
+        """Write the record atomically. Raises OSError."""
         from sluicegate.streams.keys.folder import write_private
 
-        write_private(settings.run_dir / FILE, json.dumps(asdict(self)).encode())
+        write_private(settings.run_dir / RECORD_FILE, json.dumps(asdict(self)).encode())
 
     def get_folder(self, settings: Settings) -> Path | None:
         """The remembered folder, as seen from the working folder."""
-        return None if self.path is None else _shorten(settings.run_dir.resolve().parent / self.path, Path.cwd())
+        return None if self.path is None else _make_relative(settings.run_dir.resolve().parent / self.path, Path.cwd())
 
     def set_folder(self, settings: Settings, folder: Path) -> None:
         """Remember a folder. A symbolic link stays one, because it may point to another release later."""
         absolute = folder.resolve() if ".." in folder.parts else folder.absolute()
-        self.path, self.setting = str(_shorten(absolute, settings.run_dir.resolve().parent)), str(settings.policies)
+        self.path, self.setting = (
+            str(_make_relative(absolute, settings.run_dir.resolve().parent)),
+            str(settings.policies),
+        )
 
 
-def _shorten(path: Path, start: Path) -> Path:
+def _make_relative(path: Path, start: Path) -> Path:
     return path.relative_to(start) if path.is_relative_to(start) else path

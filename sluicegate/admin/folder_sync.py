@@ -1,4 +1,4 @@
-"""Keeps a policy folder from undoing what was published in another way: on the page, by a rollback, from elsewhere.
+"""Keeps a policy folder from undoing what was published in another way: in the web UI, by a rollback, from elsewhere.
 
 As in version control, three things are compared file by file: the folder, the active policy, and their *base*, which
 is what the folder held when it was last published. Nothing is merged, because the order of rules carries meaning.
@@ -13,9 +13,9 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from sluicegate.admin.active_policy import bundle_of
+from sluicegate.admin.active_policy import to_bundle
 from sluicegate.admin.folder_record import Documents, FolderRecord
-from sluicegate.admin.policy_folder import is_built_in, is_gone, is_policy_folder, policies_folder, write_texts
+from sluicegate.admin.policy_folder import is_built_in, is_gone, is_policy_folder, resolve_policy_folder, write_texts
 from sluicegate.admin.reporter import LOG_REPORTER
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.terms import PROPOSAL_MS_MAX
@@ -37,39 +37,39 @@ def find_file(documents: Mapping[str, Any], stem: str) -> str:
 
 
 def add_public_keys(settings: Settings, written: Mapping[str, Any], *, make_keys: bool = False) -> Documents:
-    """A copy with the public keys of people whose key files are in the run folder; ``make_keys`` makes missing ones."""
+    """Return a copy with the public keys of people whose key files are here; ``make_keys`` creates missing ones."""
     documents = copy.deepcopy(dict(written))
     for person in documents.get(find_file(documents, "reviewers"), {}).get("people", ()):
-        has_key = (keys.keys_dir(settings) / f"person.{person['id']}.key").exists()
+        has_key = (keys.get_keys_dir(settings) / f"person.{person['id']}.key").exists()
         if person.get("public_key") is None and (has_key or make_keys):
-            person["public_key"] = keys.new_person(settings, person["id"])
-        if make_keys and OPERATOR in person.get("roles", ()) and not keys.has_secret(settings, keys.HANDED_OUT):
-            keys.new_operator(settings, person["id"])  # signs their commands on the page
+            person["public_key"] = keys.create_person_key(settings, person["id"])
+        if make_keys and OPERATOR in person.get("roles", ()) and not keys.has_secret(settings, keys.ENROLLED_MARKER):
+            keys.create_operator_key(settings, person["id"])  # signs their commands in the web UI
     return documents
 
 
-def pending_proposal(state: ControlState, now_ms: int) -> Proposal | None:
+def get_pending_proposal(state: ControlState, now_ms: int) -> Proposal | None:
     """The proposal that can still be signed off. The state forgets an expired one only with the next command."""
     proposal = state.proposed
     return proposal if proposal is not None and now_ms - proposal.appended_at_ms <= PROPOSAL_MS_MAX else None
 
 
-def differing_files(one: Mapping[str, Any], other: Mapping[str, Any]) -> list[str]:
+def list_differing_files(one: Mapping[str, Any], other: Mapping[str, Any]) -> list[str]:
     """The files whose content differs, or that only one side has."""
     return sorted(file for file in {*one, *other} if one.get(file) != other.get(file))
 
 
 class FolderSync:
-    """A folder, which holds ``bundle``, beside the log in ``state``. Raises BadInput for an unreadable record."""
+    """Compares a folder (``bundle``) with the active policy (``state``). Raises BadInput for an unreadable record."""
 
     def __init__(self, settings: Settings, state: ControlState, folder: Path, bundle: Bundle) -> None:
         self.settings, self.state, self.folder = settings, state, folder
         self._digest = bundle.snapshot_digest
         self._record = record = FolderRecord.load(settings)
-        # A key that was made meanwhile is nobody's edit, so every side gets it.
+        # A key that was created in the meantime is not an edit, so it is added to every version that is compared.
         self.written = add_public_keys(settings, bundle.documents)
         self.active = add_public_keys(settings, json.loads(state.active.documents)) if state.active else {}
-        self.pending = pending_proposal(state, wall_clock.now_ms())
+        self.pending = get_pending_proposal(state, wall_clock.now_ms())
         self.proposed = add_public_keys(settings, json.loads(self.pending.snapshot.documents)) if self.pending else None
         self.base = None if record.base is None else add_public_keys(settings, record.base)
         if self.base is None and self._digest in state.activated:
@@ -77,40 +77,40 @@ class FolderSync:
         self.has_own_policy = state.active is not None and state.active.digest not in record.built_in
         self._log_changed = self.has_own_policy and self.active != self.base and record.history != list(state.activated)
 
-    def overwritten_files(self) -> list[str]:
+    def list_overwritten_files(self) -> list[str]:
         """The files in which the active policy has changes since the base that the folder lacks."""
-        differing = differing_files(self.active, self.written) if self._log_changed else []
+        differing = list_differing_files(self.active, self.written) if self._log_changed else []
         return [file for file in differing if self.base is None or self.active.get(file) != self.base.get(file)]
 
-    def unpublished_files(self, edit: Edit) -> list[str]:
+    def list_unpublished_files(self, edit: Edit) -> list[str]:
         """The files of the folder that have other unpublished changes than ``edit``."""
         written = edit(self.written)
-        changed = differing_files(written, edit(self.base or self.active))
-        return [file for file in differing_files(written, edit(self.active)) if file in changed]
+        changed = list_differing_files(written, edit(self.base or self.active))
+        return [file for file in list_differing_files(written, edit(self.active)) if file in changed]
 
     def describe_loss(self) -> str | None:
-        """What publishing the folder would undo, to follow "publishing it"; None if nothing."""
+        """Describe what publishing the folder would undo, as text that follows "publishing it"; None if nothing."""
         if self.has_own_policy and is_built_in(self.folder) and self.written != self.active:
             return "replaces your policy with a built-in one"
-        if files := self.overwritten_files():
+        if files := self.list_overwritten_files():
             return f"undoes what was published in another way in {', '.join(files)}"
         if self.pending is not None and self.proposed not in (self.base, self.written):
             return f"discards the proposal {self.pending.snapshot.name}, which waits for its sign-off"
         return None
 
     def export_active(self) -> str:
-        """Write the active policy as files into the run folder, for a merge by hand; a sentence that says where."""
-        from sluicegate.policies.authoring.export import text_of
+        """Export the active policy into the run folder for a manual merge; return a sentence that says where."""
+        from sluicegate.policies.authoring.export import export_document
 
         assert self.state.active is not None
-        bundle, target = bundle_of(self.state.active), self.settings.run_dir / "active-policy"
+        bundle, target = to_bundle(self.state.active), self.settings.run_dir / "active-policy"
         shutil.rmtree(target, ignore_errors=True)
-        write_texts(target, {file: text_of(bundle, file) for file in bundle.documents})
+        write_texts(target, {file: export_document(bundle, file) for file in bundle.documents})
         return f"the files of the active policy are in `{target}`, so that you can copy from them"
 
     def record_published(self, *, adopt: bool = False) -> None:
         """Note that the folder was published. It becomes the policy folder with ``adopt``, or if there is none."""
-        record, current = self._record, policies_folder(self.settings)
+        record, current = self._record, resolve_policy_folder(self.settings)
         if is_built_in(self.folder) and self._digest not in record.built_in:
             record.built_in.append(self._digest)
         vacant = is_built_in(current) or is_gone(self.settings, current)

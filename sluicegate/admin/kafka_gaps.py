@@ -1,39 +1,39 @@
-"""What `up`, `policy publish` and `verify` say about a Kafka that others administer."""
+"""Report how an externally administered Kafka differs from the plan, for `up`, `policy publish` and `verify`."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from sluicegate.admin.reporter import LINES_MAX, Reporter
-from sluicegate.infra.admin import Drift
-from sluicegate.infra.plan.check import REMEDY, gaps
+from sluicegate.infra.admin import TopicDrift
+from sluicegate.infra.plan.check import REMEDY, find_gaps
 from sluicegate.schemas.safe_text import escape_line
 
 if TYPE_CHECKING:
-    from sluicegate.infra.plan.wanted import Plan
+    from sluicegate.infra.plan.desired import Plan
     from sluicegate.streams.settings import Settings
 
 
 def require_plan(out: Reporter, settings: Settings, plan: Plan) -> None:
-    """Raises Drift unless the tenant can run safely; warns of the rest. Raises Unavailable."""
-    found = gaps(settings, plan)
-    if fatal := [gap.text for gap in found if gap.fatal]:
-        raise Drift("\n".join(_lines(fatal)))
-    _warn(out, [gap.text for gap in found])
+    """Raise Drift if Kafka differs so that the tenant cannot run safely; warn of the rest. Raises Unavailable."""
+    differences = find_gaps(settings, plan)
+    if fatal := [gap.text for gap in differences if gap.fatal]:
+        raise TopicDrift("\n".join(_format_lines(fatal)))
+    _warn(out, [gap.text for gap in differences])
 
 
 def warn_of_gaps(out: Reporter, settings: Settings, plan: Plan | None = None) -> list[str]:
-    """Warn of all that differs, and return it. Raises Unavailable."""
-    found = [gap.text for gap in gaps(settings, plan)]
-    _warn(out, found)
-    return found
+    """Warn of each difference between Kafka and the plan, and return the messages. Raises Unavailable."""
+    messages = [gap.text for gap in find_gaps(settings, plan)]
+    _warn(out, messages)
+    return messages
 
 
-def _warn(out: Reporter, found: list[str]) -> None:
-    for line in _lines(found) if found else ():
+def _warn(out: Reporter, messages: list[str]) -> None:
+    for line in _format_lines(messages) if messages else ():
         out.note(f"warning: {escape_line(line, 600)}")
 
 
-def _lines(found: list[str]) -> list[str]:
-    more = f"and {len(found) - LINES_MAX} more; " if len(found) > LINES_MAX else ""
-    return [*found[:LINES_MAX], more + REMEDY]
+def _format_lines(messages: list[str]) -> list[str]:
+    omitted = f"and {len(messages) - LINES_MAX} more; " if len(messages) > LINES_MAX else ""
+    return [*messages[:LINES_MAX], omitted + REMEDY]

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from sluicegate.admin.policy_folder import folder_argument, is_built_in
+from sluicegate.admin.policy_folder import format_folder_argument, is_built_in
 from sluicegate.admin.reporter import Reporter
 from sluicegate.schemas.safe_text import escape_line
 
@@ -15,18 +15,18 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 
-def observed_files(documents: Mapping[str, Any]) -> dict[str, str]:
+def find_observed_files(documents: Mapping[str, Any]) -> dict[str, str]:
     """The files that say `mode: observe`, by their stem."""
     return {Path(file).stem: file for file, document in documents.items() if document.get("mode") == "observe"}
 
 
-def warn_of_observing(out: Reporter, settings: Settings, bundle: Bundle, folder: Path | None) -> None:
+def warn_of_observe_mode(out: Reporter, settings: Settings, bundle: Bundle, folder: Path | None) -> None:
     """Print a warning if ``bundle`` observes anything. ``folder`` holds the same files, if any does."""
     advice = "write `mode: enforce` in a folder of your own, and publish it"
     if folder is not None and folder.is_dir() and not is_built_in(folder):
-        advice = f"run `sluicegate policy enforce{folder_argument(settings, folder, '--policies')}`"
+        advice = f"run `sluicegate policy enforce{format_folder_argument(settings, folder, '--policies')}`"
     parts = {}
-    if files := observed_files(bundle.documents):
+    if files := find_observed_files(bundle.documents):
         parts["the whole policy" if "bundle" in files else escape_line(", ".join(files.values()))] = advice
     if classes := [name for name, entry in bundle.settings.classes.items() if entry.mode == "observe"]:
         parts[f"agents of class {escape_line(', '.join(classes))}"] = (

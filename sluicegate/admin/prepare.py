@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
-from sluicegate.admin.active_policy import bundle_of
-from sluicegate.admin.folder_sync import FolderSync, add_public_keys, differing_files, pending_proposal
-from sluicegate.admin.observe_mode import observed_files, warn_of_observing
+from sluicegate.admin.active_policy import to_bundle
+from sluicegate.admin.folder_sync import FolderSync, add_public_keys, get_pending_proposal, list_differing_files
+from sluicegate.admin.observe_mode import find_observed_files, warn_of_observe_mode
 from sluicegate.admin.reporter import LOG_REPORTER, Reporter
 from sluicegate.admin.sign_off import check_signers
-from sluicegate.infra.plan.wanted import Plan, tenant_plan
+from sluicegate.infra.plan.desired import Plan, plan_tenant
 from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
@@ -26,7 +26,14 @@ from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys import folder as keys
-from sluicegate.streams.keys.logins import ADMIN, OPERATOR, READER, forget_logins, member_logins, revoked_logins
+from sluicegate.streams.keys.logins import (
+    ADMIN,
+    AUDITOR_LOGIN,
+    OPERATOR,
+    delete_passwords,
+    find_revoked_logins,
+    list_member_logins,
+)
 from sluicegate.streams.keys.tls import make_service_secrets
 
 if TYPE_CHECKING:
@@ -38,12 +45,12 @@ if TYPE_CHECKING:
 
 GIT_SEC_MAX: Final = 5.0
 RUN_DIR_BYTES_MAX: Final = 440
-"""SQLite resolves links and takes 504 bytes; the rest is for our names in the run folder."""
+"""SQLite resolves links and accepts paths of up to 504 bytes; the rest is for our names in the run folder."""
 MONITOR: Final = "monitor"
-GRANTS: Final = "job.grants."
+GRANTS_PREFIX: Final = "job.grants."
 
 
-class Activated(msgspec.Struct, frozen=True):
+class ActivationResult(msgspec.Struct, frozen=True):
     """The policy after `prepare`. ``command_id`` is None when nothing had to change."""
 
     command_id: str | None
@@ -56,14 +63,14 @@ class Activated(msgspec.Struct, frozen=True):
     """How the activated or proposed snapshot differs from ``previous``."""
 
 
-class Prepared(msgspec.Struct, frozen=True):
+class PreparedTenant(msgspec.Struct, frozen=True):
     """A prepared tenant. ``settings`` name every pool of its policy; ``broker`` is None when Kafka is not embedded."""
 
     settings: Settings
     broker: EmbeddedBroker | None
     bundle: Bundle
     policy: CompiledPolicy
-    activated: Activated
+    activated: ActivationResult
 
 
 def prepare(
@@ -71,74 +78,76 @@ def prepare(
     folder: Path,
     operator: str = OPERATOR,
     *,
-    prefer: Side | None = None,
+    prefer: PolicySource | None = None,
     out: Reporter = LOG_REPORTER,
-) -> Prepared:
+) -> PreparedTenant:
     """Create keys, broker, topics, logins and access control lists; then publish the folder if it has changed.
 
     If the active policy has changed too, ``out`` asks; without a terminal that raises BadInput. ``prefer`` decides in
     advance: with `active` the folder is only needed if no policy is active. Otherwise PolicyFaults is raised before
     anything is started. Also raises Unavailable, or an error of the drift check.
     """
-    from sluicegate.admin.active_policy import bundle_of, control_state
-    from sluicegate.infra.plan.check import administered
+    from sluicegate.admin.active_policy import load_control_state, to_bundle
+    from sluicegate.infra.plan.check import is_self_managed
 
     settings.refuse_if_enrolled("run `up` or `init`")
     settings.check_format()
     _check_run_dir(settings)
     _make_keys(settings, operator)
     try:
-        written = read_bundle(settings, folder, make_keys=True)
+        folder_bundle = read_bundle(settings, folder, make_keys=True)
     except (PolicyFaults, PolicyUnreadable):
         if prefer != "active":
             raise
-        written = None
+        folder_bundle = None
     # Without an admin, the folder's pools and agents need not exist if another policy stays active.
-    expected = written if prefer != "active" or administered(settings) else None
-    ready, agents = settings, tuple[str, ...]()
+    expected = folder_bundle if prefer != "active" or is_self_managed(settings) else None
+    with_pools, agents = settings, tuple[str, ...]()
     if expected is not None:
         policy = compile_bundle(expected)
-        ready, agents = _with_keys(settings, policy), _agents(policy)
-    with out.reporting(lambda: "waiting for Kafka and its topics"):
-        broker = start_broker(ready, agents, out)
+        with_pools, agents = _make_policy_keys(settings, policy), _list_login_agents(policy)
+    with out.show_progress(lambda: "waiting for Kafka and its topics"):
+        broker = start_broker(with_pools, agents, out)
     try:
-        state = control_state(ready)
+        state = load_control_state(with_pools)
         if state.active is None:
-            written = written or read_bundle(settings, folder)  # raises what was put off above
-        sync = None if written is None else FolderSync(settings, state, folder, written)
-        active = None if state.active is None else bundle_of(state.active)
-        publishes = sync is not None and (active is None or (prefer or choose_side(out, sync)) == "folder")
-        bundle = written if publishes else active
+            folder_bundle = folder_bundle or read_bundle(settings, folder)  # raises the error that was suppressed above
+        sync = None if folder_bundle is None else FolderSync(settings, state, folder, folder_bundle)
+        active = None if state.active is None else to_bundle(state.active)
+        publishes = sync is not None and (active is None or (prefer or choose_policy_source(out, sync)) == "folder")
+        bundle = folder_bundle if publishes else active
         assert bundle is not None
         policy = compile_bundle(bundle)
         if expected is None or expected.snapshot_digest != bundle.snapshot_digest:
-            ready = _with_keys(ready, policy)
-            make_tenant(ready, _agents(policy), out)
-        _update_members(ready, state, out)
-        held = None if publishes else _keep_proposal(out, settings, state)
-        activated = held or activate_if_new(ready, state, bundle, folder, operator)
+            with_pools = _make_policy_keys(with_pools, policy)
+            make_tenant(with_pools, _list_login_agents(policy), out)
+        _update_members(with_pools, state, out)
+        unchanged = None if publishes else _keep_proposal(out, settings, state)
+        activated = unchanged or activate_if_new(with_pools, state, bundle, folder, operator)
         if sync is not None and publishes:
             sync.record_published(adopt=True)
         elif sync is not None:
             sync.record_kept()
         in_force = active if activated.awaiting and active is not None else bundle
-        same_modes = written is not None and observed_files(written.documents) == observed_files(in_force.documents)
-        warn_of_observing(out, settings, in_force, folder if same_modes else None)
+        same_modes = folder_bundle is not None and find_observed_files(folder_bundle.documents) == find_observed_files(
+            in_force.documents
+        )
+        warn_of_observe_mode(out, settings, in_force, folder if same_modes else None)
     except BaseException:
         if broker is not None:
             broker.stop()
         raise
-    return Prepared(settings=ready, broker=broker, bundle=bundle, policy=policy, activated=activated)
+    return PreparedTenant(settings=with_pools, broker=broker, bundle=bundle, policy=policy, activated=activated)
 
 
-def choose_side(out: Reporter, sync: FolderSync) -> Side:
+def choose_policy_source(out: Reporter, sync: FolderSync) -> PolicySource:
     """Whether a start publishes the folder or keeps the active policy. Raises BadInput if nobody can be asked."""
     if sync.written == (sync.proposed or sync.active):
         return "folder"  # at most keys and settings are new
     if sync.written == sync.active:
         return "active"
     if sync.written == sync.base:
-        files = escape_line(", ".join(differing_files(sync.written, sync.active)))
+        files = escape_line(", ".join(list_differing_files(sync.written, sync.active)))
         out.note(f"`{sync.folder}` has not changed, so the active policy stays, although it differs in {files}")
         out.note(f"{sync.export_active()}; `--prefer folder` publishes the folder instead")
         return "active"
@@ -155,14 +164,14 @@ def choose_side(out: Reporter, sync: FolderSync) -> Side:
     raise BadInput(f"{conflict}\n{advice}")
 
 
-def _keep_proposal(out: Reporter, settings: Settings, state: ControlState) -> Activated | None:
-    """The policy as it is, if a proposal is pending: any activation would discard that."""
-    pending = pending_proposal(state, wall_clock.now_ms())
+def _keep_proposal(out: Reporter, settings: Settings, state: ControlState) -> ActivationResult | None:
+    """Return an unchanged result if a proposal is pending, because any activation would discard it; else None."""
+    pending = get_pending_proposal(state, wall_clock.now_ms())
     if pending is None or state.active is None:
         return None
     if settings.step_settings() not in (state.settings, pending.settings):
         out.note("warning: changed settings would discard the proposal; start again after its sign-off")
-    return Activated(None, state.active.name, pending.snapshot.name)
+    return ActivationResult(None, state.active.name, pending.snapshot.name)
 
 
 def _check_run_dir(settings: Settings) -> None:
@@ -179,55 +188,55 @@ def _make_keys(settings: Settings, operator: str) -> None:
     keys.make_master(settings)
     keys.make_audit_master(settings)
     make_service_secrets(settings)
-    keys.new_oversight(settings)
+    keys.create_oversight_key(settings)
     for service in keys.SIGNING_SERVICES:
-        keys.new_service(settings, service)
-    keys.new_operator(settings, OPERATOR)
-    keys.new_operator(settings, operator)
-    keys.new_monitor(settings, MONITOR)
+        keys.create_service_key(settings, service)
+    keys.create_operator_key(settings, OPERATOR)
+    keys.create_operator_key(settings, operator)
+    keys.create_monitor_key(settings, MONITOR)
 
 
 def _update_members(settings: Settings, state: ControlState, out: Reporter) -> None:
     """Give enrolled hosts their rights. The log says who is revoked: the logins file may come from a backup."""
     from sluicegate.infra import admin
-    from sluicegate.infra.plan.check import administered
+    from sluicegate.infra.plan.check import is_self_managed
 
-    ours = administered(settings)
-    for login, member in revoked_logins(settings, state.members).items():
-        if ours:
+    self_managed = is_self_managed(settings)
+    for login, member in find_revoked_logins(settings, state.members).items():
+        if self_managed:
             admin.remove_logins(settings, [login])
         else:
             out.note(f"warning: `{member.name}` is revoked; have its Kafka login `{login}` deleted")
-        forget_logins(settings, [login])
-    if ours and (members := member_logins(settings)):
-        client = admin.admin_client(settings)
-        pools = tuple(admin.known_pools(settings, client))
+        delete_passwords(settings, [login])
+    if self_managed and (members := list_member_logins(settings)):
+        client = admin.connect_admin(settings)
+        pools = tuple(admin.list_pools(settings, client))
         admin.ensure_members(settings.model_copy(update={"pools": pools}), members, client)
 
 
-def _with_keys(settings: Settings, policy: CompiledPolicy) -> Settings:
+def _make_policy_keys(settings: Settings, policy: CompiledPolicy) -> Settings:
     """The settings with every pool of the policy, after creating the key files of pools and agents."""
-    for agent in _agents(policy):
+    for agent in _list_login_agents(policy):
         if policy.agents[agent].key.kind == "hmac":
-            keys.new_agent(settings, agent)
-    ready = _with_pools(settings, policy)
-    for pool in ready.pools:
-        keys.new_pool(settings, pool)
-    return ready
+            keys.create_agent_key(settings, agent)
+    with_pools = _add_pools(settings, policy)
+    for pool in with_pools.pools:
+        keys.create_pool_key(settings, pool)
+    return with_pools
 
 
-def _with_pools(settings: Settings, policy: CompiledPolicy) -> Settings:
+def _add_pools(settings: Settings, policy: CompiledPolicy) -> Settings:
     return settings.model_copy(update={"pools": tuple(sorted({*settings.pools, *policy.pools, AGENT_POOL}))})
 
 
-def planned(settings: Settings, bundle: Bundle) -> tuple[Settings, Plan]:
+def plan_for_bundle(settings: Settings, bundle: Bundle) -> tuple[Settings, Plan]:
     """The settings with every pool of these policies, and what the policies need in Kafka. Raises BadInput."""
     policy = compile_bundle(bundle)
-    ready = _with_pools(settings, policy)
-    return ready, tenant_plan(ready, _agents(policy), member_logins(ready))
+    with_pools = _add_pools(settings, policy)
+    return with_pools, plan_tenant(with_pools, _list_login_agents(policy), list_member_logins(with_pools))
 
 
-def _agents(policy: CompiledPolicy) -> tuple[str, ...]:
+def _list_login_agents(policy: CompiledPolicy) -> tuple[str, ...]:
     """The agents that log in; workflows run in the workflow engine."""
     return tuple(agent for agent in policy.agents if not agent.startswith(WORKFLOW))
 
@@ -237,31 +246,31 @@ def read_bundle(settings: Settings, folder: Path, *, make_keys: bool = False) ->
 
     ``make_keys`` creates the missing key files of people. Raises PolicyUnreadable and PolicyFaults.
     """
-    bundle = with_public_keys(settings, parse_bundle(read_folder(folder)), make_keys=make_keys)
+    bundle = add_keys_to_bundle(settings, parse_bundle(read_folder(folder)), make_keys=make_keys)
     compile_bundle(bundle)
     return bundle
 
 
-def with_public_keys(settings: Settings, bundle: Bundle, *, make_keys: bool = False) -> Bundle:
-    """As `read_bundle`, for policies that are parsed already. Raises PolicyFaults."""
+def add_keys_to_bundle(settings: Settings, bundle: Bundle, *, make_keys: bool = False) -> Bundle:
+    """Add people's public keys to parsed policies, as `read_bundle` does. Raises PolicyFaults."""
     documents = add_public_keys(settings, bundle.documents, make_keys=make_keys)
     return bundle if documents == bundle.documents else parse_documents(documents)
 
 
 def start_broker(settings: Settings, agents: tuple[str, ...], out: Reporter = LOG_REPORTER) -> EmbeddedBroker | None:
-    """The embedded broker, if Kafka is embedded; either way topics, logins and access control lists."""
+    """Ensure topics, logins and access control lists; start and return the broker if Kafka is embedded."""
     from sluicegate.infra.embedded import ensure_embedded
-    from sluicegate.infra.plan.check import administered
+    from sluicegate.infra.plan.check import is_self_managed
     from sluicegate.streams.log.reading import check_log_format
 
     if settings.embedded:
         return ensure_embedded(settings, agents)
-    if administered(settings):
+    if is_self_managed(settings):
         check_log_format(settings, ADMIN)  # before anything is changed
         make_tenant(settings, agents, out)
     else:
         make_tenant(settings, agents, out)  # changes nothing, and explains a missing login
-        check_log_format(settings, READER)
+        check_log_format(settings, AUDITOR_LOGIN)
     return None
 
 
@@ -272,63 +281,65 @@ def make_tenant(settings: Settings, agents: tuple[str, ...], out: Reporter = LOG
     """
     from sluicegate.admin.kafka_gaps import require_plan
     from sluicegate.infra.embedded import ensure_tenant
-    from sluicegate.infra.plan.check import administered
+    from sluicegate.infra.plan.check import is_self_managed
 
-    if administered(settings):
+    if is_self_managed(settings):
         ensure_tenant(settings, agents)
     else:
-        require_plan(out, settings, tenant_plan(settings, agents, member_logins(settings)))
+        require_plan(out, settings, plan_tenant(settings, agents, list_member_logins(settings)))
 
 
-def activate_if_new(settings: Settings, state: ControlState, bundle: Bundle, folder: Path, operator: str) -> Activated:
+def activate_if_new(
+    settings: Settings, state: ControlState, bundle: Bundle, folder: Path, operator: str
+) -> ActivationResult:
     """Publish and activate the policies, unless they are already active or proposed under these settings."""
-    from sluicegate.admin.active_policy import compared, snapshot_of
+    from sluicegate.admin.active_policy import compare_with_active, to_snapshot
     from sluicegate.clients.operator import Operator
-    from sluicegate.processors.turn.control import snapshot_terms
-    from sluicegate.streams.control.terms import required_sign_off
+    from sluicegate.processors.base.control import load_snapshot_terms
+    from sluicegate.streams.control.terms import list_required_sign_offs
 
     active, proposed = state.active, state.proposed
     step_settings = settings.step_settings()
     wanted = (bundle.snapshot_digest, step_settings)
-    new = snapshot_of(bundle)
+    new_snapshot = to_snapshot(bundle)
     if active is not None and (active.digest, state.settings) == wanted:
-        return Activated(None, active.name)
+        return ActivationResult(None, active.name)
     if active is not None and proposed is not None and (proposed.snapshot.digest, proposed.settings) == wanted:
-        return Activated(None, active.name, new.name)  # a new command would discard its sign-offs
-    check_signers(settings, state, new, operator)
-    commit, dirty = git_state(folder)
-    with Operator(settings, operator) as speaking:
-        if state.snapshot(new.digest, new.name) is None:
-            speaking.publish_snapshot(new, commit, dirty)
-        told = compared(state, bundle, step_settings)
-        command_id = speaking.activate(new, "`sluicegate up`", **told)
-    terms = snapshot_terms(new)
-    if active is not None and terms is not None and required_sign_off(snapshot_terms(active), terms):
-        return Activated(command_id, active.name, new.name, **told)
-    return Activated(command_id, new.name, **told)
+        return ActivationResult(None, active.name, new_snapshot.name)  # a new command would discard its sign-offs
+    check_signers(settings, state, new_snapshot, operator)
+    commit, dirty = read_git_state(folder)
+    with Operator(settings, operator) as client:
+        if state.find_snapshot(new_snapshot.digest, new_snapshot.name) is None:
+            client.publish_snapshot(new_snapshot, commit, dirty)
+        comparison = compare_with_active(state, bundle, step_settings)
+        command_id = client.activate(new_snapshot, "`sluicegate up`", **comparison)
+    terms = load_snapshot_terms(new_snapshot)
+    if active is not None and terms is not None and list_required_sign_offs(load_snapshot_terms(active), terms):
+        return ActivationResult(command_id, active.name, new_snapshot.name, **comparison)
+    return ActivationResult(command_id, new_snapshot.name, **comparison)
 
 
-def topicless_pools(settings: Settings, bundle: Bundle) -> list[str]:
+def find_pools_without_topic(settings: Settings, bundle: Bundle) -> list[str]:
     """Pools in the policies that have no topic of grants on the broker."""
-    from sluicegate.streams.log.reading import log_topics
+    from sluicegate.streams.log.reading import list_log_topics
 
-    there = log_topics(settings)
-    return [pool for pool in compile_bundle(bundle).pools if f"{GRANTS}{pool}" not in there]
+    topics = list_log_topics(settings)
+    return [pool for pool in compile_bundle(bundle).pools if f"{GRANTS_PREFIX}{pool}" not in topics]
 
 
-def git_state(folder: Path) -> tuple[str | None, bool]:
+def read_git_state(folder: Path) -> tuple[str | None, bool]:
     """The commit of a folder, and whether it has local changes; (None, False) outside a repository."""
-    place = folder if folder.is_dir() else folder.parent
-    commit = _git(place, "rev-parse", "HEAD")
-    if commit is None or not _git(place, "ls-files", "--", "."):
+    directory = folder if folder.is_dir() else folder.parent
+    commit = _run_git(directory, "rev-parse", "HEAD")
+    if commit is None or not _run_git(directory, "ls-files", "--", "."):
         return None, False  # an untracked folder in a repository of something else
-    return commit, bool(_git(place, "status", "--porcelain", "--", "."))
+    return commit, bool(_run_git(directory, "status", "--porcelain", "--", "."))
 
 
-def _git(folder: Path, *words: str) -> str | None:
+def _run_git(folder: Path, *args: str) -> str | None:
     try:
-        answer = subprocess.run(
-            ["git", "-C", str(folder), *words],  # noqa: S607  # whatever git the operator uses
+        process = subprocess.run(
+            ["git", "-C", str(folder), *args],  # noqa: S607  # whatever git the operator uses
             capture_output=True,
             text=True,
             timeout=GIT_SEC_MAX,
@@ -336,16 +347,16 @@ def _git(folder: Path, *words: str) -> str | None:
         )
     except (OSError, subprocess.TimeoutExpired):
         return None
-    return answer.stdout.strip() if answer.returncode == 0 else None
+    return process.stdout.strip() if process.returncode == 0 else None
 
 
-Side = Literal["folder", "active"]
+PolicySource = Literal["folder", "active"]
 
 
-def warn_of_new_gaps(out: Reporter, found: Settings, state: ControlState, bundle: Bundle) -> list[str]:
+def warn_of_new_gaps(out: Reporter, settings: Settings, state: ControlState, bundle: Bundle) -> list[str]:
     """Check the topics, and the logins that are new. It only warns: a stricter policy must not wait for an admin."""
     from sluicegate.admin.kafka_gaps import warn_of_gaps
 
-    ready, plan = planned(found, bundle)
-    known = {} if state.active is None else planned(found, bundle_of(state.active))[1].logins
-    return warn_of_gaps(out, ready, plan.only(login for login in plan.logins if login not in known))
+    with_pools, plan = plan_for_bundle(settings, bundle)
+    old_logins = {} if state.active is None else plan_for_bundle(settings, to_bundle(state.active))[1].logins
+    return warn_of_gaps(out, with_pools, plan.filter_logins(login for login in plan.logins if login not in old_logins))

@@ -24,12 +24,12 @@ class Reporter:
         return None
 
     @contextmanager
-    def working(self, text: str) -> Iterator[None]:
-        """Show that the work which ``text`` names is going on while the block runs."""
+    def show_status(self, text: str) -> Iterator[None]:
+        """Show ``text`` as a status while the block runs."""
         yield
 
     @contextmanager
-    def reporting(self, describe: Callable[[], str]) -> Iterator[None]:
+    def show_progress(self, describe: Callable[[], str]) -> Iterator[None]:
         """Report what ``describe`` returns every now and then while the block runs."""
         yield
 

@@ -14,34 +14,36 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 
-def open_proposal(state: ControlState, named: str) -> Proposal:
+def require_proposal(state: ControlState, name_or_digest: str) -> Proposal:
     """The proposal of this snapshot. Raises BadInput when there is none."""
     proposed = state.proposed
     if proposed is None:
-        raise BadInput(f"`{named}` is not proposed, and nothing else is; `sluicegate policy publish` proposes a policy")
-    if named not in (proposed.snapshot.name, proposed.snapshot.digest):
-        raise BadInput(f"`{named}` is not proposed; `{proposed.snapshot.name}` is")
+        raise BadInput(
+            f"`{name_or_digest}` is not proposed, and nothing else is; `sluicegate policy publish` proposes a policy"
+        )
+    if name_or_digest not in (proposed.snapshot.name, proposed.snapshot.digest):
+        raise BadInput(f"`{name_or_digest}` is not proposed; `{proposed.snapshot.name}` is")
     return proposed
 
 
-def needs_text(needs: Sequence[SignOff]) -> str:
-    """Who must agree, in words."""
-    words = []
+def describe_sign_offs(needs: Sequence[SignOff]) -> str:
+    """Describe how many people, with which roles, must sign off."""
+    parts = []
     for need in needs:
         roles = f" with a role of {', '.join(map(escape_line, need.roles))}" if need.roles else ""
-        words.append(f"{need.people}{roles}")
-    return " and ".join(words)
+        parts.append(f"{need.people}{roles}")
+    return " and ".join(parts)
 
 
 def check_signers(settings: Settings, state: ControlState, new: Snapshot, operator: str) -> None:
     """`check_can_sign` for the policy that this operator is about to activate. Raises BadInput."""
-    from sluicegate.processors.turn.control import snapshot_terms
-    from sluicegate.streams.keys.folder import trusted_operators
+    from sluicegate.processors.base.control import load_snapshot_terms
+    from sluicegate.streams.keys.folder import load_trusted_operators
 
-    by = f"operator/{operator}"
-    known = trusted_operators(settings).get(by)
-    active = None if state.active is None else snapshot_terms(state.active)
-    check_can_sign(active, snapshot_terms(new), by, None if known is None else known.public)
+    key_id = f"operator/{operator}"
+    verifier = load_trusted_operators(settings).get(key_id)
+    active = None if state.active is None else load_snapshot_terms(state.active)
+    check_can_sign(active, load_snapshot_terms(new), key_id, None if verifier is None else verifier.public)
 
 
 def check_can_sign(active: SnapshotTerms | None, new: SnapshotTerms | None, by: str, key: bytes | None) -> None:
@@ -50,18 +52,24 @@ def check_can_sign(active: SnapshotTerms | None, new: SnapshotTerms | None, by: 
     Enough people of ``active`` must be able to sign this activation; under ``new`` the next activation must be
     possible, and somebody must be able to grant emergency access. ``by`` and ``key`` identify the operator.
     """
-    from sluicegate.streams.control.terms import could_agree, required_sign_off, still_open
+    from sluicegate.streams.control.terms import find_unmet_sign_offs, list_possible_signers, list_required_sign_offs
 
     if new is None:
-        return  # every gate refuses it by name
-    for need in () if active is None else still_open(required_sign_off(active, new), could_agree(active, by, key)):
+        return  # every gate refuses it with an error code
+    for need in (
+        ()
+        if active is None
+        else find_unmet_sign_offs(list_required_sign_offs(active, new), list_possible_signers(active, by, key))
+    ):
         raise BadInput(
-            f"{needs_text([need])} must sign this off, but the active policy has fewer people with a key and that role"
+            f"{describe_sign_offs([need])} must sign this off, but the active policy has fewer people with a "
+            "key and that role"
             f"; publish the missing people first, or let another operator than `{by}` publish this"
         )
-    for need in still_open(required_sign_off(new, new), could_agree(new, "", None)):
+    for need in find_unmet_sign_offs(list_required_sign_offs(new, new), list_possible_signers(new, "", None)):
         raise BadInput(
-            f"`sign_off` asks for {needs_text([need])}, but fewer people in reviewers.yaml have a key, so no later "
+            f"`sign_off` asks for {describe_sign_offs([need])}, but fewer people in reviewers.yaml have a key, "
+            "so no later "
             "policy could be activated; add their `public_key`, or ask for fewer"
         )
     role = new.break_glass_role

@@ -1,6 +1,6 @@
-"""Agents' tokens for the door, and the door's address.
+"""Agents' tokens for the agent API, and the agent API's address.
 
-A token's hash goes into `control.commands`, so every door knows of a change at once, and the log says who made it.
+A token's hash goes into `control.commands`, so every agent API knows of a change at once, and the log says who made it.
 While the embedded Kafka does not run, the change waits in the run folder until `sluicegate up` has started it.
 """
 
@@ -11,68 +11,70 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from sluicegate.admin.commands import send
+from sluicegate.admin.commands import send_and_wait
 from sluicegate.admin.reporter import Reporter
-from sluicegate.clients.operator import Obeyed, Operator, folded_control
+from sluicegate.clients.operator import CommandResult, Operator, read_control_state
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.streams.keys.folder import agent_signer, write_private
-from sluicegate.streams.process.listening import check_certificate, is_loopback, last_address, listen
+from sluicegate.streams.keys.folder import load_agent_signer, write_private
+from sluicegate.streams.process.listening import check_certificate, is_loopback, listen, read_last_address
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-PREFIX: Final = "sgt_"
+TOKEN_PREFIX: Final = "sgt_"
 """So that scanners for secrets can recognise a token."""
 
 
-def door_socket(settings: Settings, instance: str = "0") -> socket.socket:
-    """The socket of a door. Raises BadInput for unusable TLS files, or for none outside loopback; Unavailable."""
-    host, cert, key = settings.door_host, settings.door_tls_cert, settings.door_tls_key
+def open_api_socket(settings: Settings, instance: str = "0") -> socket.socket:
+    """The socket of an agent API. Raises BadInput for unusable TLS files, or for none outside loopback; Unavailable."""
+    host, cert, key = settings.api_host, settings.api_tls_cert, settings.api_tls_key
     if cert and key:
         check_certificate(cert, key)
     elif cert or key or not is_loopback(host):
-        raise BadInput(f"the door on `{host}` would get tokens unencrypted; set `door_tls_cert` and `door_tls_key`")
-    return listen(_endpoint(settings, instance), "door_port", settings.door_port, host, "https" if cert else "http")
+        raise BadInput(f"the agent API on `{host}` would get tokens unencrypted; set `api_tls_cert` and `api_tls_key`")
+    return listen(
+        _get_endpoint_file(settings, instance), "api_port", settings.api_port, host, "https" if cert else "http"
+    )
 
 
-def _endpoint(settings: Settings, instance: str = "0") -> Path:
-    return settings.run_dir / f"door-{instance}-endpoint"
+def _get_endpoint_file(settings: Settings, instance: str = "0") -> Path:
+    return settings.run_dir / f"api-{instance}-endpoint"
 
 
-def door_url(settings: Settings) -> str:
-    """The door's address. If it has never run here, its port is chosen now."""
-    if settings.door_url:
-        return settings.door_url
-    if last_address(_endpoint(settings)) is None:
-        door_socket(settings).close()
-    return last_address(_endpoint(settings)) or ""
+def resolve_api_url(settings: Settings) -> str:
+    """The agent API's address. If it has never run here, its port is chosen now."""
+    if settings.api_url:
+        return settings.api_url
+    if read_last_address(_get_endpoint_file(settings)) is None:
+        open_api_socket(settings).close()
+    return read_last_address(_get_endpoint_file(settings)) or ""
 
 
-def has_one(settings: Settings, agent: str) -> bool:
+def has_token(settings: Settings, agent: str) -> bool:
     """Whether an agent has a token, as far as that can be known while Kafka does not run."""
-    if kafka_is_down(settings):
-        return any((settings.run_dir / "door" / each / agent).exists() for each in ("waiting", "published"))
-    return agent in folded_control(settings).tokens.values()
+    if is_kafka_down(settings):
+        return any((settings.run_dir / "api" / folder / agent).exists() for folder in ("waiting", "published"))
+    return agent in read_control_state(settings).tokens.values()
 
 
-def set_token(settings: Settings, agent: str, operator: str, digest: str | None, out: Reporter) -> Obeyed | None:
+def set_token(settings: Settings, agent: str, operator: str, digest: str | None, out: Reporter) -> CommandResult | None:
     """Publish the hash of an agent's token, or None to revoke it. Returns the gates' answers; None if Kafka is down."""
-    if kafka_is_down(settings):
-        agent_signer(settings, agent)  # also checks that the name is one for a file
-        write_private(settings.run_dir / "door" / "waiting" / agent, (digest or "").encode())
+    if is_kafka_down(settings):
+        load_agent_signer(settings, agent)  # also checks that the name is safe as a file name
+        write_private(settings.run_dir / "api" / "waiting" / agent, (digest or "").encode())
         return None
-    answers = send(out, settings, lambda by: by.set_token(agent, digest), operator=operator)
-    if not answers.refused and not answers.missing:
-        _published(settings, agent)
-    return answers
+    result = send_and_wait(out, settings, lambda client: client.set_token(agent, digest), operator=operator)
+    if not result.refused and not result.missing:
+        _mark_published(settings, agent)
+    return result
 
 
-def _published(settings: Settings, agent: str) -> None:
-    write_private(settings.run_dir / "door" / "published" / agent, b"")
-    (settings.run_dir / "door" / "waiting" / agent).unlink(missing_ok=True)
+def _mark_published(settings: Settings, agent: str) -> None:
+    write_private(settings.run_dir / "api" / "published" / agent, b"")
+    (settings.run_dir / "api" / "waiting" / agent).unlink(missing_ok=True)
 
 
-def kafka_is_down(settings: Settings) -> bool:
+def is_kafka_down(settings: Settings) -> bool:
     """Whether Kafka is the embedded one and does not run. Raises Unavailable if that cannot be told."""
     if not settings.embedded:
         return False
@@ -86,11 +88,11 @@ def kafka_is_down(settings: Settings) -> bool:
     return False
 
 
-def publish_waiting(settings: Settings, operator: str) -> None:
+def publish_pending_tokens(settings: Settings, operator: str) -> None:
     """Publish the changes that were made while Kafka did not run."""
-    for path in sorted((settings.run_dir / "door" / "waiting").glob("[!.]*")):
+    for path in sorted((settings.run_dir / "api" / "waiting").glob("[!.]*")):
         # A later change may remove or replace the file meanwhile.
-        with Operator(settings, operator) as speaking, suppress(FileNotFoundError):
-            speaking.set_token(path.name, (digest := path.read_text()) or None)
+        with Operator(settings, operator) as client, suppress(FileNotFoundError):
+            client.set_token(path.name, (digest := path.read_text()) or None)
             if path.read_text() == digest:
-                _published(settings, path.name)
+                _mark_published(settings, path.name)

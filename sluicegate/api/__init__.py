@@ -1,1 +1,1 @@
-"""The HTTP door for agents: requests, answers, errors, limits and the OpenAPI document."""
+"""The agent API: requests, answers, errors, limits and the OpenAPI document."""

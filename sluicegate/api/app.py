@@ -1,4 +1,4 @@
-"""The door as an ASGI application: checks token, limits and form of a request, then runs its operation."""
+"""The agent API as an ASGI application: checks token, limits and form of a request, then runs its operation."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from starlette.routing import Route
 
 from sluicegate.api.callers import BODY_BYTES_MAX, COUNTED_BYTES_MAX, Caller, Callers
 from sluicegate.api.hooks import HOOK_OPERATIONS
+from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.api.jobs.backend import Backend
-from sluicegate.api.jobs.delegate import Declined
 from sluicegate.api.models import JobStatus
-from sluicegate.api.openapi import document
-from sluicegate.api.operations import JOB_OPERATIONS, Call, Operation
-from sluicegate.api.problems import explained, invalid
+from sluicegate.api.openapi import build_document
+from sluicegate.api.operations import JOB_OPERATIONS, Operation, RequestContext
+from sluicegate.api.problems import explain_error, to_invalid_request
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.traceparent import TRACEPARENT, log_fields
-from sluicegate.streams.process.problems import problem
+from sluicegate.streams.process.problems import build_problem
 
 OPERATIONS: Final = (*JOB_OPERATIONS, *HOOK_OPERATIONS)
 SMALL_BYTES_MAX: Final = 16_384
@@ -38,73 +38,86 @@ CALL_SEC_MAX: Final = 59.0
 
 
 def make_app(backend: Backend) -> Starlette:
-    """The door. Only `/openapi.json` and `/ready`, for a load balancer, need no token."""
-    callers, described = Callers(backend), cache(partial(document, OPERATIONS))
+    """Create the ASGI application. Only `/openapi.json` and `/ready`, for a load balancer, need no token."""
+    callers, get_document = Callers(backend), cache(partial(build_document, OPERATIONS))
 
     async def openapi(_: Request) -> Response:
-        return JSONResponse(described())
+        return JSONResponse(get_document())
 
     async def ready(_: Request) -> Response:
-        await backend.control()
-        return JSONResponse(True) if backend.ready else problem("unavailable", "the door still reads the log; wait")
+        await backend.get_control()
+        return (
+            JSONResponse(True)
+            if backend.ready
+            else build_problem("unavailable", "the agent API still reads the log; wait")
+        )
 
     routes = [Route("/openapi.json", openapi), Route("/ready", ready)]
-    for path in dict.fromkeys(each.path for each in OPERATIONS):
-        methods = {each.method: each for each in OPERATIONS if each.path == path}
-        routes.append(Route(path, partial(_handle, callers, methods), methods=list(methods)))
-    app = Starlette(routes=routes, exception_handlers={404: _no_route, 405: _no_route, Exception: _failed})
+    for path in dict.fromkeys(operation.path for operation in OPERATIONS):
+        methods = {operation.method: operation for operation in OPERATIONS if operation.path == path}
+        routes.append(Route(path, partial(_handle_request, callers, methods), methods=list(methods)))
+    app = Starlette(
+        routes=routes, exception_handlers={404: _handle_no_route, 405: _handle_no_route, Exception: _handle_error}
+    )
     app.router.redirect_slashes = False
     return app
 
 
-async def _no_route(_: Request, error: Any) -> Response:
+async def _handle_no_route(_: Request, error: Any) -> Response:
     code = "unknown_path" if error.status_code == 404 else "wrong_method"
-    answer = problem(code, "the door has no such operation; `GET /openapi.json` describes all of them")
-    answer.headers.update(error.headers or {})
-    return answer
+    response = build_problem(code, "the agent API has no such operation; `GET /openapi.json` describes all of them")
+    response.headers.update(error.headers or {})
+    return response
 
 
-async def _failed(_: Request, error: Exception) -> Response:
-    return problem(*explained(error))
+async def _handle_error(_: Request, error: Exception) -> Response:
+    return build_problem(*explain_error(error))
 
 
-async def _handle(callers: Callers, methods: Mapping[str, Operation], request: Request) -> Response:
-    operation, began, call = methods.get(request.method) or methods["GET"], time.monotonic(), None
+async def _handle_request(callers: Callers, methods: Mapping[str, Operation], request: Request) -> Response:
+    operation, started_at, ctx = methods.get(request.method) or methods["GET"], time.monotonic(), None
     authorization, traceparent = (request.headers.get(name, "") for name in ("authorization", "traceparent"))
 
     async def confirm() -> None:
         await callers.identify(authorization)
 
     try:
-        async with asyncio.timeout(CALL_SEC_MAX), AsyncExitStack() as held:
+        async with asyncio.timeout(CALL_SEC_MAX), AsyncExitStack() as stack:
             caller, catalogue = await callers.identify(authorization)
-            with caller.calling(reports=operation.reports):
-                body = await _body(request, caller, held)
-                check = partial(_checked, request, operation, body)
-                given = check() if len(body) <= SMALL_BYTES_MAX else await caller.jobs.in_thread(check)
-                traced = traceparent if TRACEPARENT.fullmatch(traceparent) else ""
+            with caller.admit_call(reports=operation.reports):
+                body = await _read_body(request, caller, stack)
+                parse = partial(_parse_params, request, operation, body)
+                params = parse() if len(body) <= SMALL_BYTES_MAX else await caller.jobs.run_in_thread(parse)
+                valid_traceparent = traceparent if TRACEPARENT.fullmatch(traceparent) else ""
                 job_id = request.path_params.get("job_id", "")
-                call = Call(
-                    caller.jobs, caller.large_reviews, catalogue, confirm, job_id, traced, began, request.headers
+                ctx = RequestContext(
+                    caller.jobs,
+                    caller.large_reviews,
+                    catalogue,
+                    confirm,
+                    job_id,
+                    valid_traceparent,
+                    started_at,
+                    request.headers,
                 )
-                await caller.jobs.caught_up()
-                work = operation.run(call, given)
+                await caller.jobs.wait_for_index()
+                work = operation.run(ctx, params)
                 # A report and a withdrawal count even if nobody waits for the answer.
-                lasts = operation.reports or operation.method == "DELETE"
-                answer = await (work if lasts else _while_connected(request, work))
+                outlives_connection = operation.reports or operation.method == "DELETE"
+                result = await (work if outlives_connection else _run_while_connected(request, work))
                 await confirm()
-                if call.logged_bytes is not None:
-                    caller.refund(min(len(body), COUNTED_BYTES_MAX) - call.logged_bytes)
-                return _response(answer)
+                if ctx.logged_bytes is not None:
+                    caller.refund(min(len(body), COUNTED_BYTES_MAX) - ctx.logged_bytes)
+                return _to_response(result)
     except ClientDisconnect:
         return Response(status_code=400)  # nobody reads it
     except Exception as error:  # noqa: BLE001  # every error has an answer, and `explained` logs ours
-        about = None if call is None else log_fields(call.jobs.agent_id, call.job_id[:200], call.traceparent)
-        return problem(*explained(error, about), None if call is None else call.job_id[:200] or None)
+        log_extra = None if ctx is None else log_fields(ctx.jobs.agent_id, ctx.job_id[:200], ctx.traceparent)
+        return build_problem(*explain_error(error, log_extra), None if ctx is None else ctx.job_id[:200] or None)
 
 
-def _checked(request: Request, operation: Operation, body: bytes) -> BaseModel:
-    """The checked body of a POST, or the query of another method. Raises Declined, BadPayload."""
+def _parse_params(request: Request, operation: Operation, body: bytes) -> BaseModel:
+    """Parse and validate the body of a POST, or the query of another method. Raises Declined, BadPayload."""
     try:
         if operation.method != "POST":
             return operation.takes.model_validate(dict(request.query_params), strict=False)
@@ -112,24 +125,24 @@ def _checked(request: Request, operation: Operation, body: bytes) -> BaseModel:
             raise Declined("invalid_request", "a POST has no query; put these fields into its JSON body")
         return operation.takes.model_validate(parse_strict(body or b"{}", takes_any_value=True))
     except ValidationError as error:
-        raise invalid(error, operation.takes) from None
+        raise to_invalid_request(error, operation.takes) from None
 
 
-async def _body(request: Request, caller: Caller, held: AsyncExitStack) -> bytes:
-    """A large body takes one of the agent's places for those, until ``held`` ends."""
+async def _read_body(request: Request, caller: Caller, stack: AsyncExitStack) -> bytes:
+    """Read the body. A large one holds one of the agent's slots for large bodies until ``stack`` closes."""
     body = bytearray()
     try:
-        async with asyncio.timeout(BODY_SEC_MAX) as limit:
-            async for part in request.stream():
-                before = len(body)
-                body += part
-                if before < COUNTED_BYTES_MAX:
-                    caller.sent(len(part))
-                if before // COUNTED_BYTES_MAX < len(body) // COUNTED_BYTES_MAX:
-                    limit.reschedule(None)
-                    if before < COUNTED_BYTES_MAX:
-                        await held.enter_async_context(caller.large_bodies)
-                    limit.reschedule(asyncio.get_running_loop().time() + BODY_SEC_MAX)
+        async with asyncio.timeout(BODY_SEC_MAX) as timeout:
+            async for chunk in request.stream():
+                size_before = len(body)
+                body += chunk
+                if size_before < COUNTED_BYTES_MAX:
+                    caller.count_bytes(len(chunk))
+                if size_before // COUNTED_BYTES_MAX < len(body) // COUNTED_BYTES_MAX:
+                    timeout.reschedule(None)
+                    if size_before < COUNTED_BYTES_MAX:
+                        await stack.enter_async_context(caller.large_bodies)
+                    timeout.reschedule(asyncio.get_running_loop().time() + BODY_SEC_MAX)
                 if len(body) > BODY_BYTES_MAX:
                     advice = "store large data elsewhere and send a link to it"
                     raise Declined("too_large", f"the request has more than {BODY_BYTES_MAX} bytes; {advice}")
@@ -138,23 +151,23 @@ async def _body(request: Request, caller: Caller, held: AsyncExitStack) -> bytes
     return bytes(body)
 
 
-async def _while_connected(request: Request, work: Coroutine[Any, Any, BaseModel]) -> BaseModel:
+async def _run_while_connected(request: Request, work: Coroutine[Any, Any, BaseModel]) -> BaseModel:
     """Stop the work when the caller hangs up, so that no permission is taken for nobody. Raises ClientDisconnect."""
-    working, gone = asyncio.ensure_future(work), asyncio.ensure_future(request.receive())
+    work_task, disconnect_task = asyncio.ensure_future(work), asyncio.ensure_future(request.receive())
     try:
-        await asyncio.wait((working, gone), return_when=asyncio.FIRST_COMPLETED)
-        if not working.done():
+        await asyncio.wait((work_task, disconnect_task), return_when=asyncio.FIRST_COMPLETED)
+        if not work_task.done():
             raise ClientDisconnect
-        return working.result()
+        return work_task.result()
     finally:
-        working.cancel()
-        gone.cancel()
+        work_task.cancel()
+        disconnect_task.cancel()
 
 
-def _response(answer: BaseModel) -> Response:
+def _to_response(result: BaseModel) -> Response:
     status, headers = 200, {"Cache-Control": "no-store"}
-    if isinstance(answer, JobStatus) and not answer.done and answer.state not in ("ready", "permitted"):
-        status, headers = 202, headers | {"Retry-After": "1", "Location": f"/v1/jobs/{quote(answer.job_id)}"}
+    if isinstance(result, JobStatus) and not result.done and result.state not in ("ready", "permitted"):
+        status, headers = 202, headers | {"Retry-After": "1", "Location": f"/v1/jobs/{quote(result.job_id)}"}
     # Not pydantic's JSON: half a surrogate pair and NaN go back as they came.
-    text = json.dumps(answer.model_dump(), ensure_ascii=False, separators=(",", ":"))
+    text = json.dumps(result.model_dump(), ensure_ascii=False, separators=(",", ":"))
     return Response(text.encode(errors="backslashreplace"), status, headers, "application/json")

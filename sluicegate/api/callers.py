@@ -1,4 +1,4 @@
-"""Who calls, and how much one agent may ask of a door."""
+"""Authenticate agents by their tokens, and limit the rate and size of their requests."""
 
 from __future__ import annotations
 
@@ -8,76 +8,78 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from sluicegate.api.catalogue import Catalogue, catalogue_of
+from sluicegate.api.catalogue import Catalogue, get_catalogue
+from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
 from sluicegate.api.jobs.backend import Backend
-from sluicegate.api.jobs.delegate import Declined, Delegate
 from sluicegate.api.large_review import LargeReviews
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import token_sha256
 
 OPEN_CALLS_MAX: Final = 2_000
 BODY_BYTES_MAX: Final = 64 << 20
-"""An MCP result of 20 MB has that twice, in base64."""
+"""An MCP result contains a file of 20 MB twice, in base64."""
 COUNTED_BYTES_MAX: Final = 2_000_000
-"""So much of a body counts against the agent's rate. The rest never goes to the log."""
+"""At most this much of a body counts against the agent's rate. The rest never goes to the log."""
 LARGE_BODIES_MAX: Final = 4
 """How many larger requests of one agent are in memory at a time. Further ones wait."""
 BURST_SEC: Final = 15
-"""An agent that was quiet may use so many seconds of its rates at once."""
+"""The burst size: an idle agent may use this many seconds' worth of its rate limits at once."""
 
 
-class Allowance:
+class TokenBucket:
     """A token bucket that may be overdrawn once, so that no single request is too large for it. Times are seconds."""
 
     def __init__(self) -> None:
         self._used_until = 0.0
 
-    def left(self, now: float) -> bool:
+    def has_tokens(self, now: float) -> bool:
         """Whether anything is left."""
         return self._used_until < now + BURST_SEC
 
-    def use(self, amount: float, per_sec: float, now: float) -> None:
-        """Take an amount, of which so much comes back each second."""
+    def consume(self, amount: float, per_sec: float, now: float) -> None:
+        """Consume ``amount`` tokens. The bucket refills at ``per_sec`` tokens a second."""
         self._used_until = max(self._used_until, now) + amount / per_sec
 
 
 class Caller:
-    """One agent at this door."""
+    """The jobs and the rate limits of one agent in this process."""
 
     def __init__(self, backend: Backend, agent_id: str, review_lock: asyncio.Lock) -> None:
-        self.jobs, self._settings = Delegate(backend, agent_id), backend.settings
-        self._calls, self._bytes, self._open = Allowance(), Allowance(), 0
+        self.jobs, self._settings = AgentJobs(backend, agent_id), backend.settings
+        self._calls, self._bytes, self._open_calls = TokenBucket(), TokenBucket(), 0
         self.large_bodies, self.large_reviews = asyncio.Semaphore(LARGE_BODIES_MAX), LargeReviews(review_lock)
 
     @contextmanager
-    def calling(self, *, reports: bool) -> Iterator[None]:
+    def admit_call(self, *, reports: bool) -> Iterator[None]:
         """Count a call while it lasts. Raises Declined if the agent has made too many."""
-        now, most = time.monotonic(), self._settings.intents_per_min_max
-        if self._open >= OPEN_CALLS_MAX:
+        now, calls_per_min = time.monotonic(), self._settings.intents_per_min_max
+        if self._open_calls >= OPEN_CALLS_MAX:
             raise Declined("too_many_calls", f"you have {OPEN_CALLS_MAX} calls open; wait for their answers")
         if reports:  # what has run must get into the log, so reports may go on for a while when nothing else does
             now += BURST_SEC
-        if not (self._calls.left(now) and self._bytes.left(now)):
-            raise self._too_fast()
-        self._calls.use(1, most / 60, time.monotonic())
-        self._open += 1
+        if not (self._calls.has_tokens(now) and self._bytes.has_tokens(now)):
+            raise self._build_rate_error()
+        self._calls.consume(1, calls_per_min / 60, time.monotonic())
+        self._open_calls += 1
         try:
             yield
         finally:
-            self._open -= 1
+            self._open_calls -= 1
 
-    def sent(self, size_bytes: int) -> None:
+    def count_bytes(self, size_bytes: int) -> None:
         """Count what the agent has sent. Raises Declined if calls that were let in together send too much."""
         now, per_sec = time.monotonic(), self._settings.agent_bytes_per_sec_max
-        if size_bytes and not self._bytes.left(now + BURST_SEC + COUNTED_BYTES_MAX / per_sec):  # one report always fits
-            raise self._too_fast()
-        self._bytes.use(size_bytes, per_sec, now)
+        if size_bytes and not self._bytes.has_tokens(
+            now + BURST_SEC + COUNTED_BYTES_MAX / per_sec
+        ):  # one report always fits
+            raise self._build_rate_error()
+        self._bytes.consume(size_bytes, per_sec, now)
 
     def refund(self, size_bytes: int) -> None:
         """Stop counting what has not gone to the log, such as a picture."""
-        self._bytes.use(-max(0, size_bytes), self._settings.agent_bytes_per_sec_max, time.monotonic())
+        self._bytes.consume(-max(0, size_bytes), self._settings.agent_bytes_per_sec_max, time.monotonic())
 
-    def _too_fast(self) -> Declined:
+    def _build_rate_error(self) -> Declined:
         calls, size = self._settings.intents_per_min_max, self._settings.agent_bytes_per_sec_max
         rates = f"{calls} calls a minute or {size} bytes a second"
         return Declined("too_many_calls", f"more than {rates}; wait, then send this request again")
@@ -88,25 +90,25 @@ class Callers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend, self._review_lock = backend, asyncio.Lock()
-        self._known: dict[str, Caller] = {}
+        self._callers: dict[str, Caller] = {}
 
     async def identify(self, authorization: str) -> tuple[Caller, Catalogue]:
-        """The agent of an `Authorization` header, and the active policy. Raises Declined, StaleControl."""
-        control = await self._backend.control()
+        """Return the agent of an `Authorization` header, and the active policy. Raises Declined, StaleControl."""
+        control = await self._backend.get_control()
         scheme, _, token = authorization.partition(" ")
         agent_id = control.tokens.get(token_sha256(token.strip()))
         if agent_id is None or scheme.lower() != "bearer":
             advice = "send `Authorization: Bearer TOKEN`; `sluicegate agents token NAME` makes a new one"
             raise Declined("wrong_token", f"the token is missing, wrong or revoked; {advice}")
-        assert control.active is not None, "the door's control waits for a policy"
-        catalogue = catalogue_of(control.active.documents)
+        assert control.active is not None, "the agent API's control waits for a policy"
+        catalogue = get_catalogue(control.active.documents)
         if agent_id not in catalogue.policy.agents:
             advice = f"run `sluicegate agents add {agent_id} --owner PERSON`, which says if a sign-off is missing"
             raise Declined("unknown_agent", f"agent `{agent_id}` is not in the active policy; {advice}")
-        if agent_id not in self._known:
+        if agent_id not in self._callers:
             try:
-                self._known[agent_id] = Caller(self._backend, agent_id, self._review_lock)
+                self._callers[agent_id] = Caller(self._backend, agent_id, self._review_lock)
             except BadInput:
                 advice = f"run `sluicegate agents add {agent_id}` on its machine"
-                raise Declined("unknown_agent", f"the door has no usable key of `{agent_id}`; {advice}") from None
-        return self._known[agent_id], catalogue
+                raise Declined("unknown_agent", f"the agent API has no usable key of `{agent_id}`; {advice}") from None
+        return self._callers[agent_id], catalogue

@@ -17,13 +17,13 @@ from sluicegate.schemas.payload import parse_strict
 
 MCP: Final = "mcp__"
 Name = Annotated[str, Field(pattern=r"^[!-~]{1,99}$")]
-_KNOWN_SHAPES: Final = frozenset("Bash Edit Glob Grep NotebookEdit Read WebFetch WebSearch Write".split())
-_CHOICES: Final = frozenset("cell_type old_cell_type status type".split())
-"""Fields of those tools' outputs that take only certain words."""
+_TOOLS_WITH_KNOWN_SHAPE: Final = frozenset("Bash Edit Glob Grep NotebookEdit Read WebFetch WebSearch Write".split())
+_ENUM_FIELDS: Final = frozenset("cell_type old_cell_type status type".split())
+"""Fields of those tools' outputs that allow only a fixed set of values."""
 
 
-class Options(BaseModel):
-    """The headers of a hook: its body is Claude Code's alone."""
+class HookOptions(BaseModel):
+    """The options of a hook. They are sent as headers, because Claude Code alone defines the body."""
 
     wait_sec: float = Field(default=30, ge=0, le=WAIT_SEC_MAX, alias="sluicegate-wait-sec")
     enforces: str = Field(default="", alias="sluicegate-enforces")
@@ -31,17 +31,17 @@ class Options(BaseModel):
 
     @property
     def defers(self) -> bool:
-        """In a terminal Claude Code ignores `defer` and runs the call. So the user and Claude Code must both say so."""
+        """Whether to defer. A terminal session would run the call, so user and Claude Code must both opt in."""
         return self.defer.startswith("1 sdk-")
 
 
-class Sent(Model):
-    """Each version of Claude Code sends more fields."""
+class HookRequestModel(Model):
+    """Base of hook requests. Unknown fields are ignored, because each version of Claude Code adds some."""
 
     model_config = ConfigDict(extra="ignore")
 
 
-class HookEvent(Sent):
+class HookEvent(HookRequestModel):
     """What every hook of Claude Code gets."""
 
     session_id: Name
@@ -52,7 +52,7 @@ class HookEvent(Sent):
     """The working directory. Reviewers see it."""
 
 
-class ToolUse(Sent):
+class ToolUse(HookRequestModel):
     """One call of a tool."""
 
     tool_name: Annotated[str, Field(min_length=1, max_length=180)]
@@ -90,48 +90,48 @@ class BatchEvent(HookEvent):
     """Each with what the model is about to read."""
 
 
-class Answered(Model):
-    """Claude Code spells names in camel case, and takes no null."""
+class HookResponseModel(Model):
+    """Base of hook responses. Claude Code expects names in camel case, and accepts no null."""
 
     model_config = ConfigDict(alias_generator=to_camel, validate_by_name=True, serialize_by_alias=True)
 
 
-def _absent(value: object) -> bool:
+def _is_none(value: object) -> bool:
     return value is None
 
 
-class ToolAnswer(Answered):
+class ToolAnswer(HookResponseModel):
     """What happens to one call."""
 
     hook_event_name: Literal["PreToolUse", "PostToolUse"]
     """The hook that is answered."""
-    permission_decision: Literal["deny", "defer"] | None = Field(default=None, exclude_if=_absent)
+    permission_decision: Literal["deny", "defer"] | None = Field(default=None, exclude_if=_is_none)
     """Absent if the call may run. Never `allow`, which would skip Claude Code's own permission prompts."""
-    permission_decision_reason: str | None = Field(default=None, exclude_if=_absent)
+    permission_decision_reason: str | None = Field(default=None, exclude_if=_is_none)
     """For the model: why the call does not run."""
-    updated_input: Any = Field(default=None, exclude_if=_absent)
+    updated_input: Any = Field(default=None, exclude_if=_is_none)
     """The permitted payload, if it differs."""
-    updated_tool_output: Any = Field(default=None, exclude_if=_absent)
+    updated_tool_output: Any = Field(default=None, exclude_if=_is_none)
     """What the model reads instead of the output, in the shape of the tool."""
-    additional_context: str | None = Field(default=None, exclude_if=_absent)
+    additional_context: str | None = Field(default=None, exclude_if=_is_none)
     """For the model: what was changed."""
 
 
-class HookAnswer(Answered):
+class HookAnswer(HookResponseModel):
     """What Claude Code does next."""
 
-    hook_specific_output: ToolAnswer | None = Field(default=None, exclude_if=_absent)
+    hook_specific_output: ToolAnswer | None = Field(default=None, exclude_if=_is_none)
     """Absent if nothing changes."""
-    system_message: str | None = Field(default=None, exclude_if=_absent)
+    system_message: str | None = Field(default=None, exclude_if=_is_none)
     """For the user only."""
     go_on: bool = Field(default=True, alias="continue")
     """False ends the turn before the model reads anything more."""
-    stop_reason: str | None = Field(default=None, exclude_if=_absent)
+    stop_reason: str | None = Field(default=None, exclude_if=_is_none)
     """For the user: why the turn ends."""
 
 
-def output_to_review(use: ToolUse) -> Any:
-    """What the model would read of a call's output, as a document where the tool gave one."""
+def extract_output(use: ToolUse) -> Any:
+    """Return what the model would read of a call's output, parsed as JSON if the tool returned structured content."""
     output = use.tool_response
     if use.tool_name in ("Edit", "Write") and isinstance(output, dict):
         return output | {"originalFile": None}  # the whole file, which the model does not get
@@ -141,11 +141,11 @@ def output_to_review(use: ToolUse) -> Any:
     return output
 
 
-def replacement(use: ToolUse, output: Any, redacted: Any) -> Any:
-    """The redacted `output_to_review` in a form that Claude Code and its model accept; None if there is none."""
+def build_replacement(use: ToolUse, output: Any, redacted: Any) -> Any:
+    """Convert a redacted `extract_output` to a form that Claude Code and its model accept; None if impossible."""
     if isinstance(use.tool_response, str) and not isinstance(output, str):
         return json.dumps(redacted, ensure_ascii=False, separators=(",", ":"))
-    if _shape(redacted) != _shape(output) or _is_removed_file(redacted):
+    if _extract_shape(redacted) != _extract_shape(output) or _is_removed_file(redacted):
         return None
     if use.tool_name.startswith(MCP) and isinstance(redacted, list):
         return [{"type": "text", "text": REDACTED} if _is_removed_file(block) else block for block in redacted]
@@ -153,37 +153,38 @@ def replacement(use: ToolUse, output: Any, redacted: Any) -> Any:
 
 
 def _is_removed_file(value: Any) -> bool:
-    """A picture that is not base64 makes every later request of the conversation fail."""
+    """Check for a redacted image or file. Content that is not base64 fails every later request of the conversation."""
     match value:
         case {"source": {"data": content}} | {"file": {"base64": content}} | {"isImage": True, "stdout": content}:
             return bool(content == REDACTED)
     return False
 
 
-def _shape(value: Any) -> Any:
-    """A value without its content. If a replacement has a wrong shape, Claude Code shows the model the raw output."""
+def _extract_shape(value: Any) -> Any:
+    """Return a value's structure and types. Claude Code shows the raw output if a replacement's shape differs."""
     if isinstance(value, dict):
-        return {name: _shape(each) for name, each in value.items()}
-    return [_shape(each) for each in value] if isinstance(value, list) else type(value)
+        return {name: _extract_shape(child) for name, child in value.items()}
+    return [_extract_shape(child) for child in value] if isinstance(value, list) else type(value)
 
 
-def stand_in(use: ToolUse, message: str) -> tuple[Any, bool]:
-    """An output with nothing but a message, and whether Claude Code is known to accept it for this tool."""
+def build_placeholder(use: ToolUse, message: str) -> tuple[Any, bool]:
+    """Build an output that has only a message. Also return whether Claude Code is known to accept it for this tool."""
     if use.tool_name.startswith(MCP):
         return message, True
     lines = {"numLines": 1, "startLine": 1, "totalLines": 1}
-    exact = {
+    placeholders = {
         "Bash": {"stdout": message, "stderr": "", "interrupted": False},
         "Glob": {"filenames": [message], "numFiles": 1, "durationMs": 0, "truncated": False},
         "Grep": {"mode": "content", "content": message, "filenames": [], "numFiles": 0},
         "Read": {"type": "text", "file": {"filePath": "", "content": message, **lines}},
     }
-    return exact.get(use.tool_name) or _emptied(use.tool_response), use.tool_name in _KNOWN_SHAPES
+    return placeholders.get(use.tool_name) or _blank_values(use.tool_response), use.tool_name in _TOOLS_WITH_KNOWN_SHAPE
 
 
-def _emptied(value: Any) -> Any:
+def _blank_values(value: Any) -> Any:
     if isinstance(value, dict):
         return {
-            name: each if name in _CHOICES and isinstance(each, str) else _emptied(each) for name, each in value.items()
+            name: child if name in _ENUM_FIELDS and isinstance(child, str) else _blank_values(child)
+            for name, child in value.items()
         }
     return "[withheld]" if isinstance(value, str) else type(value)()

@@ -1,4 +1,4 @@
-"""What the door takes and answers. The texts here are those of the OpenAPI document."""
+"""What the agent API takes and answers. The texts here are those of the OpenAPI document."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Annotated, Any, Final, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from sluicegate.schemas.files.names import ID, OWN_TAG
+from sluicegate.schemas.files.names import AGENT_TAG, ID
 
 WAIT_SEC_MAX: Final = 55
 """Many clients and proxies drop a call after 60 s."""
@@ -64,7 +64,7 @@ class Submission(Start):
     """Any JSON that helps a reviewer decide. It is shown as the agent's own words."""
     confidence: Annotated[float, Field(ge=0, le=1)] | None = None
     """How sure the agent is, from 0 to 1. It can only make the gate stricter."""
-    risk_tags: Annotated[list[Annotated[str, Field(pattern=OWN_TAG)]], Field(max_length=32)] = []
+    risk_tags: Annotated[list[Annotated[str, Field(pattern=AGENT_TAG)]], Field(max_length=32)] = []
     """Tags to add to those that the policy gives the topic."""
     correlation_id: Id | None = None
     """The run or conversation that the job belongs to."""
@@ -95,7 +95,7 @@ class JobStatus(Model):
     """Where a job stands."""
 
     job_id: str
-    """The handle of the job, at every door."""
+    """The handle of the job, at every agent API."""
     state: State
     """Not ended: `waiting` for a person; `paused` by an operator; `queued` for a worker; `ready` for you to start;
     `permitted`: run it now and report the output; `running` in a worker or under another claim; `output_held` for a

@@ -1,4 +1,4 @@
-"""The door's OpenAPI 3.1 document, made from its operations and models. Pure."""
+"""The agent API's OpenAPI 3.1 document, made from its operations and models. Pure."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Sluicegate stands between an AI agent and what it can change. The agent submits 
 it, denies it, or asks a person. The output is reviewed before the model reads it.
 
 1. `POST /v1/jobs` with a `topic`, a `payload` and your own `job_id`.
-2. While the answer is 202, send the same request again, now or days later, to any door.
+2. While the answer is 202, send the same request again, now or days later, to any agent API.
 3. If `state` is `permitted`, run the action yourself and `POST /v1/jobs/{job_id}/output`.
 4. Once `done` is true, give the model `output` if there is one, else `message`.
 
@@ -33,56 +33,60 @@ _RETRY: Final = {"Retry-After": {"description": "Seconds until you should ask ag
 _LOCATION: Final = {"Location": {"description": "The path of the job.", "schema": {"type": "string"}}}
 
 
-def document(operations: Sequence[Operation]) -> dict[str, Any]:
-    """The document for these operations."""
-    bodies = [each.takes for each in operations if each.method == "POST"]
-    models: list[type[BaseModel]] = [*bodies, *(each.gives for each in operations), Problem]
+def build_document(operations: Sequence[Operation]) -> dict[str, Any]:
+    """Build the OpenAPI document for these operations."""
+    bodies = [operation.takes for operation in operations if operation.method == "POST"]
+    models: list[type[BaseModel]] = [*bodies, *(operation.gives for operation in operations), Problem]
     _, schemas = models_json_schema([(model, "validation") for model in models], ref_template=_SCHEMAS)
     paths: dict[str, dict[str, Any]] = {}
-    for each in operations:
-        paths.setdefault(each.path, {})[each.method.lower()] = _operation(each)
+    for operation in operations:
+        paths.setdefault(operation.path, {})[operation.method.lower()] = _describe_operation(operation)
     token = "The `SLUICEGATE_TOKEN` that `sluicegate agents add NAME` or `sluicegate agents token NAME` prints."
     return {
         "openapi": "3.1.0",
-        "info": {"title": "Sluicegate: the door for agents", "version": "1", "description": ABOUT},
+        "info": {"title": "Sluicegate: the agent API", "version": "1", "description": ABOUT},
         "security": [{"token": []}],
         "paths": paths,
         "components": {
             "schemas": schemas["$defs"],
-            "responses": {str(status): _error(status) for status in CODES},
+            "responses": {str(status): _describe_error(status) for status in CODES},
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer", "description": token}},
         },
     }
 
 
-def _operation(operation: Operation) -> dict[str, Any]:
+def _describe_operation(operation: Operation) -> dict[str, Any]:
     summary, _, description = (inspect.getdoc(operation.run) or "").partition("\n\n")
-    answers: dict[str, Any] = {"200": {"description": "The answer.", **_content(operation.gives)}}
+    responses: dict[str, Any] = {"200": {"description": "The answer.", **_describe_content(operation.gives)}}
     if operation.gives is JobStatus:
-        answers["200"]["description"] = "The job has ended, or it is your turn: see `state`."
-        answers["202"] = {"description": "Not yet: ask again.", "headers": _RETRY | _LOCATION, **_content(JobStatus)}
-    found: dict[str, Any] = {
+        responses["200"]["description"] = "The job has ended, or it is your turn: see `state`."
+        responses["202"] = {
+            "description": "Not yet: ask again.",
+            "headers": _RETRY | _LOCATION,
+            **_describe_content(JobStatus),
+        }
+    spec: dict[str, Any] = {
         "operationId": operation.run.__name__,
         "summary": summary,
         "description": description or summary,
         "parameters": [],
-        "responses": answers | {str(status): {"$ref": f"#/components/responses/{status}"} for status in CODES},
+        "responses": responses | {str(status): {"$ref": f"#/components/responses/{status}"} for status in CODES},
     }
     if "{job_id}" in operation.path:
         schema = {"type": "string", "pattern": JOB_ID, "description": "The id of one of your jobs."}
-        found["parameters"].append({"name": "job_id", "in": "path", "required": True, "schema": schema})
+        spec["parameters"].append({"name": "job_id", "in": "path", "required": True, "schema": schema})
     if operation.method == "POST":
-        return found | {"requestBody": {"required": True, **_content(operation.takes)}}
+        return spec | {"requestBody": {"required": True, **_describe_content(operation.takes)}}
     for name, schema in operation.takes.model_json_schema()["properties"].items():
-        found["parameters"].append({"name": name, "in": "query", "schema": schema})
-    return found
+        spec["parameters"].append({"name": name, "in": "query", "schema": schema})
+    return spec
 
 
-def _error(status: int) -> dict[str, Any]:
+def _describe_error(status: int) -> dict[str, Any]:
     codes = ", ".join(f"`{code}`" for code in CODES[status].split())
-    found = {"description": f"{HTTPStatus(status).phrase}: {codes}.", **_content(Problem, MEDIA_TYPE)}
-    return found | {"headers": _RETRY} if status in (429, 503) else found
+    spec = {"description": f"{HTTPStatus(status).phrase}: {codes}.", **_describe_content(Problem, MEDIA_TYPE)}
+    return spec | {"headers": _RETRY} if status in (429, 503) else spec
 
 
-def _content(model: type[BaseModel], media_type: str = "application/json") -> dict[str, Any]:
+def _describe_content(model: type[BaseModel], media_type: str = "application/json") -> dict[str, Any]:
     return {"content": {media_type: {"schema": {"$ref": _SCHEMAS.format(model=model.__name__)}}}}

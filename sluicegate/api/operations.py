@@ -1,4 +1,4 @@
-"""What the door does for each request. The docstrings are the texts of the OpenAPI document."""
+"""What the agent API does for each request. The docstrings are the texts of the OpenAPI document."""
 
 from __future__ import annotations
 
@@ -13,40 +13,40 @@ from typing import Any, Final, NamedTuple
 from pydantic import BaseModel
 
 from sluicegate.api.catalogue import Catalogue
-from sluicegate.api.contents import (
-    Loggable,
-    has_summary,
-    loggable_output,
-    loggable_payload,
-    make_loggable,
-    restore,
-)
-from sluicegate.api.jobs.delegate import STEP_SEC_MAX, Delegate
+from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, AgentJobs
 from sluicegate.api.jobs.job import Job
 from sluicegate.api.large_review import LargeReviews
+from sluicegate.api.loggable import (
+    LoggableValue,
+    has_summary,
+    make_loggable,
+    make_output_loggable,
+    make_payload_loggable,
+    restore,
+)
 from sluicegate.api.models import JobStatus, Model, Reply, Report, Start, Submission, Tools, Wait
-from sluicegate.api.status import status_of
+from sluicegate.api.status import build_job_status
 from sluicegate.clients.handler.frames import OUTPUT_BYTES_MAX
 from sluicegate.clients.jobs.intents import new_job_id
-from sluicegate.clients.jobs.strict_json import json_bytes
+from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.policies.output.binary import summarize
 from sluicegate.policies.output.review import Review
-from sluicegate.schemas.events import DoorReview
+from sluicegate.schemas.events import ApiReview
 from sluicegate.schemas.files.tool_definitions import definition_hash, definition_text, describe_changes
 
-PASSED_ON: Final = ("confidence", "risk_tags", "correlation_id", "on_behalf_of")
-TYPES: Final = "payload_types"
+FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "on_behalf_of")
+PAYLOAD_TYPES_KEY: Final = "payload_types"
 PARTS_MISSING: Final = "the call has not run: the log has only the hash of a large argument; make the call again"
 
 
 @dataclass
-class Call:
+class RequestContext:
     """One request of an agent. ``confirm`` raises Declined if its token was revoked while it waited.
 
     ``logged_bytes`` is how much of the request has gone to the log, if that may be less than all of it.
     """
 
-    jobs: Delegate
+    jobs: AgentJobs
     large_reviews: LargeReviews
     catalogue: Catalogue
     confirm: Callable[[], Awaitable[None]]
@@ -56,155 +56,155 @@ class Call:
     headers: Mapping[str, str]
     logged_bytes: int | None = None
 
-    async def status(self, job: Job) -> JobStatus:
-        """The answer about a job."""
-        return status_of(job, await self.jobs.outcome(job))
+    async def build_status(self, job: Job) -> JobStatus:
+        """Build the response that describes a job."""
+        return build_job_status(job, await self.jobs.get_outcome(job))
 
-    async def loggable(self, topic: str, payload: Any) -> Loggable:
-        """A payload as the log holds it. A worker gets it from there, so its payload must fit as it is."""
-        if self.catalogue.run_by(topic) == "worker":
-            return Loggable(await self.jobs.in_thread(json_bytes, payload), {})
-        limits = await self.jobs.payload_bytes_max(), self.catalogue.policy.output_policy.detectors
+    async def prepare_payload(self, topic: str, payload: Any) -> LoggableValue:
+        """Convert a payload to its form in the log. A worker reads it from there, so a worker's is not shortened."""
+        if self.catalogue.get_run_by(topic) == "worker":
+            return LoggableValue(await self.jobs.run_in_thread(to_json_bytes, payload), {})
+        limits = await self.jobs.get_payload_bytes_max(), self.catalogue.policy.output_policy.detectors
         is_observed = self.catalogue.is_observed(self.jobs.agent_id, topic)
-        loggable = await self.jobs.in_thread(loggable_payload, payload, *limits, is_observed=is_observed)
+        loggable = await self.jobs.run_in_thread(make_payload_loggable, payload, *limits, is_observed=is_observed)
         if loggable.parts:
             self.logged_bytes = len(loggable.content)
         return loggable
 
-    async def submit(self, job_id: str, topic: str, payload: Loggable, context: Any, **more: Any) -> Job:
-        """As `Delegate.submit`. Raises Declined, too, for what the policy does not know."""
+    async def submit(self, job_id: str, topic: str, payload: LoggableValue, context: Any, **options: Any) -> Job:
+        """Submit as `AgentJobs.submit` does. Also raises Declined for a topic or payload that policy rejects."""
         agent_id = self.jobs.agent_id
-        if not self.jobs.job(job_id).job_hash:  # a job that the gate has stays reachable when the policy changes
+        if not self.jobs.get_job(job_id).job_hash:  # a job that the gate has stays reachable when the policy changes
             self.catalogue.check(agent_id, topic, json.loads(payload.content))
         version = self.catalogue.policy.agents[agent_id].version
-        more["context"] = None if context is None else json.loads(make_loggable(context).content)
-        return await self.jobs.submit(job_id, topic, payload.content, version, self.traceparent, **more)
+        options["context"] = None if context is None else json.loads(make_loggable(context).content)
+        return await self.jobs.submit(job_id, topic, payload.content, version, self.traceparent, **options)
 
 
-async def submit_job(call: Call, given: Submission) -> JobStatus:
+async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
     """Submit a job and wait for it.
 
     If a worker runs it, you get its reviewed output. If you run it yourself, you get the state `permitted`: run it with
     the `payload` of the answer, then report the output. After a 202, send the same request again, with the `job_id`.
     """
-    call.job_id, payload = given.job_id or new_job_id(), await call.loggable(given.topic, given.payload)
-    more, notes = {name: getattr(given, name) for name in PASSED_ON}, {}
-    recorded = call.catalogue.policy.action(given.topic).tool_definition
-    if given.tool_definition is not None:
-        current = definition_text(given.tool_definition)
-        more["tool_hash"] = definition_hash(current)
-        if recorded not in (None, current):
-            notes["tool_changed"] = describe_changes(recorded or "", current)
+    ctx.job_id, payload = params.job_id or new_job_id(), await ctx.prepare_payload(params.topic, params.payload)
+    options, notes = {name: getattr(params, name) for name in FORWARDED_FIELDS}, {}
+    recorded_definition = ctx.catalogue.policy.get_action(params.topic).tool_definition
+    if params.tool_definition is not None:
+        current = definition_text(params.tool_definition)
+        options["tool_hash"] = definition_hash(current)
+        if recorded_definition not in (None, current):
+            notes["tool_changed"] = describe_changes(recorded_definition or "", current)
     # A hook does not know the definition, so its permission does not count for a changed tool that is enforced.
-    may_join = not notes or call.catalogue.is_observed(call.jobs.agent_id, given.topic)
-    if may_join and (shared := await _seen_before(call.jobs, given, payload)) is not None:
-        call.job_id = shared.job_id
+    may_join = not notes or ctx.catalogue.is_observed(ctx.jobs.agent_id, params.topic)
+    if may_join and (running_job := await _find_duplicate(ctx.jobs, params, payload)) is not None:
+        ctx.job_id = running_job.job_id
     else:
-        notes |= {} if given.payload_types is None else {TYPES: given.payload_types}
-        context = notes | ({} if given.context is None else {"context": given.context}) if notes else given.context
-        await call.submit(call.job_id, given.topic, payload, context, ask=given.question, **more)
-    return await _take(call, given, payload)
+        notes |= {} if params.payload_types is None else {PAYLOAD_TYPES_KEY: params.payload_types}
+        context = notes | ({} if params.context is None else {"context": params.context}) if notes else params.context
+        await ctx.submit(ctx.job_id, params.topic, payload, context, ask=params.question, **options)
+    return await _take_permission(ctx, params, payload)
 
 
-async def _seen_before(jobs: Delegate, given: Submission, payload: Loggable) -> Job | None:
-    """The job that runs this very call already: a hook and a proxy that see one action give the same claim."""
-    job = None if given.claim is None else jobs.claimed(given.claim)
-    if job is None or job.state != "running" or job.grant is None or job.grant.topic != given.topic:
+async def _find_duplicate(jobs: AgentJobs, params: Submission, payload: LoggableValue) -> Job | None:
+    """Find the job that already runs this call: a hook and a proxy that see one action send the same claim."""
+    job = None if params.claim is None else jobs.find_by_claim(params.claim)
+    if job is None or job.state != "running" or job.grant is None or job.grant.topic != params.topic:
         return None
     # In any order of keys: Claude Code may change it between the two.
-    sides = await jobs.payload(job), json.loads(payload.content)
-    return job if len({json.dumps(side, sort_keys=True) for side in sides}) == 1 else None
+    payloads = await jobs.decrypt_payload(job), json.loads(payload.content)
+    return job if len({json.dumps(candidate, sort_keys=True) for candidate in payloads}) == 1 else None
 
 
-async def start_job(call: Call, given: Start) -> JobStatus:
+async def start_job(ctx: RequestContext, params: Start) -> JobStatus:
     """Wait for a job, and take its permission if you run it yourself.
 
     The same as submitting it again, by its id alone. A permission that nobody takes is withdrawn after a while, by
     default an hour. One that is taken and never reported ends as `unknown`. A late report is still reviewed;
     a habit of not reporting lowers the agent's autonomy level.
     """
-    call.logged_bytes = 0
-    return await _take(call, given, None)
+    ctx.logged_bytes = 0
+    return await _take_permission(ctx, params, None)
 
 
-async def _take(call: Call, given: Start, payload: Loggable | None) -> JobStatus:
-    await call.jobs.find(call.job_id)
-    claim, deadline = given.claim or secrets.token_hex(16), call.began + given.wait_sec
-    job, permission = await call.jobs.take(call.job_id, claim, deadline, call.confirm)
-    status = status_of(job, await call.jobs.outcome(job), permission)
+async def _take_permission(ctx: RequestContext, params: Start, payload: LoggableValue | None) -> JobStatus:
+    await ctx.jobs.require_job(ctx.job_id)
+    claim, deadline = params.claim or secrets.token_hex(16), ctx.began + params.wait_sec
+    job, permission = await ctx.jobs.take_permission(ctx.job_id, claim, deadline, ctx.confirm)
+    status = build_job_status(job, await ctx.jobs.get_outcome(job), permission)
     if permission is None or job.grant is None:
         return status
-    if payload is None and "payload" in given.model_fields_set:
-        payload = await call.loggable(job.grant.topic, given.payload)
-    status.payload = permitted_payload(status.payload, given.payload, payload)
-    if has_summary(status.payload) and not has_summary(given.payload):
-        failure = json_bytes({"error": {"type": "BadPayload", "message": PARTS_MISSING}})
-        return await call.status(await call.jobs.report(job.job_id, failure, succeeded=False, interrupted=True))
-    if "payload" not in given.model_fields_set:
-        context = await call.jobs.context(job)
+    if payload is None and "payload" in params.model_fields_set:
+        payload = await ctx.prepare_payload(job.grant.topic, params.payload)
+    status.payload = choose_tool_payload(status.payload, params.payload, payload)
+    if has_summary(status.payload) and not has_summary(params.payload):
+        failure = to_json_bytes({"error": {"type": "BadPayload", "message": PARTS_MISSING}})
+        return await ctx.build_status(await ctx.jobs.report(job.job_id, failure, succeeded=False, interrupted=True))
+    if "payload" not in params.model_fields_set:
+        context = await ctx.jobs.decrypt_context(job)
         context = context.get("context") if isinstance(context, dict) and "asks" in context else context
-        status.payload_types = restore(context.get(TYPES), None) if isinstance(context, dict) else None
+        status.payload_types = restore(context.get(PAYLOAD_TYPES_KEY), None) if isinstance(context, dict) else None
     return status
 
 
-def permitted_payload(logged: Any, sent: Any, loggable: Loggable | None) -> Any:
-    """What the tool gets: the very payload that was ``sent``, unless a person has edited it."""
-    if loggable is not None and json_bytes(logged) == loggable.content:
+def choose_tool_payload(logged: Any, sent: Any, loggable: LoggableValue | None) -> Any:
+    """Return the payload for the tool: exactly the one that was ``sent``, unless a person has edited it."""
+    if loggable is not None and to_json_bytes(logged) == loggable.content:
         return sent
     return restore(logged, loggable)
 
 
-async def get_job(call: Call, given: Wait) -> JobStatus:
+async def get_job(ctx: RequestContext, params: Wait) -> JobStatus:
     """Wait for a job, without changing anything.
 
     It answers as soon as the job has ended, is `ready` for you to start, or a reviewer asks a new question.
     """
-    asked = (await call.jobs.find(call.job_id)).fold.question
+    earlier_question = (await ctx.jobs.require_job(ctx.job_id)).fold.question
 
-    def news(job: Job) -> bool:
-        return job.has_ended or job.state == "ready" or job.fold.question not in (None, asked)
+    def has_update(job: Job) -> bool:
+        return job.has_ended or job.state == "ready" or job.fold.question not in (None, earlier_question)
 
-    return await call.status(await call.jobs.until(call.job_id, news, call.began + given.wait_sec))
+    return await ctx.build_status(await ctx.jobs.wait_until(ctx.job_id, has_update, ctx.began + params.wait_sec))
 
 
-async def report_output(call: Call, given: Report) -> JobStatus:
+async def report_output(ctx: RequestContext, params: Report) -> JobStatus:
     """Report the output of a job that you ran yourself, and wait for its review.
 
     Give the model the `output` of the answer, never your own. Only the first report counts, so it is safe to repeat.
     Repeat it after a person has released a held output: only this answer has binary parts, and text above 900 kB.
     """
-    jobs, policy = call.jobs, call.catalogue.policy
-    grant = (await jobs.permitted(call.job_id)).grant
+    jobs, policy = ctx.jobs, ctx.catalogue.policy
+    grant = (await jobs.permitted(ctx.job_id)).grant
     assert grant is not None
-    loggable = await jobs.in_thread(loggable_output, given.output, policy.output_policy.detectors)
+    loggable = await jobs.run_in_thread(make_output_loggable, params.output, policy.output_policy.detectors)
     content, review = loggable.content, None
     size_bytes = len(content) + sum(len(part) - len(summary) for summary, part in loggable.parts.items())
     if len(content) > OUTPUT_BYTES_MAX:
-        review = await call.large_reviews.review(call.catalogue.documents, grant.topic, jobs.tenant, content)
-        content = json_bytes(summarize(content, "application/json"))
-    call.logged_bytes = len(content)
-    outcome = {"succeeded": given.succeeded and not given.interrupted, "interrupted": given.interrupted}
-    await jobs.report(call.job_id, content, **outcome, size_bytes=size_bytes, review=_door_review(review))
-    status = await get_job(call, given)
-    job = jobs.job(call.job_id)
+        review = await ctx.large_reviews.review(ctx.catalogue.documents, grant.topic, jobs.tenant, content)
+        content = to_json_bytes(summarize(content, "application/json"))
+    ctx.logged_bytes = len(content)
+    outcome = {"succeeded": params.succeeded and not params.interrupted, "interrupted": params.interrupted}
+    await jobs.report(ctx.job_id, content, **outcome, size_bytes=size_bytes, review=_to_api_review(review))
+    status = await get_job(ctx, params)
+    job = jobs.get_job(ctx.job_id)
     if job.result is None or job.result.output_hash != hashlib.sha256(content).hexdigest():
         return status
     if status.review == "incomplete":
-        status = status_of(job, await jobs.outcome(job), has_parts=True)
+        status = build_job_status(job, await jobs.get_outcome(job), has_parts=True)
     if status.review == "passed":
-        status.output = given.output
+        status.output = params.output
     elif status.review == "redacted":
         reviewed = status.output if review is None or review.redacted is None else json.loads(review.redacted)
-        status.output = await jobs.in_thread(restore, reviewed, loggable)
-        # The gate must know the marks before the agent's next call can write them back.
-        await jobs.until(call.job_id, lambda job: job.closed, time.monotonic() + STEP_SEC_MAX)
+        status.output = await jobs.run_in_thread(restore, reviewed, loggable)
+        # The gate must know the redaction marks before the agent's next call can write them back.
+        await jobs.wait_until(ctx.job_id, lambda job: job.closed, time.monotonic() + STEP_SEC_MAX)
     return status
 
 
-def _door_review(review: Review | None) -> DoorReview | None:
+def _to_api_review(review: Review | None) -> ApiReview | None:
     if review is None:
         return None
-    return DoorReview(
+    return ApiReview(
         decision=review.decision,
         rule=review.rule,
         details=list(review.details),
@@ -215,30 +215,30 @@ def _door_review(review: Review | None) -> DoorReview | None:
     )
 
 
-async def withdraw_job(call: Call, given: Model) -> JobStatus:
+async def withdraw_job(ctx: RequestContext, params: Model) -> JobStatus:
     """Withdraw a job that has not started.
 
     Do this when nobody needs the job any more, so that no person spends time on it. An ended job stays as it is.
     """
-    return await call.status(await call.jobs.withdraw(call.job_id))
+    return await ctx.build_status(await ctx.jobs.withdraw(ctx.job_id))
 
 
-async def answer_reviewer(call: Call, given: Reply) -> JobStatus:
+async def answer_reviewer(ctx: RequestContext, params: Reply) -> JobStatus:
     """Answer the `reviewer_question` of a job."""
-    return await call.status(await call.jobs.answer(call.job_id, given.answer))
+    return await ctx.build_status(await ctx.jobs.answer(ctx.job_id, params.answer))
 
 
-async def list_tools(call: Call, given: Model) -> Tools:
+async def list_tools(ctx: RequestContext, params: Model) -> Tools:
     """List what this agent may ask for, as tool definitions with JSON Schema."""
-    return call.catalogue.tools(call.jobs.agent_id)
+    return ctx.catalogue.list_tools(ctx.jobs.agent_id)
 
 
 class Operation(NamedTuple):
-    """One method on one path. ``takes`` is the body of a POST, else the query. ``reports``: it hands in an output."""
+    """An HTTP method on a path. ``takes`` models the POST body, else the query. ``reports``: it submits an output."""
 
     method: str
     path: str
-    run: Callable[[Call, Any], Coroutine[Any, Any, BaseModel]]
+    run: Callable[[RequestContext, Any], Coroutine[Any, Any, BaseModel]]
     takes: type[BaseModel]
     gives: type[BaseModel] = JobStatus
     reports: bool = False

@@ -1,4 +1,4 @@
-"""Errors as RFC 9457 describes them. Each says what to do."""
+"""Convert exceptions to the code and detail of an RFC 9457 problem response. Each detail says what to do."""
 
 from __future__ import annotations
 
@@ -7,32 +7,36 @@ from typing import Final
 
 from pydantic import BaseModel, ValidationError
 
-from sluicegate.api.jobs.delegate import Declined
+from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.schemas.errors import BadInput, BadPayload, KeyErased, RecordTooLarge, SluicegateError
 from sluicegate.schemas.files.faults import suggest
 
-_KINDS: Final[dict[type, str]] = {BadPayload: "not_json", RecordTooLarge: "too_large", BadInput: "invalid_request"}
-_LOGGER: Final = logging.getLogger("sluicegate.door")
+_ERROR_CODES: Final[dict[type, str]] = {
+    BadPayload: "not_json",
+    RecordTooLarge: "too_large",
+    BadInput: "invalid_request",
+}
+_LOGGER: Final = logging.getLogger("sluicegate.api")
 
 
-def explained(error: Exception, about: dict[str, str] | None = None) -> tuple[str, str]:
-    """Code and text of an error, for the caller. What is wrong inside goes to the log only: it names our hosts."""
+def explain_error(error: Exception, log_extra: dict[str, str] | None = None) -> tuple[str, str]:
+    """Return an error's code and message for the caller. Internal details name our hosts, so they are only logged."""
     if isinstance(error, Declined):
         return error.code, str(error)
     if isinstance(error, KeyErased):
         return "erased", "an operator has erased the data of this job; use a new job id"
-    if type(error) in _KINDS:
-        return _KINDS[type(error)], str(error)
-    again = "the request may have taken effect, so repeat it with the same `job_id` and `claim`"
+    if type(error) in _ERROR_CODES:
+        return _ERROR_CODES[type(error)], str(error)
+    retry_advice = "the request may have taken effect, so repeat it with the same `job_id` and `claim`"
     if isinstance(error, (SluicegateError, TimeoutError)):
-        _LOGGER.warning("a call failed: %r", error, extra=about)
-        return "unavailable", f"a part of Sluicegate does not answer; {again}"
-    _LOGGER.error("a call failed", exc_info=error, extra=about)
-    return "internal", f"the door has a bug, and its log says more; {again}"
+        _LOGGER.warning("a call failed: %r", error, extra=log_extra)
+        return "unavailable", f"a part of Sluicegate does not answer; {retry_advice}"
+    _LOGGER.error("a call failed", exc_info=error, extra=log_extra)
+    return "internal", f"the agent API has a bug, and its log says more; {retry_advice}"
 
 
-def invalid(error: ValidationError, model: type[BaseModel]) -> Declined:
-    """The first faults of a request, each with its field."""
+def to_invalid_request(error: ValidationError, model: type[BaseModel]) -> Declined:
+    """Convert a validation error to `Declined`, listing its first three faults with their fields."""
     faults = []
     for fault in error.errors(include_url=False)[:3]:
         name = ".".join(map(str, fault["loc"]))[:80]

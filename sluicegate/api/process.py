@@ -1,4 +1,4 @@
-"""The door for agents as a process: connects `sluicegate.api` to Kafka, keys and policies."""
+"""The agent API as a process: connects `sluicegate.api` to Kafka, keys and policies."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ import resource
 from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING
 
-from sluicegate.admin.tokens import door_socket
+from sluicegate.admin.tokens import open_api_socket
 from sluicegate.api.app import make_app
 from sluicegate.api.jobs.backend import Backend
-from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, announced, stopped_by_signals
+from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, make_stop_event, set_health_check
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.payload import NONE
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.keys.client import key_client
-from sluicegate.streams.keys.folder import pool_signer
-from sluicegate.streams.keys.logins import DOOR
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.keys.client import create_key_client
+from sluicegate.streams.keys.folder import load_pool_signer
+from sluicegate.streams.keys.logins import API_LOGIN
 from sluicegate.streams.process.health import Health
-from sluicegate.streams.process.http_protocol import OPTIONS
-from sluicegate.streams.process.listening import serving
+from sluicegate.streams.process.http_protocol import UVICORN_OPTIONS
+from sluicegate.streams.process.listening import serve_in_thread
 from sluicegate.streams.process.probe import Probe
 
 if TYPE_CHECKING:
@@ -40,30 +40,32 @@ def _allow_more_files() -> None:
 
 
 def _run(settings: Settings, instance: str) -> None:
-    stop = stopped_by_signals()
+    stop = make_stop_event()
     _allow_more_files()  # each call that waits is an open connection
-    codec = Codec(registry_for(settings.registry_url))
+    codec = Codec(get_registry(settings.registry_url))
     with ExitStack() as stack:
-        listening = stack.enter_context(door_socket(settings, instance))
-        control = StepControl(settings, DOOR, instance, codec).reader
+        listener = stack.enter_context(open_api_socket(settings, instance))
+        control = StepControl(settings, API_LOGIN, instance, codec).reader
         stack.callback(control.stop)
         control.start()
         control.current()
         backend = stack.enter_context(closing(Backend(settings, instance, control, codec)))
-        tls = {"ssl_certfile": settings.door_tls_cert, "ssl_keyfile": settings.door_tls_key}
-        check = stack.enter_context(serving(make_app(backend), listening, **OPTIONS, **tls))
-        stack.callback(backend.release)
-        client = None if settings.sealing == NONE else key_client(settings, pool_signer(settings, AGENT_POOL))
-        keys = stack.enter_context(closing(Probe(client.status if client else None)))
+        tls = {"ssl_certfile": settings.api_tls_cert, "ssl_keyfile": settings.api_tls_key}
+        check_server = stack.enter_context(serve_in_thread(make_app(backend), listener, **UVICORN_OPTIONS, **tls))
+        stack.callback(backend.release_waiters)
+        client = (
+            None if settings.sealing == NONE else create_key_client(settings, load_pool_signer(settings, AGENT_POOL))
+        )
+        key_probe = stack.enter_context(closing(Probe(client.status if client else None)))
 
         def health() -> Health:
             return Health(
-                backend.ready and keys.answers and control.age_ms <= CONTROL_AGE_MS_MAX,
-                {"waiting_calls": backend.waiting},
+                backend.ready and key_probe.is_healthy and control.age_ms <= CONTROL_AGE_MS_MAX,
+                {"waiting_calls": backend.waiting_calls},
             )
 
-        stack.callback(announced(health))
+        stack.callback(set_health_check(health))
         while not stop.is_set():
-            backend.follow()
-            check()
+            backend.poll()
+            check_server()
         backend.drain()

@@ -1,4 +1,4 @@
-"""A job as the door tells it, and what the model reads about it. Pure.
+"""Build the status of a job for responses, including the message that the model reads. Pure.
 
 The model's text never quotes policy: a rule's reason often names the very limit that a model could stay below.
 """
@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Final, Literal
 
-from sluicegate.api.contents import has_summary
 from sluicegate.api.jobs.job import Job
+from sluicegate.api.loggable import has_summary
 from sluicegate.api.models import JobStatus, State
 from sluicegate.clients.handler.judging import Start
 from sluicegate.clients.jobs.outcomes import Outcome
@@ -50,10 +50,10 @@ _REVIEWS: Final[dict[str, Literal["passed", "redacted", "withheld"]]] = {
 }
 
 
-def status_of(
+def build_job_status(
     job: Job, outcome: Outcome | None, permission: Start | None = None, *, has_parts: bool = False
 ) -> JobStatus:
-    """The answer about a job, which has ended with ``outcome``, or which the caller may run now.
+    """Build the status of a job. It has ended if there is an ``outcome``, and may run now with a ``permission``.
 
     ``has_parts`` says that the caller will put back the parts of the output that are not in the log.
     """

@@ -1,4 +1,4 @@
-"""What commands share: the settings, and who acts."""
+"""Helpers that all commands share: load the settings, and find the agent or person who acts."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 
-def settings(*, offline: bool = False) -> Settings:
-    """The settings of this call. Raises BadInput, naming the setting or the file.
+def load_settings(*, offline: bool = False) -> Settings:
+    """Load the settings. Raises BadInput, naming the faulty setting or file.
 
     A run folder of another format is refused too, unless the command is ``offline``: it works on policy files only.
     """
@@ -23,17 +23,21 @@ def settings(*, offline: bool = False) -> Settings:
     return loaded
 
 
-def speaker(found: Settings, kind: str, given: str) -> str:
+def resolve_actor(settings: Settings, kind: str, name_option: str) -> str:
     """The named agent or person, or the only one with a key in the run folder. Raises BadInput if there are several."""
-    if given:
-        return given
-    if found.enrolment is not None and found.enrolment.subject:
-        return found.enrolment.subject
-    from sluicegate.streams.keys.folder import keys_dir
+    if name_option:
+        return name_option
+    if settings.enrolment is not None and settings.enrolment.subject:
+        return settings.enrolment.subject
+    from sluicegate.streams.keys.folder import get_keys_dir
 
-    names = sorted([path.name.split(".", 1)[1].removesuffix(".key") for path in keys_dir(found).glob(f"{kind}.*.key")])
+    names = sorted(
+        [path.name.split(".", 1)[1].removesuffix(".key") for path in get_keys_dir(settings).glob(f"{kind}.*.key")]
+    )
     if len(names) == 1:
         return names[0]
     if not names:
-        raise BadInput(f"no {kind} has a key in `{keys_dir(found)}`; start `sluicegate up` once, or put one there")
+        raise BadInput(
+            f"no {kind} has a key in `{get_keys_dir(settings)}`; start `sluicegate up` once, or put one there"
+        )
     raise BadInput(f"give --as; there are keys for {', '.join([f'`{name}`' for name in names])}")

@@ -4,30 +4,30 @@ from __future__ import annotations
 
 import sys
 
-from sluicegate.cli.light import LIGHT, run_light, version_line
-from sluicegate.schemas.extras import is_light, needs_extra
+from sluicegate.cli.light import LIGHT_COMMANDS, format_version, run_light
+from sluicegate.schemas.extras import format_missing_extra, is_light_install
 
 
-def _without_kafka(name: str) -> int:
+def _run_in_light_install(name: str) -> int:
     if name == "--version":
-        sys.stdout.write(f"{version_line()}\n")
+        sys.stdout.write(f"{format_version()}\n")
     elif name in ("-h", "--help"):
-        commands = "".join(f"  {each:7}{text}\n" for each, (_, text) in LIGHT.items())
+        commands = "".join(f"  {command:7}{text}\n" for command, (_, text) in LIGHT_COMMANDS.items())
         others = "This is the light install. For all other commands: pip install 'sluicegate[all]'"
         sys.stdout.write(f"Usage: sluicegate COMMAND [--help]\n\n{commands}\n{others}\n")
     else:
-        sys.stderr.write(f"error: {needs_extra(f'sluicegate {name}', 'all')}\n")
+        sys.stderr.write(f"error: {format_missing_extra(f'sluicegate {name}', 'all')}\n")
         return 2
     return 0
 
 
 def main() -> None:
     """Run the command line of this process, and exit."""
-    name, *words = sys.argv[1:] or ["--help"]
-    if name in LIGHT:
-        sys.exit(run_light(name, words))
-    if is_light():
-        sys.exit(_without_kafka(name))
+    name, *args = sys.argv[1:] or ["--help"]
+    if name in LIGHT_COMMANDS:
+        sys.exit(run_light(name, args))
+    if is_light_install():
+        sys.exit(_run_in_light_install(name))
     from sluicegate.cli.main import run
 
     sys.exit(run())

@@ -1,4 +1,4 @@
-"""The commands that a light install has, too."""
+"""The commands that also work in a light install, which has no Kafka libraries."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ from importlib import import_module
 from typing import Final
 
 INTERRUPTED: Final = 130
-LIGHT: Final = {
-    "mcp": ("sluicegate.adapters.mcp.command", "Put the gate before an MCP server."),
-    "hooks": ("sluicegate.adapters.claude_code", "Put the gate before the tools of Claude Code."),
+LIGHT_COMMANDS: Final = {
+    "mcp": ("sluicegate.adapters.mcp.command", "Run a proxy that checks every tool call to an MCP server."),
+    "hooks": ("sluicegate.adapters.claude_code", "Check Claude Code's tool calls through its hooks."),
 }
 """For each command of a light install: the module with its `main(argv)`, and its line of help."""
 
 
-def run_light(name: str, words: Sequence[str]) -> int:
-    """Run a command of `LIGHT`; its exit code."""
+def run_light(name: str, args: Sequence[str]) -> int:
+    """Run a command of `LIGHT_COMMANDS` and return its exit code."""
     try:
-        return int(import_module(LIGHT[name][0]).main(list(words)))
+        return int(import_module(LIGHT_COMMANDS[name][0]).main(list(args)))
     except KeyboardInterrupt:
         return INTERRUPTED
 
 
-def version_line() -> str:
+def format_version() -> str:
     """What `--version` prints."""
     from importlib.metadata import version
 

@@ -17,7 +17,7 @@ from sluicegate.cli.approvals import approvals, autonomy, reviewers
 from sluicegate.cli.audit import audit, clickhouse
 from sluicegate.cli.audit.verify import verify
 from sluicegate.cli.jobs import job, workflow
-from sluicegate.cli.light import INTERRUPTED, LIGHT, run_light, version_line
+from sluicegate.cli.light import INTERRUPTED, LIGHT_COMMANDS, format_version, run_light
 from sluicegate.cli.log.archive import archive
 from sluicegate.cli.log.dead_letters import dead_letters
 from sluicegate.cli.log.tail import tail
@@ -37,7 +37,7 @@ RUN, HOSTS, WORK, RULES, CHECK = PANELS = (
 )
 
 
-class Panels(typer.core.TyperGroup):
+class PanelOrderGroup(typer.core.TyperGroup):
     """Lists the commands in the order of their panels."""
 
     def list_commands(self, ctx: Any) -> list[str]:
@@ -47,26 +47,26 @@ class Panels(typer.core.TyperGroup):
 
 app = typer.Typer(
     name="sluicegate",
-    cls=Panels,
+    cls=PanelOrderGroup,
     no_args_is_help=True,
     add_completion=False,
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"]},
     help="A gate between AI agents and the systems they can change.",
     epilog="Settings come from sluicegate.yaml and from variables SLUICEGATE_*. Exit codes: 0 done, 1 a negative "
-    "result, 2 unusable input, 3 no answer or no permission, 4 not decided yet.",
+    "result, 2 unusable input, 3 service unavailable or permission denied, 4 not decided yet.",
 )
 
 
-def _version(asked: bool) -> None:
-    if asked:
-        typer.echo(version_line())
+def _print_version(requested: bool) -> None:
+    if requested:
+        typer.echo(format_version())
         raise typer.Exit
 
 
 @app.callback()
 def _options(
-    version: bool = typer.Option(False, "--version", callback=_version, is_eager=True, help="Print the version."),
+    version: bool = typer.Option(False, "--version", callback=_print_version, is_eager=True, help="Print the version."),
 ) -> None:
     pass
 
@@ -74,18 +74,26 @@ def _options(
 app.command(rich_help_panel=RUN)(up)
 app.command("run", rich_help_panel=RUN)(run_processor)
 app.command(rich_help_panel=RUN)(tail)
-for name, (_, summary) in LIGHT.items():  # only for the list of commands: they read their own arguments
+for name, (_, summary) in LIGHT_COMMANDS.items():  # only for the list of commands: they read their own arguments
     app.command(name, help=summary, rich_help_panel=RUN)(lambda: None)
 app.add_typer(kafka.app, name="kafka", rich_help_panel=HOSTS)
-for about_hosts in (enrol.init, enrol.enrol, enrol.revoke, enrol.members):
-    app.command(rich_help_panel=HOSTS)(about_hosts)
+for host_command in (enrol.init, enrol.enrol, enrol.revoke, enrol.members):
+    app.command(rich_help_panel=HOSTS)(host_command)
 app.add_typer(job.app, name="job", rich_help_panel=WORK)
 app.add_typer(workflow.app, name="workflow", rich_help_panel=WORK)
 app.add_typer(approvals.app, name="approvals", rich_help_panel=WORK)
 app.add_typer(reviewers.app, name="reviewers", rich_help_panel=WORK)
 policy = typer.Typer(no_args_is_help=True, help="Write, check and publish policies.")
-for made in (new.new, draft.draft, offline.check, offline.explain, impact.impact, activation.publish, enforce.enforce):
-    policy.command()(made)
+for policy_command in (
+    new.new,
+    draft.draft,
+    offline.check,
+    offline.explain,
+    impact.impact,
+    activation.publish,
+    enforce.enforce,
+):
+    policy.command()(policy_command)
 policy.command("sign-off")(activation.sign_off)
 policy.command("test", hidden=True)(offline.run_cases)
 app.add_typer(policy, name="policy", rich_help_panel=RULES)
@@ -104,40 +112,40 @@ app.add_typer(keys.app, name="keys", rich_help_panel=CHECK)
 app.command("dead-letters", rich_help_panel=CHECK)(dead_letters)
 
 for group, command in (("output", offline.review), ("autonomy", offline.score)):  # older spellings, which keep working
-    older = typer.Typer(no_args_is_help=True, help="An older spelling.")
+    older = typer.Typer(no_args_is_help=True, help="Deprecated alias.")
     older.callback()(lambda: None)
     older.command(help=command.__doc__)(command)
     app.add_typer(older, name=group, hidden=True)
 
 
-def _today(words: Sequence[str]) -> list[str]:
-    """A command line in today's words: scripts still say `job ... --agent WHO` and `audit timeline JOB`."""
-    found = list(words)
-    if found[:1] == ["job"]:
-        return ["--as" if word == "--agent" else word for word in found]
-    return ["audit", "job", *found[2:]] if found[:2] == ["audit", "timeline"] else found
+def _translate_old_syntax(arguments: Sequence[str]) -> list[str]:
+    """Translate old syntax that scripts still use: `job ... --agent WHO` and `audit timeline JOB`."""
+    args = list(arguments)
+    if args[:1] == ["job"]:
+        return ["--as" if arg == "--agent" else arg for arg in args]
+    return ["audit", "job", *args[2:]] if args[:2] == ["audit", "timeline"] else args
 
 
 @cache
-def command_tree() -> typer.core.TyperGroup:
-    """All commands as Click knows them; Typer would make them again for every command line."""
-    found = typer.main.get_command(app)
-    assert isinstance(found, typer.core.TyperGroup)
-    return found
+def build_command_tree() -> typer.core.TyperGroup:
+    """Build the Click command tree once; Typer would rebuild it for every command line."""
+    root = typer.main.get_command(app)
+    assert isinstance(root, typer.core.TyperGroup)
+    return root
 
 
 def run(arguments: Sequence[str] | None = None) -> int:
-    """Run one command line; its exit code. Errors are one line on stderr."""
-    words = _today(sys.argv[1:] if arguments is None else arguments)
+    """Run one command line and return its exit code. Errors are printed as one line on stderr."""
+    args = _translate_old_syntax(sys.argv[1:] if arguments is None else arguments)
     try:
-        if words and words[0] in LIGHT:
-            return run_light(words[0], words[1:])
-        command_tree()(args=words, prog_name="sluicegate")
-    except SystemExit as end:
-        return end.code if isinstance(end.code, int) else int(end.code is not None)
+        if args and args[0] in LIGHT_COMMANDS:
+            return run_light(args[0], args[1:])
+        build_command_tree()(args=args, prog_name="sluicegate")
+    except SystemExit as exit_request:
+        return exit_request.code if isinstance(exit_request.code, int) else int(exit_request.code is not None)
     except SluicegateError as error:
         output.print_error(error)
-        return output.exit_code_of(error)
+        return output.to_exit_code(error)
     except KeyboardInterrupt:
         return INTERRUPTED
     return output.DONE

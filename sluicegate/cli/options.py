@@ -8,26 +8,40 @@ from typing import Annotated, Literal
 from typer import Argument, Option
 
 AsAgent = Annotated[
-    str, Option("--as", envvar="SLUICEGATE_AS_AGENT", help="The agent who acts. Default: the only one with a key here.")
+    str,
+    Option(
+        "--as",
+        envvar="SLUICEGATE_AS_AGENT",
+        help="The agent who acts. Default: the only one with a key in the run folder.",
+    ),
 ]
 AsPerson = Annotated[
-    str, Option("--as", envvar="SLUICEGATE_AS", help="The person who acts. Default: the only one with a key here.")
+    str,
+    Option(
+        "--as", envvar="SLUICEGATE_AS", help="The person who acts. Default: the only one with a key in the run folder."
+    ),
 ]
 AsOperator = Annotated[str, Option("--as", envvar="SLUICEGATE_AS_OPERATOR", help="The operator who acts.")]
 JsonOption = Annotated[bool, Option("--json", help="Print one JSON document instead of text.")]
-ReasonOption = Annotated[str, Option("--reason", help="Why. It is recorded.")]
+ReasonOption = Annotated[str, Option("--reason", help="The reason, recorded in the log.")]
 WaitOption = Annotated[float, Option("--wait", min=0, metavar="SEC", help="Seconds to wait for an answer.")]
 PoliciesOption = Annotated[
     list[Path] | None,
-    Option("--policies", metavar="PATH", help="A file or folder of policies; repeatable. Default: the folder of `up`."),
+    Option(
+        "--policies",
+        metavar="PATH",
+        help="A file or folder of policies; repeatable. Default: the policy folder that `up` uses.",
+    ),
 ]
-PlacesArgument = Annotated[
+PathsArgument = Annotated[
     list[Path] | None,
-    Argument(metavar="[PATH]...", help="Files or folders of policies. Default: the folder of `up`."),
+    Argument(metavar="[PATH]...", help="Files or folders of policies. Default: the policy folder that `up` uses."),
 ]
 PreferOption = Annotated[
     Literal["folder", "active"] | None,
-    Option("--prefer", help="Publish the folder, or keep the active policy, whichever has changed."),
+    Option("--prefer", help="If they differ: publish the folder, or keep the active policy."),
 ]
 SinceOption = Annotated[str, Option("--since", metavar="TIME", help="Only since then: `12h`, `7d`, or a UTC time.")]
-LogOption = Annotated[Path | None, Option("--log", metavar="FILE", help="Read a copy of the log instead of Kafka.")]
+LogOption = Annotated[
+    Path | None, Option("--log", metavar="FILE", help="Read a file written by `verify --copy` instead of Kafka.")
+]

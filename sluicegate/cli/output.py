@@ -19,8 +19,8 @@ import typer
 
 from sluicegate.admin.reporter import LINES_MAX, Reporter
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
+from sluicegate.schemas.formatting import format_time
 from sluicegate.schemas.safe_text import escape_line
-from sluicegate.schemas.wording import when
 
 DONE: Final = 0
 NEGATIVE: Final = 1
@@ -29,12 +29,12 @@ UNAVAILABLE: Final = 3
 UNDECIDED: Final = 4
 Columns = Mapping[str, str | Callable[[Any], Any]]
 """Titles of columns, each with the name of a field, or a function."""
-JOB: Final = {"time": "at_ms", "job": "job_id", "agent": "agent_id", "topic": "topic"}
+JOB_COLUMNS: Final = {"time": "at_ms", "job": "job_id", "agent": "agent_id", "topic": "topic"}
 """The first columns of a table of jobs."""
 PROGRESS_SEC: Final = 10.0
 
 
-def exit_code_of(error: SluicegateError) -> int:
+def to_exit_code(error: SluicegateError) -> int:
     """2 for unusable input, 3 for everything else that stops a command."""
     # By name, so that commands without policies do not load their package.
     unusable = isinstance(error, BadInput | BadPayload) or type(error).__name__ in ("PolicyUnreadable", "PolicyFaults")
@@ -48,14 +48,14 @@ def print_error(error: BaseException) -> None:
 
 
 class Output(Reporter):
-    """Prints for one command. With ``as_json`` only `result` prints to stdout."""
+    """Prints for one command. With ``as_json`` only `print_json` prints to stdout."""
 
     def __init__(self, as_json: bool) -> None:
         self.as_json = as_json
         self.on_terminal = sys.stdout.isatty()
 
     def say(self, text: str) -> None:
-        """Print a line. The caller has made foreign text `escape_line`."""
+        """Print a line, unless --json is given. The caller must pass untrusted text through `escape_line`."""
         if not self.as_json:
             typer.echo(text)
 
@@ -63,12 +63,12 @@ class Output(Reporter):
         """Print progress or a warning to stderr."""
         typer.echo(text, err=True)
 
-    def result(self, value: Any) -> None:
-        """The whole answer as a line of JSON, or one of many, where the help of the command says so."""
+    def print_json(self, value: Any) -> None:
+        """With --json, print the value as one line. Most commands call this once; their help says if they do not."""
         if self.as_json:
-            typer.echo(json_text(value))
+            typer.echo(to_json(value))
 
-    def table(self, columns: Sequence[str], rows: Sequence[Sequence[Any]], empty: str = "nothing") -> None:
+    def print_table(self, columns: Sequence[str], rows: Sequence[Sequence[Any]], empty: str = "nothing") -> None:
         """A table on a terminal, tab-separated lines elsewhere."""
         if self.as_json:
             return
@@ -78,26 +78,26 @@ class Output(Reporter):
             _print_table(columns, rows)
         else:
             for row in (columns, *rows):
-                typer.echo("\t".join([_cell(value) for value in row]))
+                typer.echo("\t".join([_format_cell(value) for value in row]))
 
-    def entries(self, entries: Sequence[Any], columns: Columns, empty: str = "") -> None:
+    def print_entries(self, entries: Sequence[Any], columns: Columns, empty: str = "") -> None:
         """A table of entries. A column is the name of a field of an entry, or a function of the entry."""
-        rows = [[_value(each, column) for column in columns.values()] for each in entries]
-        self.table(tuple(columns), rows, empty)
+        rows = [[_get_column_value(entry, column) for column in columns.values()] for entry in entries]
+        self.print_table(tuple(columns), rows, empty)
 
-    def listed(self, title: str, count: int, entries: Sequence[Any], columns: Columns) -> None:
+    def print_list(self, title: str, count: int, entries: Sequence[Any], columns: Columns) -> None:
         """A title with a count, and a table of the first entries."""
         self.say(f"{title}: {count:,}")
         if entries:
-            self.entries(entries[:LINES_MAX], columns)
-        self.more(count, LINES_MAX)
+            self.print_entries(entries[:LINES_MAX], columns)
+        self.print_omitted(count, LINES_MAX)
 
-    def more(self, count: int, shown: int) -> None:
+    def print_omitted(self, count: int, shown_count: int) -> None:
         """Print how many entries of a list were left out, if any."""
-        if count > shown:
-            self.say(f"  and {count - shown} more; see --json")
+        if count > shown_count:
+            self.say(f"  and {count - shown_count} more; see --json")
 
-    def next(self, text: str) -> None:
+    def suggest(self, text: str) -> None:
         """Suggest the next command; only on a terminal."""
         if self.on_terminal and not self.as_json:
             typer.secho(f"next: {text}", fg="cyan")
@@ -113,17 +113,17 @@ class Output(Reporter):
         self.note(explanation)
         return str(typer.prompt(question, default="stop"))
 
-    def confirm(self, word: str, effect: str, otherwise: str, off_terminal: str) -> None:
+    def confirm(self, word: str, effect: str, declined_message: str, off_terminal: str) -> None:
         """Ask for a typed word. Raises BadInput (``off_terminal``) without a terminal; exits 1 for another word."""
         if not self.can_ask:
             raise BadInput(off_terminal)
         if typer.prompt(f"type {word} to {effect}", default="no", show_default=False) != word:
-            self.note(otherwise)
+            self.note(declined_message)
             raise typer.Exit(NEGATIVE)
 
     @contextmanager
-    def working(self, text: str) -> Iterator[None]:
-        """Show on a terminal that work is going on."""
+    def show_status(self, text: str) -> Iterator[None]:
+        """Show a spinner with ``text`` while the block runs, if stderr is a terminal."""
         if not sys.stderr.isatty():
             yield
             return
@@ -133,7 +133,7 @@ class Output(Reporter):
             yield
 
     @contextmanager
-    def reporting(self, describe: Callable[[], str]) -> Iterator[None]:
+    def show_progress(self, describe: Callable[[], str]) -> Iterator[None]:
         """While the block runs, print what ``describe`` says every `PROGRESS_SEC`, also without a terminal."""
         done, started_at = threading.Event(), time.monotonic()
 
@@ -150,23 +150,23 @@ class Output(Reporter):
             thread.join()
 
 
-def json_text(value: Any) -> str:
+def to_json(value: Any) -> str:
     """JSON in one line, in ASCII, so that no text in it can control a terminal."""
     return json.dumps(msgspec.to_builtins(value), ensure_ascii=True)
 
 
-def _value(entry: Any, column: str | Callable[[Any], Any]) -> Any:
+def _get_column_value(entry: Any, column: str | Callable[[Any], Any]) -> Any:
     if not isinstance(column, str):
         return column(entry)
     value = getattr(entry, column)
-    return when(value) if column.endswith("_ms") else value
+    return format_time(value) if column.endswith("_ms") else value
 
 
-def _cell(value: Any) -> str:
+def _format_cell(value: Any) -> str:
     if value is None:
         return "-"
     return escape_line(
-        value if isinstance(value, str) else json_text(value) if isinstance(value, list | dict) else str(value)
+        value if isinstance(value, str) else to_json(value) if isinstance(value, list | dict) else str(value)
     )
 
 
@@ -177,5 +177,5 @@ def _print_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
 
     table = Table(*columns, box=None, header_style="bold", pad_edge=False)
     for row in rows:
-        table.add_row(*[Text(_cell(value)) for value in row])  # Text: foreign markup has no effect
+        table.add_row(*[Text(_format_cell(value)) for value in row])  # Text: markup in untrusted text has no effect
     Console().print(table)

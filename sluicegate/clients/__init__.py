@@ -5,10 +5,10 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
-from sluicegate.schemas.extras import is_light, needs_extra
+from sluicegate.schemas.extras import format_missing_extra, is_light_install
 
-if is_light():
-    raise ModuleNotFoundError(f"{needs_extra(__name__)}, or use `sluicegate.adapters`")
+if is_light_install():
+    raise ModuleNotFoundError(f"{format_missing_extra(__name__)}, or use `sluicegate.adapters`")
 
 if TYPE_CHECKING:
     from sluicegate.clients.agent import Agent, AsyncAgent

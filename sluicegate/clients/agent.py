@@ -15,30 +15,30 @@ import threading
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Unpack
 
-from sluicegate.clients.jobs.answers import Answers
+from sluicegate.clients.jobs.event_reader import AgentEventReader
 from sluicegate.clients.jobs.intents import (
     AgentSigner,
     IntentOptions,
     build_answer,
     build_intent,
     new_job_id,
-    why_cancelled,
+    seal_cancel_reason,
 )
-from sluicegate.clients.jobs.keys import PATIENCE_SEC, keyring_of
+from sluicegate.clients.jobs.keys import KEY_RETRY_SEC_MAX, create_keyring
 from sluicegate.clients.jobs.outcomes import UNKNOWN_PLACE, Handle, OpenQuestion
 from sluicegate.clients.pending import AsyncPending, Pending
 from sluicegate.clients.signing import AsyncClient, SigningClient
 from sluicegate.schemas.errors import BadInput, RecordTooLarge
 from sluicegate.schemas.events import Ask, Event, Intent, Withdrawal
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.sealing import Keyring
-from sluicegate.schemas.titles import KeyringTitles
+from sluicegate.schemas.titles import KeyringTitleReader
 from sluicegate.schemas.traceparent import current_traceparent
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Headers, Out, size_bytes
-from sluicegate.streams.contract.topics import INTENTS, physical
-from sluicegate.streams.kafka.client import Published, signed_headers
-from sluicegate.streams.keys.folder import agent_signer
+from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Headers, Out, measure_out
+from sluicegate.streams.contract.topics import INTENTS, to_kafka_name
+from sluicegate.streams.kafka.client import RecordMetadata, build_signed_headers
+from sluicegate.streams.keys.folder import load_agent_signer
 from sluicegate.streams.keys.titles import TITLE_SEC_MAX
 
 if TYPE_CHECKING:
@@ -73,27 +73,27 @@ class Agent(SigningClient):
         self, settings: Settings, agent_id: str, *, version: str = "", signer: AgentSigner | None = None
     ) -> None:
         self.agent_id, self.version = agent_id, version
-        super().__init__(settings, f"agent.{agent_id}", signer or agent_signer(settings, agent_id))
-        self.keys: Keyring = keyring_of(settings, self._signer, creates=True, patience_sec=PATIENCE_SEC)
+        super().__init__(settings, f"agent.{agent_id}", signer or load_agent_signer(settings, agent_id))
+        self.keys: Keyring = create_keyring(settings, self._signer, creates=True, patience_sec=KEY_RETRY_SEC_MAX)
         """Encrypts this agent's payloads and decrypts its results; it has no keys for jobs of other agents."""
-        self.titles = KeyringTitles(keyring_of(settings, self._signer, answer_sec_max=TITLE_SEC_MAX))
-        """Decrypts the titles of its jobs, without waiting for a key service that is away."""
-        self._answers: Answers | None = None
+        self.titles = KeyringTitleReader(create_keyring(settings, self._signer, answer_sec_max=TITLE_SEC_MAX))
+        """Decrypts the titles of its jobs, without waiting for an unreachable key service."""
+        self._event_reader: AgentEventReader | None = None
         self._lock = threading.Lock()
 
     def close(self) -> None:
         """Close the connections. Submitted jobs continue."""
         with self._lock:
-            if self._answers is not None:
-                self._answers.close()
-                self._answers = None
+            if self._event_reader is not None:
+                self._event_reader.close()
+                self._event_reader = None
         super().close()
 
-    def _reader(self) -> Answers:
+    def _ensure_reader(self) -> AgentEventReader:
         with self._lock:
-            if self._answers is None or self._answers.failure is not None:
-                self._answers = Answers(self._settings, self._user, self.agent_id, self._codec)
-            return self._answers
+            if self._event_reader is None or self._event_reader.failure is not None:
+                self._event_reader = AgentEventReader(self._settings, self._user, self.agent_id, self._codec)
+            return self._event_reader
 
     def submit(
         self,
@@ -166,7 +166,7 @@ class Agent(SigningClient):
 
     def _send_intent(self, intent: Intent, traceparent: str | None) -> Pending:
         extra = (("traceparent", traceparent.encode()),) if traceparent else ()
-        reader = self._reader()
+        reader = self._ensure_reader()
         decisions_from, results_from = reader.positions()
         handle = Handle(
             agent_id=self.agent_id,
@@ -177,7 +177,7 @@ class Agent(SigningClient):
         )
         pending = Pending(self, reader, handle)
         pending.hold_back()
-        record_id = derived_id("intent", self.agent_id, intent.job_id, intent.job_hash)
+        record_id = derive_id("intent", self.agent_id, intent.job_id, intent.job_hash)
         place = self._publish(intent, record_id, extra)
         pending.let_through(handle.at(place.partition, place.offset))
         return pending
@@ -194,14 +194,14 @@ class Agent(SigningClient):
         Raises:
             BadInput: The handle is invalid, or belongs to another agent.
         """
-        found = Handle.parse(handle) if isinstance(handle, str) else handle
-        if found.agent_id != self.agent_id:
+        parsed = Handle.parse(handle) if isinstance(handle, str) else handle
+        if parsed.agent_id != self.agent_id:
             raise BadInput(
-                f"this handle belongs to agent `{found.agent_id}`, not to `{self.agent_id}`; use that agent's client"
+                f"this handle belongs to agent `{parsed.agent_id}`, not to `{self.agent_id}`; use that agent's client"
             )
-        reader = self._reader()
-        pending = Pending(self, reader, found, is_current=found.offset != UNKNOWN_PLACE)
-        reader.rewind(found.decisions_from, found.results_from, pending.caught_up)
+        reader = self._ensure_reader()
+        pending = Pending(self, reader, parsed, is_current=parsed.offset != UNKNOWN_PLACE)
+        reader.rewind(parsed.decisions_from, parsed.results_from, pending.caught_up)
         return pending
 
     def find(self, job_id: str) -> Pending:
@@ -231,21 +231,25 @@ class Agent(SigningClient):
         now_ms = wall_clock.now_ms()
         tenant = self._settings.tenant
         event = build_answer(self._signer, tenant, self.agent_id, question, answer, keys=self.keys, now_ms=now_ms)
-        self._publish(event, derived_id("answer", self.agent_id, question.question_id), ())
+        self._publish(event, derive_id("answer", self.agent_id, question.question_id), ())
 
-    def publish_withdrawal(self, job_id: str, reason: str | None) -> Published:
+    def publish_withdrawal(self, job_id: str, reason: str | None) -> RecordMetadata:
         """Write a withdrawal; ``reason`` is encrypted. Most callers want `Pending.cancel`."""
         now_ms, tenant = wall_clock.now_ms(), self._settings.tenant
-        about = (self._signer, tenant, self.agent_id, job_id)
-        context = why_cancelled(*about, reason, keys=self.keys, now_ms=now_ms)
+        job_args = (self._signer, tenant, self.agent_id, job_id)
+        context = seal_cancel_reason(*job_args, reason, keys=self.keys, now_ms=now_ms)
         withdrawal = Withdrawal(job_id=job_id, agent_id=self.agent_id, context=context)
-        return self._publish(withdrawal, derived_id("withdrawal", self.agent_id, job_id), ())
+        return self._publish(withdrawal, derive_id("withdrawal", self.agent_id, job_id), ())
 
-    def _publish(self, event: Event, record_id: str, extra: Headers) -> Published:
-        topic, key, value = physical(self._settings.tenant, INTENTS), self.agent_id.encode(), self._codec.encode(event)
+    def _publish(self, event: Event, record_id: str, extra_headers: Headers) -> RecordMetadata:
+        topic, key, value = (
+            to_kafka_name(self._settings.tenant, INTENTS),
+            self.agent_id.encode(),
+            self._codec.encode(event),
+        )
         now_ms = wall_clock.now_ms()
-        headers = signed_headers(self._signer, topic, event, record_id, now_ms, key, value, extra)
-        size = size_bytes(Out(INTENTS, key, value, headers))
+        headers = build_signed_headers(self._signer, topic, event, record_id, now_ms, key, value, extra_headers)
+        size = measure_out(Out(INTENTS, key, value, headers))
         if size > RECORD_BYTES_MAX:
             raise RecordTooLarge(
                 f"the intent has {size} bytes, more than {RECORD_BYTES_MAX}; shorten its tags or parents"

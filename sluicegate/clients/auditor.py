@@ -11,21 +11,21 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from sluicegate.schemas.codec import converted
+from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.streams.contract.topics import belongs
-from sluicegate.streams.keys.tls import audit_token, client_context, connection_to
+from sluicegate.streams.contract.topics import is_allowed_on_topic
+from sluicegate.streams.keys.tls import create_client_context, create_connection, read_audit_token
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-ANSWER_SEC_MAX: Final = 45.0
-"""How long an answer may take: queries run one after the other, 10 s each at most."""
-_START: Final = "start `sluicegate up`, or `sluicegate run projector`"
+RESPONSE_TIMEOUT_SEC: Final = 45.0
+"""How long a response may take: queries run one after the other, 10 s each at most."""
+_START_HINT: Final = "start `sluicegate up`, or `sluicegate run projector`"
 
 
 class Table(msgspec.Struct, frozen=True):
-    """The rows of an answer of `Auditor`.
+    """The rows of a query result. ``truncated`` means that there were more rows than the service returns.
 
     Attributes:
         columns: The names of the columns.
@@ -58,13 +58,13 @@ class Table(msgspec.Struct, frozen=True):
         return [dict(zip(self.columns, row, strict=True)) for row in self.rows]
 
 
-def checked_events(timeline: Table) -> list[dict[str, Any]]:
-    """The rows of a timeline. An event that does not belong on its topic gets the type `misplaced` and says nothing.
+def blank_misplaced_events(timeline: Table) -> list[dict[str, Any]]:
+    """Return a timeline's rows. An event on a topic where it does not belong is blanked and typed `misplaced`.
 
     Projectors before 0.2.0 stored such events as any other, also a "verdict" that an agent sent to `job.intents`.
     """
-    emptied = {"type": "misplaced", "outcome": "", "by": "", "reason": "", "body": "{}"}
-    return [row if belongs(row["type"], row["topic"]) else row | emptied for row in timeline.dicts()]
+    blank_fields = {"type": "misplaced", "outcome": "", "by": "", "reason": "", "body": "{}"}
+    return [row if is_allowed_on_topic(row["type"], row["topic"]) else row | blank_fields for row in timeline.dicts()]
 
 
 class Auditor:
@@ -84,11 +84,11 @@ class Auditor:
 
     def __init__(self, settings: Settings) -> None:
         self._run_dir = Path(settings.run_dir)
-        self._remote = (settings.audit_url, audit_token(settings)) if settings.audit_url else None
-        self._tls = client_context(settings, "audit") if settings.audit_url else None
+        self._remote = (settings.audit_url, read_audit_token(settings)) if settings.audit_url else None
+        self._tls = create_client_context(settings, "audit") if settings.audit_url else None
 
     def timeline(self, job_id: str) -> Table:
-        """Read every event about one job.
+        """Return every event about one job, oldest first.
 
         Args:
             job_id: The id of the job.
@@ -99,10 +99,10 @@ class Auditor:
         Raises:
             Unavailable: The audit service does not answer.
         """
-        return self._table("/timeline?" + urllib.parse.urlencode({"job": job_id}))
+        return self._fetch_table("/timeline?" + urllib.parse.urlencode({"job": job_id}))
 
     def query(self, sql: str) -> Table:
-        """Run one read-only SELECT, for at most 10 seconds.
+        """Run one read-only SELECT, limited to 10 s and 10,000 rows.
 
         Args:
             sql: The query, in ClickHouse's SQL.
@@ -114,10 +114,10 @@ class Auditor:
             BadInput: The query is invalid or not allowed.
             Unavailable: The audit service does not answer.
         """
-        return self._table("/query", sql.encode())
+        return self._fetch_table("/query", sql.encode())
 
     def coverage(self, wait_sec: float = 0) -> Table:
-        """Compare ClickHouse with Kafka.
+        """Return how much of each partition ClickHouse has.
 
         Args:
             wait_sec: How many seconds to wait until ClickHouse has all that is in Kafka now; 0 only looks.
@@ -128,10 +128,10 @@ class Auditor:
         Raises:
             Unavailable: The audit service does not answer, or ClickHouse is still behind after the wait.
         """
-        return self._table("/coverage?" + urllib.parse.urlencode({"wait_sec": wait_sec}), wait_sec=wait_sec)
+        return self._fetch_table("/coverage?" + urllib.parse.urlencode({"wait_sec": wait_sec}), wait_sec=wait_sec)
 
     def health(self) -> dict[str, Any]:
-        """Ask how the projector is.
+        """Return the status of the projector.
 
         Returns:
             Its status, as its health endpoint gives it.
@@ -139,38 +139,38 @@ class Auditor:
         Raises:
             Unavailable: The audit service does not answer.
         """
-        found = self._ask("/health", None, 0)
-        if not isinstance(found, dict):
-            raise Unavailable(f"the audit service sent no status; {_START}")
-        return found
+        status = self._request("/health", None, 0)
+        if not isinstance(status, dict):
+            raise Unavailable(f"the audit service sent no status; {_START_HINT}")
+        return status
 
-    def _table(self, path: str, body: bytes | None = None, wait_sec: float = 0) -> Table:
-        return converted(self._ask(path, body, wait_sec), Table)
+    def _fetch_table(self, path: str, body: bytes | None = None, wait_sec: float = 0) -> Table:
+        return from_builtins(self._request(path, body, wait_sec), Table)
 
-    def _found(self, name: str) -> str:
+    def _read_run_file(self, name: str) -> str:
         try:
             return (self._run_dir / name).read_text("utf-8").strip()
         except OSError:
             missing = f"no `{name}` in `{self._run_dir}`"
-            raise Unavailable(f"the audit service does not run here ({missing}); {_START}") from None
+            raise Unavailable(f"the audit service does not run here ({missing}); {_START_HINT}") from None
 
-    def _ask(self, path: str, body: bytes | None, wait_sec: float) -> Any:
-        endpoint, token = self._remote or (self._found("audit-endpoint"), self._found("audit-token"))
+    def _request(self, path: str, body: bytes | None, wait_sec: float) -> Any:
+        endpoint, token = self._remote or (self._read_run_file("audit-endpoint"), self._read_run_file("audit-token"))
         headers = {"Authorization": f"Bearer {token}", "Content-Type": "text/plain"}
         try:
-            with closing(connection_to(endpoint, self._tls, ANSWER_SEC_MAX + wait_sec)) as connection:
+            with closing(create_connection(endpoint, self._tls, RESPONSE_TIMEOUT_SEC + wait_sec)) as connection:
                 connection.request("GET" if body is None else "POST", path, body, headers)
-                answer = connection.getresponse()
-                if answer.status != http.HTTPStatus.OK:
-                    raise _error(answer)
-                return json.loads(answer.read())
+                response = connection.getresponse()
+                if response.status != http.HTTPStatus.OK:
+                    raise _to_error(response)
+                return json.loads(response.read())
         except (OSError, ValueError, http.client.HTTPException) as error:
-            raise Unavailable(f"the audit service does not answer at `{endpoint}` ({error}); {_START}") from None
+            raise Unavailable(f"the audit service does not answer at `{endpoint}` ({error}); {_START_HINT}") from None
 
 
-def _error(answer: http.client.HTTPResponse) -> SluicegateError:
+def _to_error(response: http.client.HTTPResponse) -> SluicegateError:
     try:
-        text = str(json.loads(answer.read())["error"])
+        text = str(json.loads(response.read())["error"])
     except (OSError, ValueError, KeyError, TypeError):
-        text = f"the audit service failed with HTTP status {answer.status}; see its log"
-    return BadInput(text) if answer.status == 400 else Unavailable(text)
+        text = f"the audit service failed with HTTP status {response.status}; see its log"
+    return BadInput(text) if response.status == 400 else Unavailable(text)

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Final
 from sluicegate.clients.signing import SigningClient
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Incident
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.topics import INCIDENTS
-from sluicegate.streams.keys.folder import monitor_signer
+from sluicegate.streams.keys.folder import load_monitor_signer
 from sluicegate.streams.keys.identity import Signer
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ class Monitor(SigningClient):
     def __init__(
         self, settings: Settings, monitor_id: str = MONITOR, *, user: str = MONITOR, signer: Signer | None = None
     ) -> None:
-        super().__init__(settings, user, signer or monitor_signer(settings, monitor_id))
+        super().__init__(settings, user, signer or load_monitor_signer(settings, monitor_id))
 
     def report(
         self, agent_id: str, kind: str, note: str, job_id: str | None = None, incident_id: str | None = None
@@ -71,7 +71,7 @@ class Monitor(SigningClient):
             if not text.strip() or len(text) > CHARS_MAX:
                 raise BadInput(f"the {name} of an incident must have 1 to {CHARS_MAX} characters")
         now_ms = wall_clock.now_ms()
-        found = incident_id or derived_id("incident", agent_id, kind, note, job_id or "", now_ms)
-        event = Incident(incident_id=found, agent_id=agent_id, job_id=job_id, kind=kind, note=note)
-        self._write(INCIDENTS, agent_id, event, found, now_ms)
-        return found
+        record_id = incident_id or derive_id("incident", agent_id, kind, note, job_id or "", now_ms)
+        event = Incident(incident_id=record_id, agent_id=agent_id, job_id=job_id, kind=kind, note=note)
+        self._write(INCIDENTS, agent_id, event, record_id, now_ms)
+        return record_id

@@ -22,29 +22,29 @@ from sluicegate.schemas.events import (
     SnapshotPublished,
     TokenChanged,
 )
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.step_settings import StepSettings
-from sluicegate.streams.contract.topics import COMMANDS, DECISIONS, SNAPSHOTS, physical
+from sluicegate.streams.contract.topics import COMMANDS, DECISIONS, SNAPSHOTS, to_kafka_name
 from sluicegate.streams.control.checkpoint import CheckpointedFold
-from sluicegate.streams.control.fold import AWAITING
+from sluicegate.streams.control.fold import AWAITING_SIGN_OFF
 from sluicegate.streams.control.scopes import EVERYTHING
 from sluicegate.streams.control.state import ControlState, Snapshot
 from sluicegate.streams.control.terms import SnapshotTerms
-from sluicegate.streams.kafka.client import Published, Tail
-from sluicegate.streams.keys.folder import operator_signer, person_signer
-from sluicegate.streams.keys.identity import without_member
-from sluicegate.streams.keys.logins import OPERATOR, READER
+from sluicegate.streams.kafka.client import RecordMetadata, Tail
+from sluicegate.streams.keys.folder import load_operator_signer, load_person_signer
+from sluicegate.streams.keys.identity import strip_member
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 ACKNOWLEDGED_SEC_MAX: Final = 20.0
-MEMBERS_EVERY_SEC: Final = 1.0
+MEMBERS_REFRESH_SEC: Final = 1.0
 MEMBERS_SEC_MAX: Final = 10.0
 POLL_SEC: Final = 0.1
 
 
-class Obeyed(msgspec.Struct, frozen=True):
+class CommandResult(msgspec.Struct, frozen=True):
     """Which gate processes have confirmed a command. ``refused`` maps a process to its error code.
 
     ``awaiting`` means that the command still needs the approval of other people.
@@ -64,18 +64,18 @@ class Obeyed(msgspec.Struct, frozen=True):
         return [member for member in self.members if member not in answered]
 
 
-def folded_control(
+def read_control_state(
     settings: Settings,
-    user: str = READER,
+    user: str = AUDITOR_LOGIN,
     terms_of: Callable[[Snapshot], SnapshotTerms | None] | None = None,
     *,
     logins: bool = False,
 ) -> ControlState:
-    """The control state now; with ``terms_of`` it includes the active snapshot, with ``logins`` who has logged in.
+    """Read the current control state from the log; with ``terms_of`` it includes the active snapshot.
 
     Raises Unavailable if the log cannot be read to its end.
     """
-    codec = Codec(registry_for(settings.registry_url))
+    codec = Codec(get_registry(settings.registry_url))
     return CheckpointedFold(settings, user, codec, terms_of, logins=logins).read_current()
 
 
@@ -157,11 +157,11 @@ class Operator(SigningClient):
     """
 
     def __init__(self, settings: Settings, name: str = OPERATOR, *, person: str = "", user: str = OPERATOR) -> None:
-        signer = person_signer(settings, person) if person else operator_signer(settings, name)
+        signer = load_person_signer(settings, person) if person else load_operator_signer(settings, name)
         super().__init__(settings, user, signer)
-        self._by = without_member(signer.key_id)
+        self._principal = strip_member(signer.key_id)
 
-    def publish_snapshot(self, snapshot: Snapshot, git_commit: str | None, git_dirty: bool) -> Published:
+    def publish_snapshot(self, snapshot: Snapshot, git_commit: str | None, git_dirty: bool) -> RecordMetadata:
         """Publish a policy snapshot. It has no effect before `activate`.
 
         Args:
@@ -183,7 +183,7 @@ class Operator(SigningClient):
             name=snapshot.name,
             digest=snapshot.digest,
             documents=snapshot.documents,
-            publisher=self._by,
+            publisher=self._principal,
             git_commit=git_commit,
             git_dirty=git_dirty,
         )
@@ -243,7 +243,7 @@ class Operator(SigningClient):
             Unavailable: Kafka does not answer.
         """
         command_id = f"command-{uuid.uuid4().hex}"
-        event = Command(command_id=command_id, kind=kind, scope=scope, reason=reason, by=self._by, **fields)
+        event = Command(command_id=command_id, kind=kind, scope=scope, reason=reason, by=self._principal, **fields)
         self._write(COMMANDS, scope, event, command_id)
         return command_id
 
@@ -262,7 +262,7 @@ class Operator(SigningClient):
             Unavailable: Kafka does not answer.
         """
         command_id, scope = f"command-{uuid.uuid4().hex}", f"agent:{agent_id}"
-        event = TokenChanged(command_id=command_id, scope=scope, token_sha256=token_sha256, by=self._by)
+        event = TokenChanged(command_id=command_id, scope=scope, token_sha256=token_sha256, by=self._principal)
         self._write(COMMANDS, scope, event, command_id)
         return command_id
 
@@ -284,44 +284,44 @@ class Operator(SigningClient):
             Unavailable: Kafka does not answer.
         """
         command_id = f"command-{uuid.uuid4().hex}"
-        values: dict[str, Any] = {"command_id": command_id, "member_id": member_id, "by": self._by, **fields}
+        values: dict[str, Any] = {"command_id": command_id, "member_id": member_id, "by": self._principal, **fields}
         event = kind(**values)
         self._write(COMMANDS, f"member:{member_id}", event, command_id)
         return command_id
 
 
-class Acknowledgements:
+class AckListener:
     """Waits for the gates' answers to a command. Create it before you send the command."""
 
     def __init__(self, settings: Settings, user: str = "") -> None:
         """``user`` is a Kafka login to use instead of those of an operator."""
         self._settings, self._user = settings, user or OPERATOR
-        self._codec = Codec(registry_for(settings.registry_url))
-        self._tail = Tail(settings, user or READER, (DECISIONS,), start="end")
+        self._codec = Codec(get_registry(settings.registry_url))
+        self._tail = Tail(settings, user or AUDITOR_LOGIN, (DECISIONS,), start="end")
 
     def close(self) -> None:
         """Close the connection."""
         self._tail.close()
 
-    def wait(self, command_id: str, timeout_sec: float = ACKNOWLEDGED_SEC_MAX) -> Obeyed:
+    def wait(self, command_id: str, timeout_sec: float = ACKNOWLEDGED_SEC_MAX) -> CommandResult:
         """Wait until every gate process has answered, at most ``timeout_sec``. Returns at once if none runs."""
-        began = time.monotonic()
-        found: dict[str, Acknowledged] = {}
-        members, looked_at = gate_members(self._settings, self._user), began
+        started_at = time.monotonic()
+        acks: dict[str, Acknowledged] = {}
+        members, refreshed_at = list_group_members(self._settings, self._user), started_at
         while True:
             now = time.monotonic()
-            if now - looked_at > MEMBERS_EVERY_SEC:
-                members, looked_at = gate_members(self._settings, self._user), now
-            if set(members) <= found.keys() or now - began > timeout_sec:
-                refused = {name: each.code or "" for name, each in found.items() if not each.accepted}
-                accepted = sorted([name for name, each in found.items() if each.accepted])
-                awaiting = any(each.accepted and each.code == AWAITING for each in found.values())
-                return Obeyed(command_id, members, accepted, refused, round(now - began, 3), awaiting)
-            for event in self._events():
+            if now - refreshed_at > MEMBERS_REFRESH_SEC:
+                members, refreshed_at = list_group_members(self._settings, self._user), now
+            if set(members) <= acks.keys() or now - started_at > timeout_sec:
+                refused = {name: ack.code or "" for name, ack in acks.items() if not ack.accepted}
+                accepted = sorted([name for name, ack in acks.items() if ack.accepted])
+                awaiting = any(ack.accepted and ack.code == AWAITING_SIGN_OFF for ack in acks.values())
+                return CommandResult(command_id, members, accepted, refused, round(now - started_at, 3), awaiting)
+            for event in self._poll_acks():
                 if event.command_id == command_id:
-                    found[event.instance.rpartition("/")[2]] = event
+                    acks[event.instance.rpartition("/")[2]] = event
 
-    def _events(self) -> Iterator[Acknowledged]:
+    def _poll_acks(self) -> Iterator[Acknowledged]:
         for record in self._tail.poll(POLL_SEC):
             if record.key.startswith(b"gate/"):
                 try:
@@ -333,44 +333,44 @@ class Acknowledgements:
 
 
 @contextmanager
-def acknowledgements(settings: Settings, user: str = "") -> Iterator[Acknowledgements]:
-    """`Acknowledgements` for a ``with`` block."""
-    watching = Acknowledgements(settings, user)
+def listen_for_acks(settings: Settings, user: str = "") -> Iterator[AckListener]:
+    """Open an `AckListener` for the duration of a ``with`` block."""
+    listener = AckListener(settings, user)
     try:
-        yield watching
+        yield listener
     finally:
-        watching.close()
+        listener.close()
 
 
-def gate_members(settings: Settings, user: str = OPERATOR, *, application: str = "gate") -> list[str]:
-    """The running processes of the gate, or of another ``application``. Raises Unavailable if Kafka does not answer.
+def list_group_members(settings: Settings, user: str = OPERATOR, *, application: str = "gate") -> list[str]:
+    """List the running processes of the gate or another ``application``. Raises Unavailable if Kafka is down.
 
-    Kafka creates the coordinator of groups when it is asked for one for the first time, and moves it when a broker
-    goes. Until that is done it answers with an error, and is asked again.
+    Kafka creates the group coordinator on first use, and moves it to another broker when its broker
+    stops. Until that is done it returns an error, and the request is retried.
     """
     from confluent_kafka import KafkaError, KafkaException
     from confluent_kafka.admin import AdminClient
 
-    from sluicegate.streams.kafka.client import error_for
+    from sluicegate.streams.kafka.client import translate_error
     from sluicegate.streams.kafka.connection import LOGGER
-    from sluicegate.streams.keys.logins import kafka_config
+    from sluicegate.streams.keys.logins import build_kafka_config
 
-    group = physical(settings.tenant, application)
-    client = AdminClient(kafka_config(settings, user), logger=LOGGER)
-    passing = {
+    group = to_kafka_name(settings.tenant, application)
+    client = AdminClient(build_kafka_config(settings, user), logger=LOGGER)
+    retriable_codes = {
         KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
         KafkaError.COORDINATOR_NOT_AVAILABLE,
         KafkaError.NOT_COORDINATOR,
     }
     deadline = time.monotonic() + MEMBERS_SEC_MAX
     while True:
-        asked = client.describe_consumer_groups([group], request_timeout=MEMBERS_SEC_MAX)[group]
+        future = client.describe_consumer_groups([group], request_timeout=MEMBERS_SEC_MAX)[group]
         try:
-            described = asked.result()
+            description = future.result()
             break
         except KafkaException as error:
-            if error.args[0].code() not in passing or time.monotonic() > deadline:
-                raise error_for(error.args[0], user, f"describe the group `{group}`") from None
+            if error.args[0].code() not in retriable_codes or time.monotonic() > deadline:
+                raise translate_error(error.args[0], user, f"describe the group `{group}`") from None
         time.sleep(POLL_SEC)
-    ids = [member.group_instance_id or member.client_id for member in described.members]
+    ids = [member.group_instance_id or member.client_id for member in description.members]
     return sorted([name.removeprefix(f"{group}.") for name in ids])

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Literal, TypeVar
 
-from sluicegate.clients.jobs.answers import Answers
+from sluicegate.clients.jobs.event_reader import AgentEventReader
 from sluicegate.clients.jobs.outcomes import Handle, JobFold, Judged, NotCancelled, OpenQuestion, Outcome
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from sluicegate.clients.agent import Agent
 
 WAIT_SEC: Final = 55.0
-"""Many callers, such as tool protocols and gateways, drop a call after 60 s. By then they have a handle."""
+"""The default timeout. Tool protocols and gateways often drop a call after 60 s, so the handle is returned earlier."""
 
-Answer = TypeVar("Answer")
+T = TypeVar("T")
 
 
 class Pending:
@@ -35,17 +35,17 @@ class Pending:
         ```
     """
 
-    def __init__(self, agent: Agent, answers: Answers, handle: Handle, *, is_current: bool = True) -> None:
-        self._agent, self._answers, self._handle = agent, answers, handle
+    def __init__(self, agent: Agent, reader: AgentEventReader, handle: Handle, *, is_current: bool = True) -> None:
+        self._agent, self._reader, self._handle = agent, reader, handle
         self.job_id = handle.job_id
         self._fold = JobFold(handle, agent.keys)
         self._changed = threading.Condition()
         self._listeners: set[Callable[[], None]] = set()
         self._failure: SluicegateError | None = None
-        self._held_back: list[Event] | None = None
+        self._buffered_events: list[Event] | None = None
         self._is_current = is_current
         """False while old events are read again: they may be about an earlier job with the same id."""
-        answers.watch(self)
+        reader.add_listener(self)
 
     @property
     def handle(self) -> Handle:
@@ -59,7 +59,7 @@ class Pending:
             return self._fold.state if self._is_current else "submitted"
 
     def title(self) -> Title | None:
-        """How people see the job named.
+        """Return the job's title for people; None if it has none yet, or if it cannot be decrypted now.
 
         Returns:
             The title; None if the job has none yet, or if it cannot be decrypted now.
@@ -74,48 +74,48 @@ class Pending:
             return None
 
     def see(self, event: Event) -> None:
-        """Take an event; called by the thread that reads."""
+        """Apply an event. Called by the reader thread."""
         with self._changed:
-            if self._held_back is not None:
-                self._held_back.append(event)
+            if self._buffered_events is not None:
+                self._buffered_events.append(event)
                 return
             if self._fold.see(event):
-                self._tell()
+                self._notify()
 
     def hold_back(self) -> None:
-        """Keep events until `let_through`, because the offset of a record that is being written is not known yet."""
+        """Buffer events until `let_through`, while the offset of a record being written is still unknown."""
         with self._changed:
-            self._held_back = []
+            self._buffered_events = []
 
     def let_through(self, handle: Handle | None = None) -> None:
-        """Process the events that were kept; ``handle`` has the offset of the intent."""
+        """Apply the buffered events and stop buffering; ``handle`` has the offset of the intent."""
         with self._changed:
             self._handle = handle or self._handle
             self._fold.handle = self._handle
-            events, self._held_back = self._held_back or [], None
+            events, self._buffered_events = self._buffered_events or [], None
             for event in events:
                 self._fold.see(event)
-            self._tell()
+            self._notify()
 
     def caught_up(self) -> None:
         """The thread that reads has reached the end of the log."""
         with self._changed:
             self._is_current = True
-            self._tell()
+            self._notify()
 
     def fail(self, error: SluicegateError) -> None:
-        """The thread that reads has ended with this error."""
+        """Record the error that ended the reader thread, and wake all waiting callers."""
         with self._changed:
             self._failure = error
-            self._tell()
+            self._notify()
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         self._changed.notify_all()
         for listener in self._listeners:
             listener()
 
     def decision(self, timeout_sec: float = WAIT_SEC) -> Judged | Handle:
-        """Wait for the policy's decision.
+        """Wait for the policy's decision. Returns the handle after ``timeout_sec``, as for a paused agent.
 
         Args:
             timeout_sec: How many seconds to wait.
@@ -126,10 +126,10 @@ class Pending:
         Raises:
             Unavailable: Kafka or the key service cannot be reached.
         """
-        return self._wait(self._judged, timeout_sec)
+        return self._wait(self._get_decision, timeout_sec)
 
     def result(self, timeout_sec: float = WAIT_SEC) -> Outcome | Handle:
-        """Wait for the job to end.
+        """Wait for the job's outcome. Returns the handle after ``timeout_sec``; ``done`` tells them apart.
 
         Args:
             timeout_sec: How many seconds to wait. The job continues after a timeout.
@@ -141,10 +141,10 @@ class Pending:
         Raises:
             Unavailable: Kafka or the key service cannot be reached.
         """
-        return self._wait(self._outcome, timeout_sec)
+        return self._wait(self._get_outcome, timeout_sec)
 
     def question(self, timeout_sec: float = 0.0) -> OpenQuestion | None:
-        """Wait for a reviewer's question.
+        """Wait for a reviewer's unanswered question. Returns None after ``timeout_sec`` or if the job ends.
 
         Args:
             timeout_sec: How many seconds to wait; by default it only looks.
@@ -155,11 +155,11 @@ class Pending:
         Raises:
             Unavailable: Kafka or the key service cannot be reached.
         """
-        found = self._wait(self._asked, timeout_sec)
-        return found if isinstance(found, OpenQuestion) else None
+        result = self._wait(self._get_question, timeout_sec)
+        return result if isinstance(result, OpenQuestion) else None
 
     def answered(self, question: OpenQuestion, timeout_sec: float = WAIT_SEC) -> bool:
-        """Wait until the reviewer can see the answer to a question.
+        """Wait up to ``timeout_sec`` until the reviewer can see the answer to a question; return whether so.
 
         Args:
             question: The question that was given to `Agent.answer`.
@@ -187,7 +187,7 @@ class Pending:
             Unavailable: Kafka or the key service cannot be reached.
         """
         self.withdraw(reason)
-        return self._wait(self._cancelled, timeout_sec)
+        return self._wait(self._get_cancellation, timeout_sec)
 
     def withdraw(self, reason: str | None = None) -> None:
         """Withdraw the job without waiting for an answer.
@@ -200,69 +200,69 @@ class Pending:
         """
         self.hold_back()
         try:
-            place = self._agent.publish_withdrawal(self.job_id, reason)
-            self._fold.withdrawal_sent(place.partition, place.offset)
+            published = self._agent.publish_withdrawal(self.job_id, reason)
+            self._fold.withdrawal_sent(published.partition, published.offset)
         finally:
             self.let_through()
 
-    def _judged(self) -> Judged | None:
+    def _get_decision(self) -> Judged | None:
         with self._changed:
             return self._fold.judged
 
-    def _outcome(self) -> Outcome | None:
+    def _get_outcome(self) -> Outcome | None:
         with self._changed:
             return self._fold.outcome
 
-    def _asked(self) -> OpenQuestion | Outcome | None:
+    def _get_question(self) -> OpenQuestion | Outcome | None:
         with self._changed:
             return self._fold.question or self._fold.outcome
 
-    def _cancelled(self) -> Outcome | NotCancelled | None:
+    def _get_cancellation(self) -> Outcome | NotCancelled | None:
         with self._changed:
             return self._fold.outcome or self._fold.not_cancelled
 
-    def _complete(self) -> None:
-        """Read the end of an earlier submission, which is in the log before the point where reading began."""
+    def _fetch_earlier_events(self) -> None:
+        """Fetch the final events of an earlier submission of this job, which precede the reader's start offset."""
         with self._changed:
             wants_closed, submission_seq = self._fold.wants_closed, self._fold.submission.view.submission_seq
         if wants_closed:
-            closed = self._answers.look_back_closed(self.job_id, submission_seq)
+            closed = self._reader.find_closed(self.job_id, submission_seq)
             with self._changed:
                 if closed is not None:
                     self._fold.see(closed)
         with self._changed:
             cause = self._fold.wanted_result
         if cause is not None:
-            result = self._answers.look_at_result(cause, self.job_id)
+            result = self._reader.fetch_result(cause, self.job_id)
             with self._changed:
                 if result is not None:
                     self._fold.see(result)
                 else:
                     self._fold.result_absent()
 
-    def _incomplete(self) -> bool:
+    def _needs_earlier_events(self) -> bool:
         with self._changed:
             return self._is_current and (self._fold.wants_closed or self._fold.wanted_result is not None)
 
-    def _check(self) -> None:
+    def _raise_if_failed(self) -> None:
         if self._failure is not None:
             raise self._failure
 
-    def _wait(self, ask: Callable[[], Answer | None], timeout_sec: float) -> Answer | Handle:
+    def _wait(self, get_value: Callable[[], T | None], timeout_sec: float) -> T | Handle:
         deadline = time.monotonic() + timeout_sec
         while True:
-            if self._incomplete():
-                self._complete()
+            if self._needs_earlier_events():
+                self._fetch_earlier_events()
             with self._changed:
-                answer = ask() if self._is_current else None
-                if answer is not None:
-                    return answer
-                self._check()
-                left = deadline - time.monotonic()
-                if left <= 0:
+                value = get_value() if self._is_current else None
+                if value is not None:
+                    return value
+                self._raise_if_failed()
+                remaining_sec = deadline - time.monotonic()
+                if remaining_sec <= 0:
                     return self._handle
-                if not self._incomplete():
-                    self._changed.wait(left)
+                if not self._needs_earlier_events():
+                    self._changed.wait(remaining_sec)
 
 
 class AsyncPending:
@@ -291,23 +291,23 @@ class AsyncPending:
 
     async def decision(self, timeout_sec: float = WAIT_SEC) -> Judged | Handle:
         """As `Pending.decision`."""
-        return await self._wait(self._pending._judged, timeout_sec)
+        return await self._wait(self._pending._get_decision, timeout_sec)
 
     async def result(self, timeout_sec: float = WAIT_SEC) -> Outcome | Handle:
         """As `Pending.result`."""
-        return await self._wait(self._pending._outcome, timeout_sec)
+        return await self._wait(self._pending._get_outcome, timeout_sec)
 
     async def question(self, timeout_sec: float = 0.0) -> OpenQuestion | None:
         """As `Pending.question`."""
-        found = await self._wait(self._pending._asked, timeout_sec)
-        return found if isinstance(found, OpenQuestion) else None
+        result = await self._wait(self._pending._get_question, timeout_sec)
+        return result if isinstance(result, OpenQuestion) else None
 
     async def cancel(self, reason: str | None = None, timeout_sec: float = WAIT_SEC) -> Outcome | NotCancelled | Handle:
         """As `Pending.cancel`."""
         await asyncio.to_thread(self._pending.withdraw, reason)
-        return await self._wait(self._pending._cancelled, timeout_sec)
+        return await self._wait(self._pending._get_cancellation, timeout_sec)
 
-    async def _wait(self, ask: Callable[[], Answer | None], timeout_sec: float) -> Answer | Handle:
+    async def _wait(self, get_value: Callable[[], T | None], timeout_sec: float) -> T | Handle:
         loop, changed, pending = asyncio.get_running_loop(), asyncio.Event(), self._pending
 
         def listener() -> None:
@@ -319,13 +319,13 @@ class AsyncPending:
         try:
             while True:
                 changed.clear()
-                if pending._incomplete():
-                    await asyncio.to_thread(pending._complete)
+                if pending._needs_earlier_events():
+                    await asyncio.to_thread(pending._fetch_earlier_events)
                 # In a thread, because it may ask the key service for the key of a result.
-                answer = await asyncio.to_thread(ask) if pending._is_current else None
-                if answer is not None:
-                    return answer
-                pending._check()
+                value = await asyncio.to_thread(get_value) if pending._is_current else None
+                if value is not None:
+                    return value
+                pending._raise_if_failed()
                 try:
                     async with asyncio.timeout_at(deadline):
                         await changed.wait()

@@ -12,33 +12,33 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, Type
 
 import rfc8785
 
-from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, opened_text
+from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, decrypt_text
 from sluicegate.clients.desk.view import DeskView
-from sluicegate.clients.deskwork import WAIT_SEC, Deskwork
-from sluicegate.clients.jobs.keys import keyring_of
-from sluicegate.clients.jobs.strict_json import json_bytes
+from sluicegate.clients.desk_actions import WAIT_SEC, DeskActions
+from sluicegate.clients.jobs.keys import create_keyring
+from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.clients.signing import AsyncClient
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.events import FindingWord, Permit, Sealed, Severity, Verdict, VerdictWord, Viewed
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.paths import write_edits
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.wall_clock import now_ms
-from sluicegate.streams.keys.folder import person_signer
+from sluicegate.streams.keys.folder import load_person_signer
 from sluicegate.streams.keys.identity import Signer
-from sluicegate.streams.keys.titles import title_reader
+from sluicegate.streams.keys.titles import create_title_reader
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-RINGS_MAX: Final = 1_000
-"""How many requests a client keeps the keys of."""
+KEYRINGS_MAX: Final = 1_000
+"""How many keyrings, one per request, a client caches."""
 BATCH_MAX: Final = 100
 """The most requests that can be decided in one call."""
 
 
-class Reviewer(Deskwork):
+class Reviewer(DeskActions):
     """The client of one reviewer. Thread-safe. Call `close` at the end, or use it in a `with` block.
 
     A refusal by the desk is an answer, not an exception: check `status` of the `VerdictAnswer`.
@@ -79,16 +79,16 @@ class Reviewer(Deskwork):
         view: DeskView | None = None,
         payload_fault: Callable[[str, Any], str | None] | None = None,
     ) -> None:
-        signer = signer or person_signer(settings, person_id)
+        signer = signer or load_person_signer(settings, person_id)
         desk_view = view or DeskView(
-            settings, desk=desk, user=user, titles=title_reader(settings, lambda: signer), history=False
+            settings, desk=desk, user=user, titles=create_title_reader(settings, lambda: signer), history=False
         )
         super().__init__(desk_view, person_id, signer)
         self.desk = self.desk_view.desk
         self._owns_view = view is None
         self._payload_fault = payload_fault
         self._settings = settings
-        self._rings: dict[str, Keyring] = {}
+        self._keyrings: dict[str, Keyring] = {}
         self._lock = threading.Lock()
 
     def __enter__(self) -> Self:
@@ -103,7 +103,7 @@ class Reviewer(Deskwork):
             self.desk_view.close()
 
     def requests(self, queue: str | None = None, *, texts: bool = True) -> list[Request]:
-        """List the open requests.
+        """List the open requests, oldest first.
 
         Args:
             queue: Only those of this queue.
@@ -121,7 +121,7 @@ class Reviewer(Deskwork):
         return self.with_texts(views) if texts else views
 
     def with_texts(self, views: Iterable[Request]) -> list[Request]:
-        """Decrypt the texts of requests. The log records that you got them.
+        """Return these requests with their decrypted texts. Your access to them is logged.
 
         Args:
             views: Requests that were listed without texts.
@@ -132,11 +132,11 @@ class Reviewer(Deskwork):
         Raises:
             Unavailable: Kafka does not answer.
         """
-        found = [self.desk_view.find(view.request_id, self.keys, reader=self.person_id) for view in views]
-        return [self._record_look(request) for request in found if request is not None]
+        requests = [self.desk_view.find(view.request_id, self.keys, reader=self.person_id) for view in views]
+        return [self._record_look(request) for request in requests if request is not None]
 
     def show(self, request_id: str, *, texts: bool = True) -> Request:
-        """Read one request, open or closed.
+        """Return one request, open or closed; ``texts`` as in `requests`. Raises BadInput for an unknown id.
 
         Args:
             request_id: The id of the request.
@@ -150,20 +150,20 @@ class Reviewer(Deskwork):
             Unavailable: Kafka does not answer.
         """
         self.desk_view.refresh()
-        request = self._found(request_id, texts=texts)
+        request = self._get_request(request_id, texts=texts)
         return self._record_look(request) if texts else request
 
     def _record_look(self, request: Request) -> Request:
         self.look(request.request_id, whole=request.whole, once=True)
         return request
 
-    def _found(self, request_id: str, *, texts: bool = True) -> Request:
+    def _get_request(self, request_id: str, *, texts: bool = True) -> Request:
         keys = self.keys if texts else None
-        found = self.desk_view.find(request_id, keys, reader=self.person_id)
-        found = found or self.desk_view.recall(request_id).find(request_id, keys, reader=self.person_id)
-        if found is None:
+        request = self.desk_view.find(request_id, keys, reader=self.person_id)
+        request = request or self.desk_view.recall(request_id).find(request_id, keys, reader=self.person_id)
+        if request is None:
             raise BadInput(f"no request `{request_id}` at desk `{self.desk}`; see `sluicegate approvals list`")
-        return found
+        return request
 
     def approve(
         self,
@@ -281,13 +281,13 @@ class Reviewer(Deskwork):
             BadInput: There is no request with this id.
             Unavailable: Kafka does not answer.
         """
-        word: VerdictWord = "approve" if finding == "correct" else "deny"
+        verdict_kind: VerdictWord = "approve" if finding == "correct" else "deny"
         return self._decide(
-            request_id, word, note, timeout_sec, choice=finding, error_class=error_class, severity=severity
+            request_id, verdict_kind, note, timeout_sec, choice=finding, error_class=error_class, severity=severity
         )
 
     def view(self, request_id: str, timeout_sec: float = WAIT_SEC) -> str:
-        """Read a held output without its masks. Your viewing is recorded.
+        """Return the unmasked text of a held output. Your access is logged.
 
         Args:
             request_id: The id of the request.
@@ -304,7 +304,7 @@ class Reviewer(Deskwork):
         at_ms = now_ms()
         self.show(request_id, texts=False)
         viewed = Viewed(
-            view_id=derived_id("view", request_id, self.person_id, at_ms),
+            view_id=derive_id("view", request_id, self.person_id, at_ms),
             request_id=request_id,
             desk=self.desk,
             approver_id=self.person_id,
@@ -317,7 +317,7 @@ class Reviewer(Deskwork):
             raise Unavailable(answer.message or "the desk did not answer")
         if answer.status == "refused":
             raise BadInput(f"the desk refused ({answer.code}): {answer.message}")
-        return opened_text(raw, self.keys(request_id))
+        return decrypt_text(raw, self.keys(request_id))
 
     def deny(self, request_id: str, reason: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
         """Deny a request.
@@ -334,7 +334,7 @@ class Reviewer(Deskwork):
             BadInput: The reason is empty, or there is no request with this id.
             Unavailable: Kafka does not answer.
         """
-        _check_denial(reason)
+        _require_denial_reason(reason)
         return self._decide(request_id, "deny", reason, timeout_sec)
 
     def deny_many(self, request_ids: Iterable[str], reason: str, timeout_sec: float = WAIT_SEC) -> list[VerdictAnswer]:
@@ -352,8 +352,8 @@ class Reviewer(Deskwork):
             BadInput: The reason is empty, an id is unknown, or there are too many. Nothing was sent.
             Unavailable: Kafka does not answer.
         """
-        _check_denial(reason)
-        return self._decide_many("deny", self._batch(request_ids), reason, timeout_sec)
+        _require_denial_reason(reason)
+        return self._decide_many("deny", self._load_batch(request_ids), reason, timeout_sec)
 
     def approve_many(
         self, request_ids: Iterable[str], reason: str, timeout_sec: float = WAIT_SEC, *, summary_only: bool = False
@@ -373,42 +373,47 @@ class Reviewer(Deskwork):
             BadInput: Their topics or rules differ, or one is high-risk or unknown. Nothing was sent.
             Unavailable: Kafka does not answer.
         """
-        found = self._batch(request_ids)
-        if len({(request.kind, request.topic, request.rules) for request in found}) > 1:
+        requests = self._load_batch(request_ids)
+        if len({(request.kind, request.topic, request.rules) for request in requests}) > 1:
             raise BadInput("these requests have different topics or rules; approve them one by one")
-        high = next((request.request_id for request in found if request.tier == "high"), None)
-        if high is not None:
-            raise BadInput(f"request `{high}` is high-risk; approve it on its own")
-        return self._decide_many("approve", found, reason, timeout_sec, summary_only)
+        high_risk_id = next((request.request_id for request in requests if request.tier == "high"), None)
+        if high_risk_id is not None:
+            raise BadInput(f"request `{high_risk_id}` is high-risk; approve it on its own")
+        return self._decide_many("approve", requests, reason, timeout_sec, summary_only)
 
-    def _batch(self, request_ids: Iterable[str]) -> list[Request]:
-        wanted = list(dict.fromkeys(request_ids))
-        if not 0 < len(wanted) <= BATCH_MAX:
-            raise BadInput(f"choose 1 to {BATCH_MAX} requests, not {len(wanted)}")
+    def _load_batch(self, request_ids: Iterable[str]) -> list[Request]:
+        unique_ids = list(dict.fromkeys(request_ids))
+        if not 0 < len(unique_ids) <= BATCH_MAX:
+            raise BadInput(f"choose 1 to {BATCH_MAX} requests, not {len(unique_ids)}")
         self.desk_view.refresh()
-        return [self._found(request_id) for request_id in wanted]
+        return [self._get_request(request_id) for request_id in unique_ids]
 
     def _decide_many(
-        self, word: VerdictWord, requests: list[Request], reason: str, timeout_sec: float, summary_only: bool = True
+        self,
+        verdict_kind: VerdictWord,
+        requests: list[Request],
+        reason: str,
+        timeout_sec: float,
+        summary_only: bool = True,
     ) -> list[VerdictAnswer]:
         at_ms = now_ms()
-        batch_id = derived_id("batch", self.person_id, at_ms, *[request.request_id for request in requests])
-        verdicts = [self._verdict(request, word, reason, at_ms) for request in requests]
+        batch_id = derive_id("batch", self.person_id, at_ms, *[request.request_id for request in requests])
+        verdicts = [self._build_verdict(request, verdict_kind, reason, at_ms) for request in requests]
         for verdict in verdicts:
             verdict.batch_id = batch_id
             if verdict.shown_whole and summary_only:
                 verdict.shown_whole = None
-        places = [self.desk_view.say(self._signer, each, each.verdict_id, at_ms) for each in verdicts]
+        positions = [self.desk_view.say(self._signer, verdict, verdict.verdict_id, at_ms) for verdict in verdicts]
         until_ms = now_ms() + int(timeout_sec * 1000)
         return [
-            self._answer(place, each.verdict_id, each.request_id, max(0.0, (until_ms - now_ms()) / 1000))
-            for place, each in zip(places, verdicts, strict=True)
+            self._await_answer(position, verdict.verdict_id, verdict.request_id, max(0.0, (until_ms - now_ms()) / 1000))
+            for position, verdict in zip(positions, verdicts, strict=True)
         ]
 
     def _decide(
         self,
         request_id: str,
-        word: VerdictWord,
+        verdict_kind: VerdictWord,
         reason: str | None,
         timeout_sec: float,
         *,
@@ -423,56 +428,56 @@ class Reviewer(Deskwork):
     ) -> VerdictAnswer:
         at_ms = now_ms()  # the time of the call, before anything else takes time
         self.desk_view.refresh()
-        shown = self._found(request_id, texts=word == "approve")
-        if edits and shown.whole:
-            check_edits(shown.topic, json.loads(shown.payload), edits, self._payload_fault)
-        verdict = self._verdict(shown, word, reason, at_ms)
+        request = self._get_request(request_id, texts=verdict_kind == "approve")
+        if edits and request.whole:
+            check_edits(request.topic, json.loads(request.payload), edits, self._payload_fault)
+        verdict = self._build_verdict(request, verdict_kind, reason, at_ms)
         verdict.constraints = rfc8785.dumps(dict(constraints or {})).decode()
         verdict.choice, verdict.permit = choice, permit
         verdict.error_class, verdict.severity = error_class, severity
         if edits:
-            verdict.edits, verdict.edited = self._sealed(request_id, edits), sorted(edits)
+            verdict.edits, verdict.edited = self._seal_edits(request_id, edits), sorted(edits)
         if shown_whole is False:
             verdict.shown_whole = False
         elif verdict.shown_whole and summary_only:
             verdict.shown_whole = None
         return self._send(verdict, verdict.verdict_id, request_id, at_ms, timeout_sec)
 
-    def _verdict(self, shown: Request, word: VerdictWord, reason: str | None, at_ms: int) -> Verdict:
-        """A verdict that names the policy and the payload that the reviewer saw."""
+    def _build_verdict(self, request: Request, verdict_kind: VerdictWord, reason: str | None, at_ms: int) -> Verdict:
+        """Build a verdict that names the policy snapshot and the payload that the reviewer saw."""
         return Verdict(
-            verdict_id=derived_id("verdict", shown.request_id, self.person_id, at_ms, word),
-            request_id=shown.request_id,
+            verdict_id=derive_id("verdict", request.request_id, self.person_id, at_ms, verdict_kind),
+            request_id=request.request_id,
             desk=self.desk,
-            verdict=word,
+            verdict=verdict_kind,
             approver_id=self.person_id,
-            policy_snapshot=shown.policy_snapshot,
-            job_hash=shown.job_hash,
+            policy_snapshot=request.policy_snapshot,
+            job_hash=request.job_hash,
             decision_ts_ms=at_ms,
             reason=reason,
-            shown_whole=self._was_shown_whole(shown) if word == "approve" else None,
+            shown_whole=self._was_shown_whole(request) if verdict_kind == "approve" else None,
         )
 
     def _was_shown_whole(self, request: Request) -> bool | None:
         if not request.whole:
             return False
         in_journal = any(look.whole and look.person == self.person_id for look in request.looks)
-        return True if in_journal or (request.request_id, True) in self._looks else None
+        return True if in_journal or (request.request_id, True) in self._recorded_looks else None
 
     def keys(self, request_id: str) -> Keyring:
-        """The keyring for a request's encrypted texts. Call `look` before you show what you decrypt with it."""
+        """Return the keyring for a request's texts. Call `look` before you show what you decrypt with it."""
         with self._lock:
-            if request_id not in self._rings:
-                while len(self._rings) >= RINGS_MAX:
-                    del self._rings[next(iter(self._rings))]
-                self._rings[request_id] = keyring_of(
+            if request_id not in self._keyrings:
+                while len(self._keyrings) >= KEYRINGS_MAX:
+                    del self._keyrings[next(iter(self._keyrings))]
+                self._keyrings[request_id] = create_keyring(
                     self._settings, self._signer, request_id=request_id, records_looks=True
                 )
-            return self._rings[request_id]
+            return self._keyrings[request_id]
 
-    def _sealed(self, request_id: str, edits: Mapping[str, Any]) -> Sealed:
+    def _seal_edits(self, request_id: str, edits: Mapping[str, Any]) -> Sealed:
         key_id = self.desk_view.recall(request_id).key_id(request_id)
-        return self.keys(request_id).seal(json_bytes(dict(edits)), os.urandom(SALT_BYTES), key_id)
+        return self.keys(request_id).seal(to_json_bytes(dict(edits)), os.urandom(SALT_BYTES), key_id)
 
 
 def check_edits(
@@ -487,7 +492,7 @@ def check_edits(
         raise BadInput(f"the edited payload breaks the schema of `{topic}`: {fault}; write another value")
 
 
-def _check_denial(reason: str) -> None:
+def _require_denial_reason(reason: str) -> None:
     if not reason.strip():
         raise BadInput("a denial needs a reason; the agent sees it")
 
@@ -496,16 +501,16 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-def _in_thread(
+def _to_async(
     method: Callable[Concatenate[Reviewer, P], T],
 ) -> Callable[Concatenate[AsyncReviewer, P], Coroutine[Any, Any, T]]:
-    """An async version of a method of `Reviewer`, with the same arguments."""
+    """Wrap a method of `Reviewer` as a coroutine function that runs it in a thread."""
 
     @functools.wraps(method)
-    async def later(self: AsyncReviewer, /, *args: P.args, **kwargs: P.kwargs) -> T:
+    async def wrapper(self: AsyncReviewer, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await asyncio.to_thread(method, self.connected(), *args, **kwargs)
 
-    return later
+    return wrapper
 
 
 class AsyncReviewer(AsyncClient[Reviewer]):
@@ -536,25 +541,25 @@ class AsyncReviewer(AsyncClient[Reviewer]):
             )
         )
 
-    requests = _in_thread(Reviewer.requests)
-    with_texts = _in_thread(Reviewer.with_texts)
-    show = _in_thread(Reviewer.show)
-    approve = _in_thread(Reviewer.approve)
-    deny = _in_thread(Reviewer.deny)
-    release = _in_thread(Reviewer.release)
-    destroy = _in_thread(Reviewer.destroy)
-    find = _in_thread(Reviewer.find)
-    view = _in_thread(Reviewer.view)
-    claim = _in_thread(Reviewer.claim)
-    release_claim = _in_thread(Reviewer.release_claim)
-    ask = _in_thread(Reviewer.ask)
-    approve_many = _in_thread(Reviewer.approve_many)
-    deny_many = _in_thread(Reviewer.deny_many)
-    hand_over = _in_thread(Reviewer.hand_over)
-    snooze = _in_thread(Reviewer.snooze)
-    extend = _in_thread(Reviewer.extend)
-    escalate = _in_thread(Reviewer.escalate)
-    rest = _in_thread(Reviewer.rest)
-    back = _in_thread(Reviewer.back)
-    delegate = _in_thread(Reviewer.delegate)
-    undelegate = _in_thread(Reviewer.undelegate)
+    requests = _to_async(Reviewer.requests)
+    with_texts = _to_async(Reviewer.with_texts)
+    show = _to_async(Reviewer.show)
+    approve = _to_async(Reviewer.approve)
+    deny = _to_async(Reviewer.deny)
+    release = _to_async(Reviewer.release)
+    destroy = _to_async(Reviewer.destroy)
+    find = _to_async(Reviewer.find)
+    view = _to_async(Reviewer.view)
+    claim = _to_async(Reviewer.claim)
+    release_claim = _to_async(Reviewer.release_claim)
+    ask = _to_async(Reviewer.ask)
+    approve_many = _to_async(Reviewer.approve_many)
+    deny_many = _to_async(Reviewer.deny_many)
+    hand_over = _to_async(Reviewer.hand_over)
+    snooze = _to_async(Reviewer.snooze)
+    extend = _to_async(Reviewer.extend)
+    escalate = _to_async(Reviewer.escalate)
+    rest = _to_async(Reviewer.rest)
+    back = _to_async(Reviewer.back)
+    delegate = _to_async(Reviewer.delegate)
+    undelegate = _to_async(Reviewer.undelegate)

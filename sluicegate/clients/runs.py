@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from sluicegate.clients.jobs.intents import AgentSigner, why_cancelled
-from sluicegate.clients.jobs.keys import PATIENCE_SEC, keyring_of
-from sluicegate.clients.jobs.strict_json import json_bytes
+from sluicegate.clients.jobs.intents import AgentSigner, seal_cancel_reason
+from sluicegate.clients.jobs.keys import KEY_RETRY_SEC_MAX, create_keyring
+from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.clients.signing import SigningClient
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, SealingError, Unavailable
@@ -39,19 +39,19 @@ from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import RUNS, TRIGGERS
 from sluicegate.streams.kafka.client import POLL_SEC, Publisher, Tail
-from sluicegate.streams.keys.folder import agent_signer, operator_signer
+from sluicegate.streams.keys.folder import load_agent_signer, load_operator_signer
 from sluicegate.streams.keys.identity import Signer
-from sluicegate.streams.keys.logins import OPERATOR, READER
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 RESULT_SEC: Final = 55.0
 """How long `result` waits by default: less than the 60 s after which many callers give up."""
-ANSWER_SEC_MAX: Final = 20.0
+COMMAND_TIMEOUT_SEC: Final = 20.0
 RunEvent = RunStarted | StepChanged | RunChanged | RunEnded | Refused | Noted
 
 
@@ -105,8 +105,8 @@ class Runs(SigningClient):
 
     def __init__(self, settings: Settings, agent_id: str, *, signer: AgentSigner | None = None) -> None:
         self.agent_id = agent_id
-        super().__init__(settings, f"agent.{agent_id}", signer or agent_signer(settings, agent_id))
-        self._keys: Keyring = keyring_of(settings, self._signer, creates=True, patience_sec=PATIENCE_SEC)
+        super().__init__(settings, f"agent.{agent_id}", signer or load_agent_signer(settings, agent_id))
+        self._keys: Keyring = create_keyring(settings, self._signer, creates=True, patience_sec=KEY_RETRY_SEC_MAX)
 
     def begin(
         self,
@@ -140,7 +140,7 @@ class Runs(SigningClient):
             run_id=run_id,
             trigger=trigger,
             agent_id=self.agent_id,
-            payload=self._keys.seal(json_bytes(dict(payload)), self._signer.salt(run_id), key_id, run_id),
+            payload=self._keys.seal(to_json_bytes(dict(payload)), self._signer.salt(run_id), key_id, run_id),
             tenant=tenant,
             on_behalf_of=on_behalf_of,
             correlation_id=correlation_id,
@@ -161,13 +161,13 @@ class Runs(SigningClient):
         """
         command_id = f"command-{uuid.uuid4().hex}"
         now_ms, tenant = wall_clock.now_ms(), self._settings.tenant
-        about = (self._signer, tenant, self.agent_id, run_id)
-        context = why_cancelled(*about, reason, keys=self._keys, now_ms=now_ms)
+        run_args = (self._signer, tenant, self.agent_id, run_id)
+        context = seal_cancel_reason(*run_args, reason, keys=self._keys, now_ms=now_ms)
         event = RunCommand(run_id=run_id, command_id=command_id, word="cancel", context=context)
         self._write(TRIGGERS, run_id, event, command_id)
 
     def result(self, run_id: str, timeout_sec: float = RESULT_SEC) -> RunResult:
-        """Wait for a run to end.
+        """Wait for a run to end. The result has no ``outcome`` if it still runs after ``timeout_sec``.
 
         Args:
             run_id: The id of the run.
@@ -179,23 +179,28 @@ class Runs(SigningClient):
         Raises:
             Unavailable: Kafka or the key service cannot be reached.
         """
-        return self._outcome(run_id, follow(self._settings, run_id, timeout_sec, user=self._user))
+        return self._build_result(run_id, follow_run(self._settings, run_id, timeout_sec, user=self._user))
 
-    def _outcome(self, run_id: str, events: Iterable[RunEvent]) -> RunResult:
-        """The result from the events of a run. Refused triggers of others with the same id do not count."""
-        began, found = False, RunResult(run_id, None)
+    def _build_result(self, run_id: str, events: Iterable[RunEvent]) -> RunResult:
+        """Build the result from a run's events. Other agents' refused triggers with the same id do not count."""
+        has_started, result = False, RunResult(run_id, None)
         for event in events:
             if isinstance(event, RunEnded):
-                found = RunResult(run_id, event.outcome, event.reason, self._value(event))
+                result = RunResult(run_id, event.outcome, event.reason, self._decrypt_output(event))
             elif isinstance(event, (RunStarted, RunChanged)):
-                began, found = True, RunResult(run_id, None)
-            elif isinstance(event, Refused) and event.subject == "trigger" and event.code != "id_reused" and not began:
-                found = RunResult(run_id, None, event.message, refused=event.code)
+                has_started, result = True, RunResult(run_id, None)
+            elif (
+                isinstance(event, Refused)
+                and event.subject == "trigger"
+                and event.code != "id_reused"
+                and not has_started
+            ):
+                result = RunResult(run_id, None, event.message, refused=event.code)
                 if event.principal == f"agent/{self.agent_id}":
-                    return found
-        return found
+                    return result
+        return result
 
-    def _value(self, event: RunEnded) -> Any:
+    def _decrypt_output(self, event: RunEnded) -> Any:
         if event.output is None:
             return None
         try:
@@ -204,18 +209,18 @@ class Runs(SigningClient):
             return None  # erased, or of another agent: the outcome is still known
 
 
-def follow(
-    settings: Settings, run_id: str, timeout_sec: float, *, user: str = READER, to_end: bool = False
+def follow_run(
+    settings: Settings, run_id: str, timeout_sec: float, *, user: str = AUDITOR_LOGIN, to_end: bool = False
 ) -> Iterator[RunEvent]:
-    """The events of a run from its start, until it ends or ``timeout_sec`` is over; with ``to_end`` only those so far.
+    """Yield a run's events from its start until it ends or ``timeout_sec`` is over; with ``to_end``, only past ones.
 
     Raises LoginRefused, NotPermitted or Unavailable if Kafka cannot be read.
     """
-    codec, key, deadline = Codec(registry_for(settings.registry_url)), run_id.encode(), time.monotonic() + timeout_sec
+    codec, key, deadline = Codec(get_registry(settings.registry_url)), run_id.encode(), time.monotonic() + timeout_sec
     tail = Tail(settings, user, (RUNS,), start="beginning", key=key)
     ended = False
     try:
-        while not ((ended or to_end) and tail.at_end()) and time.monotonic() <= deadline:
+        while not ((ended or to_end) and tail.is_at_end()) and time.monotonic() <= deadline:
             for record in tail.poll(POLL_SEC):
                 event: Event | None = codec.decode_or_none(record.value) if record.key == key else None
                 if isinstance(event, (RunStarted, StepChanged, RunChanged, RunEnded, Refused, Noted)):
@@ -225,10 +230,10 @@ def follow(
         tail.close()
 
 
-def steer(
+def send_run_command(
     settings: Settings,
     run_id: str,
-    word: RunWord,
+    action: RunWord,
     *,
     operator: str = OPERATOR,
     agent: str = "",
@@ -239,26 +244,33 @@ def steer(
 
     Raises BadInput if this machine has no key for them, NotPermitted, or Unavailable if there is no answer.
     """
-    if (word == "retry") != bool(step):
+    if (action == "retry") != bool(step):
         raise BadInput("give a step to retry from, and only for a retry")
-    signer: AgentSigner | Signer = agent_signer(settings, agent) if agent else operator_signer(settings, operator)
-    writer, reader = (f"agent.{agent}",) * 2 if agent else (OPERATOR, READER)
+    signer: AgentSigner | Signer = (
+        load_agent_signer(settings, agent) if agent else load_operator_signer(settings, operator)
+    )
+    writer, reader = (f"agent.{agent}",) * 2 if agent else (OPERATOR, AUDITOR_LOGIN)
     command_id = f"command-{uuid.uuid4().hex}"
-    event = RunCommand(run_id=run_id, command_id=command_id, word=word, step=step or None, reason=reason or None)
-    codec, publisher = Codec(registry_for(settings.registry_url)), Publisher(settings, writer)
+    event = RunCommand(run_id=run_id, command_id=command_id, word=action, step=step or None, reason=reason or None)
+    codec, publisher = Codec(get_registry(settings.registry_url)), Publisher(settings, writer)
     tail = Tail(settings, reader, (RUNS,), start="end", key=run_id.encode())
     try:
-        place = publisher.publish_signed(signer, codec, TRIGGERS, run_id.encode(), event, command_id)
-        deadline = time.monotonic() + ANSWER_SEC_MAX
+        published = publisher.publish_signed(signer, codec, TRIGGERS, run_id.encode(), event, command_id)
+        deadline = time.monotonic() + COMMAND_TIMEOUT_SEC
         while time.monotonic() <= deadline:
             for record in tail.poll(POLL_SEC):
-                said = codec.decode_or_none(record.value)
-                if isinstance(said, (RunChanged, Refused)) and (said.cause.partition, said.cause.offset) == (
-                    place.partition,
-                    place.offset,
+                response = codec.decode_or_none(record.value)
+                if isinstance(response, (RunChanged, Refused)) and (
+                    response.cause.partition,
+                    response.cause.offset,
+                ) == (
+                    published.partition,
+                    published.offset,
                 ):
-                    return said
+                    return response
     finally:
         tail.close()
         publisher.close()
-    raise Unavailable(f"no answer to `{word}` within {ANSWER_SEC_MAX:g} s; check that `sluicegate up` is running")
+    raise Unavailable(
+        f"no answer to `{action}` within {COMMAND_TIMEOUT_SEC:g} s; check that `sluicegate up` is running"
+    )

@@ -1,4 +1,4 @@
-"""What the clients share: sign events as one principal and publish them, and the form for asyncio."""
+"""Base classes of the clients: one signs and publishes events as a principal, the other wraps a client for asyncio."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Generic, Protocol, Self, TypeVar
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Event
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.kafka.client import Published, Publisher
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.kafka.client import Publisher, RecordMetadata
 from sluicegate.streams.keys.identity import Signer
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ class SigningClient:
     def __init__(self, settings: Settings, user: str, signer: Signer) -> None:
         self._settings, self._user = settings, user
         self._signer = signer
-        self._codec = Codec(registry_for(settings.registry_url))
+        self._codec = Codec(get_registry(settings.registry_url))
         self._publisher = Publisher(settings, user)
 
     def __enter__(self) -> Self:
@@ -36,7 +36,9 @@ class SigningClient:
         """Close the connections."""
         self._publisher.close()
 
-    def _write(self, topic: str, key: str, event: Event, record_id: str, issued_at_ms: int | None = None) -> Published:
+    def _write(
+        self, topic: str, key: str, event: Event, record_id: str, issued_at_ms: int | None = None
+    ) -> RecordMetadata:
         return self._publisher.publish_signed(
             self._signer, self._codec, topic, key.encode(), event, record_id, issued_at_ms
         )
@@ -54,21 +56,21 @@ C = TypeVar("C", bound=Closable)
 class AsyncClient(Generic[C]):
     """The asyncio form of a client: it connects in an ``async with`` block, and does its work in threads."""
 
-    def __init__(self, make: Callable[[], C]) -> None:
-        self._make = make
-        self._made: C | None = None
+    def __init__(self, factory: Callable[[], C]) -> None:
+        self._factory = factory
+        self._client: C | None = None
 
     async def __aenter__(self) -> Self:
-        self._made = await asyncio.to_thread(self._make)
+        self._client = await asyncio.to_thread(self._factory)
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        if self._made is not None:
-            await asyncio.to_thread(self._made.close)
-            self._made = None
+        if self._client is not None:
+            await asyncio.to_thread(self._client.close)
+            self._client = None
 
     def connected(self) -> C:
-        """The client that does the work. Raises BadInput outside of an `async with` block."""
-        if self._made is None:
+        """Return the wrapped synchronous client. Raises BadInput outside of an `async with` block."""
+        if self._client is None:
             raise BadInput("the client is not connected; use it in an `async with` block")
-        return self._made
+        return self._client

@@ -31,41 +31,41 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from sluicegate.clients.grants.attempts import Attempt, WorkerEvents
-from sluicegate.clients.grants.control import believed_gates, latest, own_control
-from sluicegate.clients.grants.grants import Grants
+from sluicegate.clients.grants.checks import get_grant_scope, judge_waiting_grant
+from sluicegate.clients.grants.consumer import GrantConsumer
+from sluicegate.clients.grants.control import get_latest_control, require_trusted_gates, start_control_reader
 from sluicegate.clients.grants.handlers import Credentials, Handlers
-from sluicegate.clients.grants.intake import Waiting
-from sluicegate.clients.grants.judged import judged, scope_of
-from sluicegate.clients.grants.outbox import Outbox, Results
-from sluicegate.clients.grants.vitals import Vitals
-from sluicegate.clients.handler.call import Given, Handler
-from sluicegate.clients.handler.capabilities import manifest
+from sluicegate.clients.grants.health import WorkerHealth
+from sluicegate.clients.grants.outbox import Outbox, ResultQueue
+from sluicegate.clients.grants.partition_state import WaitingGrant
+from sluicegate.clients.handler.call import CallMessage, Handler
+from sluicegate.clients.handler.capabilities import build_manifest
 from sluicegate.clients.handler.judging import Judgement, Lapse, Refuse, Start, Wait, WorkerControl
 from sluicegate.clients.handler.sandbox import Isolation
-from sluicegate.clients.handler.stopping import Answer
-from sluicegate.clients.jobs.keys import POOL_ANSWER_SEC_MAX, keyring_of
+from sluicegate.clients.handler.stopping import StopResponse
+from sluicegate.clients.jobs.keys import POOL_KEY_TIMEOUT_SEC, create_keyring
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, IndeterminateCommit, SluicegateError, StaleControl, Unavailable
 from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, ControlSource, Out
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.control.reader import ControlReader
-from sluicegate.streams.kafka.transact import NothingWritten, Replaced, Transactor
-from sluicegate.streams.keys.folder import pool_signer
+from sluicegate.streams.kafka.transact import NothingWritten, ProducerFenced, Transactor
+from sluicegate.streams.keys.folder import load_pool_signer
 from sluicegate.streams.keys.identity import Verifier
-from sluicegate.streams.keys.logins import kafka_config
+from sluicegate.streams.keys.logins import build_kafka_config
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-SEEN_MAX: Final = 100_000
+SEEN_GRANTS_MAX: Final = 100_000
 """How many grant ids a worker remembers."""
 POLL_SEC: Final = 0.05
 BUSY_POLL_SEC: Final = 0.005  # while handlers run, because new grants wait for it
-AGAIN_SEC: Final = 1.0
+RECONNECT_DELAY_SEC: Final = 1.0
 """How long a worker waits before it connects again. Connecting itself waits up to 30 s for Kafka."""
-PASSING: Final = (NothingWritten, StaleControl, Unavailable)
+TRANSIENT_ERRORS: Final = (NothingWritten, StaleControl, Unavailable)
 """Errors that end when Kafka is back. After an IndeterminateCommit running jobs go on; see `_run_once`."""
 STOP_SEC_MAX: Final = 30.0
 """How long a stopping worker waits for its running jobs."""
@@ -129,7 +129,7 @@ class Worker:
         self.jobs_max = settings.handlers_max if jobs_max is None else jobs_max
         if self.jobs_max < 1:
             raise BadInput(f"`jobs_max` must be 1 or more, not `{jobs_max}`")
-        self._settings, self._given_control = settings, control
+        self._settings, self._injected_control = settings, control
         self._user, self._instance, self._clock_ms = f"worker.{pool}", instance, clock_ms
         self._handlers = Handlers(
             environment=environment,
@@ -139,17 +139,19 @@ class Worker:
         )
         for glob, handler in (handlers or {}).items():
             self.handles(glob)(handler)
-        self._codec = Codec(registry_for(settings.registry_url))
+        self._codec = Codec(get_registry(settings.registry_url))
         self._gates: Mapping[str, Verifier] = {}
-        self._keys = keyring_of(settings, lambda: pool_signer(settings, pool), answer_sec_max=POOL_ANSWER_SEC_MAX)
+        self._keys = create_keyring(
+            settings, lambda: load_pool_signer(settings, pool), answer_sec_max=POOL_KEY_TIMEOUT_SEC
+        )
         self._events = WorkerEvents(self._codec, self.worker_id, self._keys, settings.tenant)
         self._running: dict[str, Attempt] = {}
-        self._finished = Results()
+        self._finished = ResultQueue()
         self._outbox = Outbox()
-        self._seen: OrderedDict[str, None] = OrderedDict()
-        self._lease_sec = settings.attempt_lease_sec  # until control says another
+        self._seen_grant_ids: OrderedDict[str, None] = OrderedDict()
+        self._lease_sec = settings.attempt_lease_sec  # until the control state sets another
         self._stopping, self._ready = threading.Event(), threading.Event()
-        self._vitals = Vitals(settings, self.worker_id, self.jobs_max, self._stopping)
+        self._health = WorkerHealth(settings, self.worker_id, self.jobs_max, self._stopping)
         self._thread: threading.Thread | None = None
         self._aborted_since: float | None = None
         self.failure: BaseException | None = None
@@ -186,20 +188,20 @@ class Worker:
     @property
     def isolation(self) -> Isolation:
         """Whether this machine can isolate handlers with Linux namespaces, and if not, why."""
-        return self._handlers.isolation
+        return self._handlers.isolation_support
 
     def manifest(self) -> dict[str, Any]:
-        """Describe the constraints that this worker can enforce.
+        """Return the constraints that this worker can enforce, for `sluicegate policy check --workers`.
 
         Returns:
             JSON for `sluicegate policy check --workers`.
         """
-        return manifest(self.pool, self._handlers.capabilities, self._handlers.credential_sets)
+        return build_manifest(self.pool, self._handlers.capabilities, self._handlers.credential_set_names)
 
     def run(self) -> None:
         """Run jobs until `stop`. In the main thread SIGTERM means `stop`, and it serves health on `metrics_port`.
 
-        Once it was ready, it survives that Kafka is away or does not confirm a commit: it connects again and goes on.
+        Once it has been ready, it reconnects and continues if Kafka is unreachable or does not confirm a commit.
 
         Raises:
             BadInput: There is no handler, or one cannot be pickled.
@@ -213,54 +215,54 @@ class Worker:
             raise BadInput(
                 f"the worker of pool `{self.pool}` has no handler; register one with `@worker.handles(TOPIC)`"
             )
-        with self._vitals.as_process():
+        with self._health.as_process():
             while True:
                 try:
                     self._run_once()
                     return
-                except PASSING as error:
-                    if not self._survives(error):
+                except TRANSIENT_ERRORS as error:
+                    if not self._can_reconnect(error):
                         raise
                     _LOGGER.warning("worker %s connects again: %s", self.worker_id, error)
-                    if self._stopping.wait(AGAIN_SEC):
+                    if self._stopping.wait(RECONNECT_DELAY_SEC):
                         return
 
     def _run_once(self) -> None:
-        """Run until stopped, or until Kafka is away for too long. What still runs then counts as lost.
+        """Run until stopped, or until Kafka is unreachable for too long. Jobs that still run then count as lost.
 
-        After a commit without an answer a new producer takes over, and running jobs go on. Their results may be written
+        After an unconfirmed commit a new producer takes over, and running jobs go on. Their results may be written
         twice; the second time has no effect.
         """
-        self._handlers.begin()
+        self._handlers.start()
         try:
             while True:
                 try:
-                    self._work()
+                    self._connect_and_run()
                     return
                 except IndeterminateCommit as error:
-                    if not self._survives(error):
+                    if not self._can_reconnect(error):
                         raise
                     _LOGGER.warning("worker %s takes a new connection: %s", self.worker_id, error)
         finally:
-            self._handlers.end()
+            self._handlers.stop()
             self._running.clear()
             self._outbox.clear()
-            self._finished, self._aborted_since = Results(), None
+            self._finished, self._aborted_since = ResultQueue(), None
 
-    def _survives(self, error: SluicegateError) -> bool:
-        return self._ready.is_set() and not self._stopping.is_set() and not isinstance(error, Replaced)
+    def _can_reconnect(self, error: SluicegateError) -> bool:
+        return self._ready.is_set() and not self._stopping.is_set() and not isinstance(error, ProducerFenced)
 
-    def _work(self) -> None:
+    def _connect_and_run(self) -> None:
         settings = self._settings
-        self._vitals.turned()
-        self._gates = believed_gates(settings)
-        control = self._given_control or own_control(settings, self._user, self._instance, self._codec)
-        self._events.signed_by(pool_signer(settings, self.pool), self._clock_ms)
+        self._health.record_tick()
+        self._gates = require_trusted_gates(settings)
+        control = self._injected_control or start_control_reader(settings, self._user, self._instance, self._codec)
+        self._events.set_signer(load_pool_signer(settings, self.pool), self._clock_ms)
         # The producer first: it ends transactions of a previous run before any offset is read.
-        transactor = Transactor(kafka_config(settings, self._user), self._member, tenant=settings.tenant)
-        grants = Grants(self._settings, self._user, self._member, self.pool, self._codec)
+        transactor = Transactor(build_kafka_config(settings, self._user), self._group_member_id, tenant=settings.tenant)
+        grants = GrantConsumer(self._settings, self._user, self._group_member_id, self.pool, self._codec)
         try:
-            isolation = self._handlers.ready()
+            isolation = self._handlers.wait_until_ready()
             if isolation.namespaces:
                 _LOGGER.info("worker %s isolates handlers with Linux namespaces", self.worker_id)
             else:
@@ -272,17 +274,17 @@ class Worker:
         except IndeterminateCommit:
             raise
         except SluicegateError:
-            self._drain_quietly(transactor, control)
+            self._try_drain(transactor, control)
             raise
         finally:
             grants.close()
             transactor.close()
-            if isinstance(control, ControlReader) and control is not self._given_control:
+            if isinstance(control, ControlReader) and control is not self._injected_control:
                 control.stop()
 
     @property
-    def _member(self) -> str:
-        return physical(self._settings.tenant, f"{self._user}.{self._instance}")
+    def _group_member_id(self) -> str:
+        return to_kafka_name(self._settings.tenant, f"{self._user}.{self._instance}")
 
     def start(self, timeout_sec: float = 30.0) -> None:
         """Run in a thread, and return when the worker is ready.
@@ -295,17 +297,17 @@ class Worker:
             SluicegateError: What `run` raises.
         """
         self._stopping.clear()
-        self._thread = threading.Thread(target=self._run_quietly, name=f"worker {self.worker_id}", daemon=True)
+        self._thread = threading.Thread(target=self._run_in_thread, name=f"worker {self.worker_id}", daemon=True)
         self._thread.start()
         deadline = time.monotonic() + timeout_sec
         while not self._ready.wait(POLL_SEC):
             if self.failure is not None:
                 raise self.failure
             if time.monotonic() > deadline:
-                late = f"worker `{self.worker_id}` was not ready within {timeout_sec:g} s"
-                raise Unavailable(f"{late}; check that no other worker of the pool has the same `instance`")
+                message = f"worker `{self.worker_id}` was not ready within {timeout_sec:g} s"
+                raise Unavailable(f"{message}; check that no other worker of the pool has the same `instance`")
 
-    def _run_quietly(self) -> None:
+    def _run_in_thread(self) -> None:
         try:
             self.run()
         except BaseException as error:  # noqa: BLE001  # `start` and `stop` raise it in the caller's thread
@@ -325,34 +327,34 @@ class Worker:
             if self.failure is not None:
                 raise self.failure
 
-    def _tick(self, transactor: Transactor, grants: Grants, source: ControlSource[WorkerControl]) -> None:
-        """One turn of the loop. Stop commands and results are handled even if no grant can be taken."""
+    def _tick(self, transactor: Transactor, grants: GrantConsumer, source: ControlSource[WorkerControl]) -> None:
+        """Run the loop once. Stop commands and results are handled even if no grant can be taken."""
         if self._running:  # with a backlog, the results of a whole round of handlers share one transaction
             busy_sec = self._settings.commit_interval_ms / 1000 if grants.waiting else BUSY_POLL_SEC
             self._finished.wait(len(self._running), busy_sec)
         grants.poll(0.0 if self._running else POLL_SEC)
-        self._vitals.turned(source, len(self._running), assigned=grants.assigned)
+        self._health.record_tick(source, len(self._running), assigned=grants.assigned)
         if grants.assigned:
             self._ready.set()
-        self._lease_sec = latest(source).lease_sec
+        self._lease_sec = get_latest_control(source).lease_sec
         aborted: NothingWritten | None = None
-        self._gather()
+        self._collect_results()
         try:
-            self._take(transactor, grants, source)
+            self._take_grants(transactor, grants, source)
         except NothingWritten as error:
             aborted = error
-        self._ask_to_stop(latest(source))
+        self._ask_to_stop(get_latest_control(source))
         try:
-            self._report(transactor)
+            self._write_reports(transactor)
         except NothingWritten as error:
             aborted = error
         if aborted is None:
             self._aborted_since = None
         else:
-            self._note_abort(aborted)
+            self._handle_abort(aborted)
 
-    def _note_abort(self, error: NothingWritten) -> None:
-        """Usually a rebalance: nothing was written, and the worker tries again.
+    def _handle_abort(self, error: NothingWritten) -> None:
+        """Log an aborted transaction, usually due to a rebalance. Nothing was written; the worker retries.
 
         If transactions keep aborting, for example because of a missing ACL, the worker ends.
         """
@@ -362,71 +364,79 @@ class Worker:
         if now - self._aborted_since > ABORTING_SEC_MAX:
             raise error
 
-    def _take(self, transactor: Transactor, grants: Grants, source: ControlSource[WorkerControl]) -> None:
+    def _take_grants(self, transactor: Transactor, grants: GrantConsumer, source: ControlSource[WorkerControl]) -> None:
         if not grants.waiting:
             return
-        free = self.jobs_max - len(self._running)
+        free_slots = self.jobs_max - len(self._running)
         # Only a worker that may start a job needs a fresh control state.
-        control = source.current() if free > 0 else latest(source)
+        control = source.current() if free_slots > 0 else get_latest_control(source)
         now_ms = self._clock_ms()
-        taken: list[Waiting] = []
-        starts: list[tuple[int, Waiting, Start]] = []
+        taken: list[WaitingGrant] = []
+        starts: list[tuple[int, WaitingGrant, Start]] = []
         outs: list[Out] = []
-        seen = ChainMap[str, None]({}, self._seen)
-        for found in grants.waiting:
-            judgement = self._judge(found, now_ms, seen, control, room=len(starts) < free)
+        seen = ChainMap[str, None]({}, self._seen_grant_ids)
+        for waiting in grants.waiting:
+            judgement = self._judge(waiting, now_ms, seen, control, has_slot=len(starts) < free_slots)
             if isinstance(judgement, Wait):
                 continue
-            taken.append(found)
-            if found.grant is None or judgement is None:
-                outs.append(self._events.unreadable(found.record))
+            taken.append(waiting)
+            if waiting.grant is None or judgement is None:
+                outs.append(self._events.build_unreadable(waiting.record))
                 continue
             if isinstance(judgement, Start):
-                seen[found.grant.grant_id] = None
-                starts.append((len(outs), found, judgement))
-                outs.append(self._events.started(found.grant, found.record.headers))
+                seen[waiting.grant.grant_id] = None
+                starts.append((len(outs), waiting, judgement))
+                outs.append(self._events.build_started(waiting.grant, waiting.record.headers))
             elif isinstance(judgement, Lapse):
-                outs.append(self._events.lapsed(found.grant, found.record.headers))
+                outs.append(self._events.build_lapsed(waiting.grant, waiting.record.headers))
             elif isinstance(judgement, Refuse):
-                _LOGGER.warning("refused grant %s: %s", found.grant.grant_id, judgement.message)
-                outs.append(self._events.refused(found.grant, judgement.code, judgement.message, found.record))
+                _LOGGER.warning("refused grant %s: %s", waiting.grant.grant_id, judgement.message)
+                outs.append(
+                    self._events.build_refused(waiting.grant, judgement.code, judgement.message, waiting.record)
+                )
         if not taken:
             return
-        began = time.monotonic()
-        published = self._outbox.commit(transactor, outs, grants.offsets(taken), grants.metadata())
-        grants.take(taken)
+        started_at = time.monotonic()
+        published = self._outbox.commit(transactor, outs, grants.compute_offsets(taken), grants.get_group_metadata())
+        grants.mark_taken(taken)
         if starts:
-            control = source.current()  # again, because Kafka may have been away while this was committed
-        for index, found, start in starts:
-            waited_ms = round((time.monotonic() - began) * 1000)
-            self._launch(found, start, published[index].timestamp_ms + waited_ms, control)
+            control = source.current()  # again, because the commit may have waited through a Kafka outage
+        for index, waiting, start in starts:
+            waited_ms = round((time.monotonic() - started_at) * 1000)
+            self._launch(waiting, start, published[index].timestamp_ms + waited_ms, control)
 
     def _judge(
-        self, found: Waiting, now_ms: int, seen: Collection[str], control: WorkerControl, *, room: bool = True
+        self,
+        waiting: WaitingGrant,
+        now_ms: int,
+        seen: Collection[str],
+        control: WorkerControl,
+        *,
+        has_slot: bool = True,
     ) -> Judgement | None:
-        own = self._settings.tenant, self.pool, self._gates, self._keys, self._handlers
-        return judged(found, now_ms, seen, control, *own, room=room)
+        worker_args = self._settings.tenant, self.pool, self._gates, self._keys, self._handlers
+        return judge_waiting_grant(waiting, now_ms, seen, control, *worker_args, has_slot=has_slot)
 
-    def _launch(self, found: Waiting, start: Start, started_ms: int, control: WorkerControl) -> None:
-        """Start the handler, unless its time is over or an operator has stopped the job while `Started` was stored."""
-        grant = found.grant
-        number = None if grant is None else self._handlers.find(grant.topic)
-        if grant is None or number is None:
+    def _launch(self, waiting: WaitingGrant, start: Start, started_ms: int, control: WorkerControl) -> None:
+        """Start the handler, unless its start-by time passed or an operator stopped the job during the commit."""
+        grant = waiting.grant
+        handler_index = None if grant is None else self._handlers.find(grant.topic)
+        if grant is None or handler_index is None:
             return
-        self._seen[grant.grant_id] = None
-        while len(self._seen) > SEEN_MAX:
-            self._seen.popitem(last=False)
-        job = scope_of(grant)
+        self._seen_grant_ids[grant.grant_id] = None
+        while len(self._seen_grant_ids) > SEEN_GRANTS_MAX:
+            self._seen_grant_ids.popitem(last=False)
+        scope = get_grant_scope(grant)
         detail = None
         if started_ms > grant.start_by_ms:
             detail = f"started {started_ms - grant.start_by_ms} ms after the start-by time, so nothing ran"
-        elif control.paused(*job) or control.revoked(grant.control_offset, *job):
+        elif control.find_pause(*scope) or control.find_revocation(grant.control_offset, *scope):
             detail = "an operator paused or revoked the job just before it ran, so nothing ran"
         if detail is not None:
-            self._outbox.append(self._events.ended(grant, "lapsed", detail, found.record.headers))
+            self._outbox.append(self._events.build_ended(grant, "lapsed", detail, waiting.record.headers))
             return
-        attempt = Attempt(grant, found.record.headers, time.monotonic() + self._lease_sec / 3, control.offset)
-        given = Given(
+        attempt = Attempt(grant, waiting.record.headers, time.monotonic() + self._lease_sec / 3, control.offset)
+        call_message = CallMessage(
             job_id=grant.job_id,
             topic=grant.topic,
             payload=start.payload,
@@ -434,59 +444,65 @@ class Worker:
             attempt=grant.attempt,
             agent_id=grant.agent_id,
             on_behalf_of=grant.on_behalf_of,
-            credentials=self._handlers.credentials_of(start),
+            credentials=self._handlers.get_credentials(start),
         )
         for name in start.terms.by_handler:
             _LOGGER.info("job %s: constraint `%s` is enforced only by the handler itself", grant.job_id, name)
         self._running[grant.grant_id] = attempt
-        attempt.run(self._handlers.process(number, given, start, attempt.progress), start.terms, self._finished.put)
+        attempt.run(
+            self._handlers.create_process(handler_index, call_message, start, attempt.progress),
+            start.terms,
+            self._finished.put,
+        )
 
     def _ask_to_stop(self, control: WorkerControl) -> None:
         """Ask running jobs in a stopped scope to stop, even while all slots are full or Kafka is down."""
         now = time.monotonic()
         for attempt in self._running.values():
-            for stop in control.stops_after(attempt.control_offset, *scope_of(attempt.grant)):
-                attempt.stops.ask(stop, now)
+            for stop in control.find_stops_after(attempt.control_offset, *get_grant_scope(attempt.grant)):
+                attempt.stops.add_command(stop, now)
 
-    def _gather(self) -> None:
-        """Take the results of handlers that have ended, and free their places."""
-        for done in self._finished.take():
-            attempt = self._running[done.grant.grant_id]
-            self._tell_breaches(attempt)
+    def _collect_results(self) -> None:
+        """Collect the results of handlers that have ended, and free their slots."""
+        for result in self._finished.take():
+            attempt = self._running[result.grant.grant_id]
+            self._queue_breaches(attempt)
             try:
-                outs = self._events.output(done, attempt.headers, attempt.broken)
+                outs = self._events.build_output(result, attempt.headers, attempt.violated)
             except Unavailable:  # no encryption key yet: keep sending heartbeats and try again
-                self._finished.put_back(done)
+                self._finished.put_back(result)
                 continue
-            del self._running[done.grant.grant_id]
-            self._answer(attempt, attempt.stops.ended(stopped=done.stopped))
+            del self._running[result.grant.grant_id]
+            self._queue_stop_responses(attempt, attempt.stops.on_handler_ended(stopped=result.stopped))
             self._outbox.extend(outs)
 
-    def _report(self, transactor: Transactor) -> None:
+    def _write_reports(self, transactor: Transactor) -> None:
         """Write results and heartbeats. Nothing is lost if the transaction aborts."""
         now = time.monotonic()
         for attempt in self._running.values():
-            self._tell_breaches(attempt)
-            self._answer(attempt, attempt.stops.overdue(now))
-        beats = self._events.beats(self._running.values(), now, self._lease_sec)
-        if self._outbox or beats:
-            self._outbox.commit(transactor, beats)
+            self._queue_breaches(attempt)
+            self._queue_stop_responses(attempt, attempt.stops.enforce_deadlines(now))
+        heartbeats = self._events.build_heartbeats(self._running.values(), now, self._lease_sec)
+        if self._outbox or heartbeats:
+            self._outbox.commit(transactor, heartbeats)
 
-    def _answer(self, attempt: Attempt, answers: list[Answer]) -> None:
-        self._outbox.extend([self._events.stop_answered(attempt.grant, each, attempt.headers) for each in answers])
+    def _queue_stop_responses(self, attempt: Attempt, responses: list[StopResponse]) -> None:
+        self._outbox.extend(
+            [self._events.build_stop_answered(attempt.grant, response, attempt.headers) for response in responses]
+        )
 
-    def _tell_breaches(self, attempt: Attempt) -> None:
-        for number, breach in attempt.breaches():
-            self._outbox.append(self._events.breached(attempt.grant, number, breach, attempt.headers))
+    def _queue_breaches(self, attempt: Attempt) -> None:
+        for number, breach in attempt.take_breaches():
+            self._outbox.append(self._events.build_breached(attempt.grant, number, breach, attempt.headers))
 
     def _drain(self, transactor: Transactor, source: ControlSource[WorkerControl]) -> None:
         deadline = time.monotonic() + STOP_SEC_MAX
         while self._running or self._outbox:
             with suppress(SluicegateError):  # if the control reader has failed, still report the results
-                self._ask_to_stop(latest(source))
-            self._gather()
+                self._ask_to_stop(get_latest_control(source))
+            self._collect_results()
             try:
-                self._report(transactor)
+                self._write_reports(transactor)
             except NothingWritten as error:
                 _LOGGER.info("worker %s: %s", self.worker_id, error)
             if time.monotonic() > deadline:
@@ -496,7 +512,7 @@ class Worker:
                 return
             threading.Event().wait(POLL_SEC if self._running else 0.0)
 
-    def _drain_quietly(self, transactor: Transactor, source: ControlSource[WorkerControl]) -> None:
+    def _try_drain(self, transactor: Transactor, source: ControlSource[WorkerControl]) -> None:
         try:
             self._drain(transactor, source)
         except SluicegateError as error:

@@ -11,9 +11,9 @@ from typing import Any, Final, Self, TypedDict, TypeVar, Unpack
 
 from sluicegate.clients.grants.handlers import Credentials
 from sluicegate.clients.handler.call import Handler
-from sluicegate.clients.jobs.intents import IntentOptions, build_intent, why_cancelled
+from sluicegate.clients.jobs.intents import IntentOptions, build_intent, seal_cancel_reason
 from sluicegate.clients.jobs.outcomes import Handle
-from sluicegate.clients.jobs.strict_json import json_bytes
+from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.policies.snapshot.load import read_folder
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.events import (
@@ -28,9 +28,9 @@ from sluicegate.schemas.events import (
     Withdrawal,
 )
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.streams.contract.engine import position_of
+from sluicegate.streams.contract.engine import get_position
 from sluicegate.streams.contract.step_settings import StepSettings
-from sluicegate.streams.control.epochs import commitment_of
+from sluicegate.streams.control.epochs import compute_commitment
 from sluicegate.streams.engines.memory import EPOCH_MS
 from sluicegate.testing.job import Job, Run
 from sluicegate.testing.tenant import TENANT, Tenant, agent_key, bundle_for_tests, person_key
@@ -39,7 +39,7 @@ from sluicegate.testing.worker import Worker
 H = TypeVar("H", bound=Handler)
 E = TypeVar("E")
 STEPS_MAX: Final = 1_000
-"""How many jobs may run after one call; a workflow or a handler that goes on for ever ends here."""
+"""How many jobs may run after one call; this stops a workflow or a handler that never ends."""
 
 
 class VerdictRefused(SluicegateError):
@@ -89,9 +89,9 @@ class Gate:
     - Handlers run in this process, one after another. They see its memory, files and environment.
     - A handler that takes longer than `max_runtime_sec` fails, but is not killed. To test that without waiting, let the
       handler call `gate.advance(seconds=...)`.
-    - `network_allowlist` holds for Python's own sockets. It is a check, not a sandbox.
+    - `network_allowlist` applies to Python's own sockets. It is a check, not a sandbox.
     - Everybody signs with keys of the kit, payloads are not encrypted, and `sign_off` of the policy is left out.
-    - Measurements over time (`oversight`), notifications and ClickHouse are not there.
+    - Measurements over time (`oversight`), notifications and ClickHouse are not included.
 
     Args:
         policies: A folder, a file, or texts by file name.
@@ -131,9 +131,9 @@ class Gate:
         self._settings = StepSettings(**settings)
         self._tenant = Tenant(EPOCH_MS if now is None else int(now.timestamp() * 1000))
         self._tenant.publish(bundle, settings)
-        commitment = commitment_of(self._tenant.epoch_key(1) or b"")
+        commitment = compute_commitment(self._tenant.epoch_key(1) or b"")
         self._tenant.command("epoch", epoch=1, commitment=commitment, scale="1")
-        self._jobs, self._runs = count(1), count(1)
+        self._job_numbers, self._run_numbers = count(1), count(1)
         self._worker = Worker(self._tenant, credentials)
         self._agents = [agent.id for agent in bundle.agents.agents]
         self._people = [person.id for person in bundle.reviewers.people]
@@ -171,23 +171,23 @@ class Gate:
             BadInput: The agent is unknown, or an argument is invalid.
             BadPayload: The payload is not strict JSON.
         """
-        who = self._known(agent or next(iter(self._agents), "agent"), self._agents, "agent", "agents")
+        agent_id = self._require_listed(agent or next(iter(self._agents), "agent"), self._agents, "agent", "agents")
         intent = build_intent(
-            agent_key(who),
+            agent_key(agent_id),
             TENANT,
-            who,
+            agent_id,
             "test",
             topic,
             payload,
             payload_bytes_max=self._settings.payload_bytes_max,
-            job_id=job_id or f"job-{next(self._jobs)}",
+            job_id=job_id or f"job-{next(self._job_numbers)}",
             now_ms=self._tenant.log.clock_ms,
             **options,
         )
-        place = self._tenant.signed(agent_key(who), "job.intents", who, intent)
-        handle = Handle(agent_id=who, job_id=intent.job_id, job_hash=intent.job_hash)
+        record = self._tenant.signed(agent_key(agent_id), "job.intents", agent_id, intent)
+        handle = Handle(agent_id=agent_id, job_id=intent.job_id, job_hash=intent.job_hash)
         self.run()
-        return Job(self, handle.at(place.partition, place.offset))
+        return Job(self, handle.at(record.partition, record.offset))
 
     def cancel(self, job: Job, reason: str | None = None) -> None:
         """Withdraw a job, as its agent.
@@ -197,7 +197,7 @@ class Gate:
             reason: Why.
         """
         signer = agent_key(job.agent)
-        context = why_cancelled(signer, TENANT, job.agent, job.id, reason)
+        context = seal_cancel_reason(signer, TENANT, job.agent, job.id, reason)
         event = Withdrawal(job_id=job.id, agent_id=job.agent, context=context)
         self._tenant.signed(signer, "job.intents", job.agent, event)
         self.run()
@@ -216,11 +216,11 @@ class Gate:
         Raises:
             BadInput: The agent is unknown.
         """
-        who = self._known(agent or next(iter(self._agents), "agent"), self._agents, "agent", "agents")
-        run_id = f"run-{next(self._runs)}"
-        sealed = NoKeyring().seal(json_bytes(dict(payload or {})), agent_key(who).salt(run_id), "", run_id)
-        event = Trigger(run_id=run_id, trigger=trigger, agent_id=who, payload=sealed, tenant=TENANT)
-        self._tenant.signed(agent_key(who), "workflow.triggers", run_id, event)
+        agent_id = self._require_listed(agent or next(iter(self._agents), "agent"), self._agents, "agent", "agents")
+        run_id = f"run-{next(self._run_numbers)}"
+        sealed = NoKeyring().seal(to_json_bytes(dict(payload or {})), agent_key(agent_id).salt(run_id), "", run_id)
+        event = Trigger(run_id=run_id, trigger=trigger, agent_id=agent_id, payload=sealed, tenant=TENANT)
+        self._tenant.signed(agent_key(agent_id), "workflow.triggers", run_id, event)
         self.run()
         return Run(self, run_id)
 
@@ -296,24 +296,24 @@ class Gate:
 
     def _decide(
         self,
-        word: VerdictWord,
+        kind: VerdictWord,
         about: Job | Run | ApprovalRequest,
         by: str,
         reason: str,
         constraints: Mapping[str, Any] | None,
         choice: str | None,
     ) -> None:
-        self._known(by, self._people, "reviewer", "reviewers")
+        self._require_listed(by, self._people, "reviewer", "reviewers")
         request = about if isinstance(about, ApprovalRequest) else about.request
         if request is None:
             raise BadInput(f"nothing about `{about!r}` waits for a person")
-        if word == "deny" and request.kind == "output":
+        if kind == "deny" and request.kind == "output":
             choice = choice or "destroy"
         verdict = Verdict(
             verdict_id=self._tenant.number("verdict"),
             request_id=request.request_id,
             desk=request.desk,
-            verdict=word,
+            verdict=kind,
             approver_id=by,
             policy_snapshot=request.policy_snapshot,
             job_hash=request.job_hash,
@@ -322,14 +322,14 @@ class Gate:
             constraints=json.dumps(dict(constraints or {})),
             choice=choice,
         )
-        place = self._tenant.signed(person_key(by), "approval.verdicts", request.desk, verdict)
+        record = self._tenant.signed(person_key(by), "approval.verdicts", request.desk, verdict)
         self.run()
         for event in self.events(Refused):
-            if (event.cause.topic, event.cause.partition, event.cause.offset) == position_of(place):
+            if (event.cause.topic, event.cause.partition, event.cause.offset) == get_position(record):
                 raise VerdictRefused(event.code, event.message)
 
     def requests(self) -> list[ApprovalRequest]:
-        """List the open approval requests.
+        """Return the approval requests that are open, oldest first.
 
         Returns:
             The requests, oldest first.
@@ -380,14 +380,14 @@ class Gate:
             minutes: How many minutes.
             seconds: How many seconds.
         """
-        passed = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
-        self._worker.advance(int(passed.total_seconds() * 1000))
+        duration = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
+        self._worker.advance(int(duration.total_seconds() * 1000))
         self.run()
 
     # --- the log
 
     def run(self) -> None:
-        """Let everything happen that can happen now. Every method that changes something does this itself.
+        """Process everything that is due now. Every method that changes something calls this itself.
 
         Raises:
             BadInput: More than 1,000 jobs ran, so a handler or a workflow starts itself again.
@@ -399,7 +399,7 @@ class Gate:
         raise BadInput(f"more than {STEPS_MAX} jobs ran after one call; a handler or a workflow starts itself again")
 
     def events(self, kind: type[E]) -> list[E]:
-        """Read the log, as `audit` would show it.
+        """Return every event of one class of `sluicegate.schemas.events`, oldest first: what `audit` would show.
 
         Args:
             kind: A class of `sluicegate.schemas.events`.
@@ -407,10 +407,10 @@ class Gate:
         Returns:
             Every event of that class, oldest first.
         """
-        return [event for _, event in self._tenant.placed(kind)]
+        return [event for _, event in self._tenant.read_by_type(kind)]
 
     def answers(self) -> list[Event]:
-        """Read the part of the log that agents may read.
+        """Return all events that agents may read about their jobs.
 
         Returns:
             The events about their jobs.
@@ -422,9 +422,9 @@ class Gate:
         """What handlers raised, by job id."""
         return self._worker.raised
 
-    def _known(self, name: str, names: list[str], what: str, keyword: str) -> str:
+    def _require_listed(self, name: str, names: list[str], role: str, keyword: str) -> str:
         if name not in names:
-            there = ", ".join(f"`{each}`" for each in names) or "none"
+            listed = ", ".join(f"`{other}`" for other in names) or "none"
             remedy = f"add it with `Gate(..., {keyword}=[{name!r}])`"
-            raise BadInput(f"the policies have no {what} `{name}`, only {there}; {remedy}")
+            raise BadInput(f"the policies have no {role} `{name}`, only {listed}; {remedy}")
         return name

@@ -1,4 +1,4 @@
-"""What a test reads of a submitted job and of a started workflow."""
+"""Views of a submitted job and of a started workflow, for assertions in tests."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ class Job:
     def __repr__(self) -> str:
         return f"<Job {self.id}: {self.decision}, {self.state}>"
 
-    def _now(self) -> JobFold:
-        """What the agent's client knows of the job, after all that has happened."""
+    def _refresh(self) -> JobFold:
+        """Fold all new events, and return the job as the agent's client would see it."""
         answers = self._gate.answers()
         for event in answers[self._seen :]:
             self._fold.see(event)
@@ -46,57 +46,57 @@ class Job:
     @property
     def decision(self) -> str | None:
         """`ALLOW`, `ALLOW_WITH_CONSTRAINTS`, `REQUIRE_APPROVAL` or `DENY`; None while its scope is paused."""
-        found = self._now().judged
-        return None if found is None else found.decision
+        judged = self._refresh().judged
+        return None if judged is None else judged.decision
 
     @property
     def reasons(self) -> tuple[str, ...]:
         """The reason of each rule that determined the decision; if no rule did, what the gate says."""
-        judged = self._now().judged
+        judged = self._refresh().judged
         if judged is None:
             return ()
-        found = [rule.reason for event in self._decisions[-1:] for rule in event.rules if rule.reason]
-        return tuple(found) or (judged.reason,)
+        rule_reasons = [rule.reason for event in self._decisions[-1:] for rule in event.rules if rule.reason]
+        return tuple(rule_reasons) or (judged.reason,)
 
     @property
     def rules(self) -> tuple[str, ...]:
         """The rules that determined the decision, each as `file/id`."""
-        judged = self._now().judged
+        judged = self._refresh().judged
         return () if judged is None else judged.rules
 
     @property
     def facts(self) -> dict[str, float | None]:
-        """What the decision rested on, such as `{"amount_usd": 40.0}`; None for a fact that could not be read."""
+        """The facts behind the decision, such as `{"amount_usd": 40.0}`; None for a fact that could not be read."""
         return {fact.name: fact.value for event in self._decisions[-1:] for fact in event.facts}
 
     @property
     def constraints(self) -> dict[str, Any]:
         """The limits of the decision, such as `{"max_runtime_sec": 60}`."""
-        judged = self._now().judged
+        judged = self._refresh().judged
         return {} if judged is None else judged.constraints
 
     @property
     def state(self) -> str:
         """`paused`, `waiting` (for a person), `queued` (for a worker), `running`, `output_held`, or the outcome."""
-        return self._now().state
+        return self._refresh().state
 
     @property
     def outcome(self) -> str | None:
         """How it ended: `succeeded`, `failed`, `denied`, `expired`, `withdrawn`, ...; None while it has not."""
-        found = self._now().outcome
-        return None if found is None else found.outcome
+        ending = self._refresh().outcome
+        return None if ending is None else ending.outcome
 
     @property
     def result(self) -> Any:
         """What the agent gets: the handler's JSON after output review. None if there is nothing for it."""
-        found = self._now().outcome
-        return None if found is None else found.value
+        ending = self._refresh().outcome
+        return None if ending is None else ending.value
 
     @property
     def reason(self) -> str | None:
         """Why it ended as it did, such as the reviewer's reason of a denial."""
-        found = self._now().outcome
-        return None if found is None else found.reason
+        ending = self._refresh().outcome
+        return None if ending is None else ending.reason
 
     @property
     def error(self) -> BaseException | None:
@@ -106,7 +106,7 @@ class Job:
     @property
     def request(self) -> ApprovalRequest | None:
         """The open approval request about it, with its queue, tier and deadline; None if no person is asked."""
-        return next((each for each in self._gate.requests() if each.job_id == self.id), None)
+        return next((request for request in self._gate.requests() if request.job_id == self.id), None)
 
 
 class Run:
@@ -130,8 +130,8 @@ class Run:
     @property
     def steps(self) -> tuple[str, ...]:
         """What happened to its steps, in order, such as `("assess completed", "pay started")`."""
-        found = [event for event in self._gate.events(StepChanged) if event.run_id == self.id]
-        return tuple(f"{event.step} {event.word}" for event in found)
+        events = [event for event in self._gate.events(StepChanged) if event.run_id == self.id]
+        return tuple(f"{event.step} {event.word}" for event in events)
 
     @property
     def outcome(self) -> str | None:
@@ -152,4 +152,4 @@ class Run:
     @property
     def request(self) -> ApprovalRequest | None:
         """The open approval request of one of its steps; None if no person is asked."""
-        return next((each for each in self._gate.requests() if each.run_id == self.id), None)
+        return next((request for request in self._gate.requests() if request.run_id == self.id), None)

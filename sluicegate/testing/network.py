@@ -1,4 +1,4 @@
-"""Keeps what runs in this process to a `network_allowlist`, as far as Python's own sockets are concerned."""
+"""Enforce a `network_allowlist` in this process, for Python's own sockets only."""
 
 from __future__ import annotations
 
@@ -16,50 +16,50 @@ class HostNotListed(PermissionError):
     """A handler tried to reach a host that is not on its `network_allowlist`."""
 
 
-class _Check:
-    """Looks at each name that is looked up, and at each address that is connected to without a look-up before."""
+class _AllowlistCheck:
+    """Checks each name that is resolved, and each address that is connected to without an earlier lookup."""
 
-    def __init__(self, hosts: Sequence[str], refused: Callable[[str], None]) -> None:
-        self._allowlist, self._refused = Allowlist(hosts), refused
+    def __init__(self, hosts: Sequence[str], on_refused: Callable[[str], None]) -> None:
+        self._allowlist, self._on_refused = Allowlist(hosts), on_refused
         self._looked_up = False
 
-    def __call__(self, event: str, given: tuple[Any, ...]) -> None:
+    def __call__(self, event: str, args: tuple[Any, ...]) -> None:
         if event == "socket.getaddrinfo":
-            host, port = given[:2]
-        elif event == "socket.connect" and given[0].family != socket.AF_UNIX and not self._looked_up:
-            host, port = given[1][:2]
+            host, port = args[:2]
+        elif event == "socket.connect" and args[0].family != socket.AF_UNIX and not self._looked_up:
+            host, port = args[1][:2]
         else:
             return
         target = parse_target(f"[{host}]:{port}" if ":" in str(host) else f"{host}:{port}")
-        problem = self._allowlist.refuses(target)
+        problem = self._allowlist.check_target(target)
         if problem is not None:
-            self._refused(f"{target}: {problem}")
+            self._on_refused(f"{target}: {problem}")
             raise HostNotListed(f"{target}: {problem}")
         self._looked_up = True
 
 
-_ACTIVE: Final[list[_Check]] = []
+_ACTIVE: Final[list[_AllowlistCheck]] = []
 
 
 @cache
-def _watch() -> None:
-    """Python never removes an audit hook, so there is one, which asks the checks that hold now."""
+def _install_audit_hook() -> None:
+    """Install one audit hook that runs the active checks. Python cannot remove a hook, so this happens once."""
 
-    def hook(event: str, given: tuple[Any, ...]) -> None:
+    def hook(event: str, args: tuple[Any, ...]) -> None:
         for check in tuple(_ACTIVE):
-            check(event, given)
+            check(event, args)
 
     sys.addaudithook(hook)
 
 
 @contextmanager
-def only(hosts: Sequence[str] | None, refused: Callable[[str], None]) -> Iterator[None]:
+def restrict_hosts(hosts: Sequence[str] | None, refused: Callable[[str], None]) -> Iterator[None]:
     """Within the block, reaching any other host raises HostNotListed and calls ``refused``; None allows every host."""
     if hosts is None:
         yield
         return
-    _watch()
-    check = _Check(hosts, refused)
+    _install_audit_hook()
+    check = _AllowlistCheck(hosts, refused)
     _ACTIVE.append(check)
     try:
         yield

@@ -13,20 +13,20 @@ import rfc8785
 
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents
+from sluicegate.processors.base.context import REQUIRED_SIGNERS, Processor
+from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.processors.desk import step as desk
 from sluicegate.processors.gate import step as gate
 from sluicegate.processors.outputs import step as outputs
 from sluicegate.processors.timers.schedule import is_asleep, may_end_pause
-from sluicegate.processors.turn.control import Control, snapshot_terms
-from sluicegate.processors.turn.turn import SIGNED_BY, Processor
 from sluicegate.processors.workflows import step as workflows
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command, Event, SnapshotPublished, TimerFired, TimerRequest
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.contract.engine import Headers, Record
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS, SNAPSHOTS, names, spec_of
-from sluicegate.streams.control.epochs import epoch_key
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS, SNAPSHOTS, get_topic_spec, list_topic_names
+from sluicegate.streams.control.epochs import derive_epoch_key
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.engines.memory import EPOCH_MS, MemoryEngine, MemoryLog, run_until_idle
@@ -35,12 +35,12 @@ from sluicegate.streams.keys.identity import (
     Ed25519Verifier,
     HmacKey,
     Signer,
-    agent_secret,
+    derive_agent_secret,
     names_key_of,
-    sign,
+    sign_record,
 )
 
-CODEC: Final = Codec(registry_for(""))
+CODEC: Final = Codec(get_registry(""))
 TENANT: Final = "default"
 PARTITIONS: Final = 3
 MASTER: Final = b"sluicegate.testing: agents' keys!"
@@ -50,71 +50,71 @@ OPERATOR: Final = Ed25519Signer("operator/test", hashlib.sha256(b"operator").dig
 GATE: Final = Ed25519Signer("gate/gate", hashlib.sha256(b"gate").digest())
 DESK: Final = Ed25519Signer("desk/desk", hashlib.sha256(b"desk").digest())
 WORKERS: Final = Ed25519Signer("pool/default", hashlib.sha256(b"pool").digest())
-SERVICES: Final = {each.key_id: Ed25519Verifier(each.public()) for each in (GATE, DESK, WORKERS)}
-"""Whose resolutions and reports the steps believe."""
+SERVICES: Final = {signer.key_id: Ed25519Verifier(signer.public()) for signer in (GATE, DESK, WORKERS)}
+"""The keys whose resolutions and reports the steps accept."""
 SIGNERS: Final = {"desk": DESK, "pool": WORKERS}
 E = TypeVar("E")
 
 
 def agent_key(agent_id: str) -> HmacKey:
-    """What an agent signs with."""
-    return HmacKey(f"agent/{agent_id}", agent_secret(MASTER, agent_id))
+    """Return the test signing key of an agent."""
+    return HmacKey(f"agent/{agent_id}", derive_agent_secret(MASTER, agent_id))
 
 
 def person_key(person_id: str) -> Ed25519Signer:
-    """What a reviewer signs with."""
+    """Return the test signing key of a reviewer."""
     return Ed25519Signer(f"person/{person_id}", hashlib.sha256(person_id.encode()).digest())
 
 
 @lru_cache(maxsize=16)
 def bundle_for_tests(texts: tuple[tuple[str, str], ...], agents: tuple[str, ...], people: tuple[str, ...]) -> Bundle:
-    """The bundle of these (file name, text) pairs, with further agents and people, and the kit's keys for everybody.
+    """Build a bundle from (file name, text) pairs, with further agents and people, and test keys for everybody.
 
-    It needs no sign-off: what a test gives is active at once. Raises PolicyFaults.
+    It needs no sign-off: a test's policy is active at once. Raises PolicyFaults.
     """
     documents: dict[str, Any] = json.loads(json.dumps(dict(parse_bundle(dict(texts)).documents)))
-    listed = _document(documents, "agents", {"agents": []})["agents"]
-    known = {agent["id"] for agent in listed}
-    listed += [{"id": name, "owner": "nobody", "version": "1"} for name in agents if name not in known]
-    for agent in listed:
+    agent_entries = _get_or_add_document(documents, "agents", {"agents": []})["agents"]
+    listed_ids = {agent["id"] for agent in agent_entries}
+    agent_entries += [{"id": name, "owner": "nobody", "version": "1"} for name in agents if name not in listed_ids]
+    for agent in agent_entries:
         agent["key"] = {"kind": "hmac"}
-    found = _document(documents, "reviewers", {"people": []})["people"]
-    known = {person["id"] for person in found}
-    found += [{"id": name, "name": name} for name in people if name not in known]
-    for person in found:
+    person_entries = _get_or_add_document(documents, "reviewers", {"people": []})["people"]
+    listed_ids = {person["id"] for person in person_entries}
+    person_entries += [{"id": name, "name": name} for name in people if name not in listed_ids]
+    for person in person_entries:
         person["public_key"] = base64.b64encode(person_key(person["id"]).public()).decode()
-    _document(documents, "bundle", {}).pop("sign_off", None)
+    _get_or_add_document(documents, "bundle", {}).pop("sign_off", None)
     return parse_documents({name: document for name, document in documents.items() if document})
 
 
-def _document(documents: dict[str, Any], stem: str, otherwise: dict[str, Any]) -> dict[str, Any]:
-    """The document of this name, whatever its suffix; a new one if the bundle has none."""
+def _get_or_add_document(documents: dict[str, Any], stem: str, default: dict[str, Any]) -> dict[str, Any]:
+    """Return the document of this name, whatever its suffix; add the default if the bundle has none."""
     for name, document in documents.items():
         if name.rpartition(".")[0] == stem:
-            found: dict[str, Any] = document
-            return found
-    documents[f"{stem}.yaml"] = otherwise
-    return otherwise
+            existing: dict[str, Any] = document
+            return existing
+    documents[f"{stem}.yaml"] = default
+    return default
 
 
-class Source:
+class ControlSource:
     """The control state of one processor, always fresh. Only gate and workflows hold the agents' master key."""
 
     def __init__(self, tenant: Tenant, processor: str) -> None:
         self._tenant = tenant
         self._master = tenant.master if processor in ("gate", "workflows") else None
         self._signer = {"gate": tenant.gate_key, "desk": DESK}.get(processor)
-        self._known: Control | None = None
+        self._cached: Control | None = None
 
     def current(self) -> Control:
         state, tenant = self._tenant.state(), self._tenant
-        if self._known is None or self._known.state is not state:
+        if self._cached is None or self._cached.state is not state:
             trusted = {**tenant.trusted, **SERVICES}
             names_key = names_key_of(tenant.master)
-            self._known = Control(
+            self._cached = Control(
                 state, TENANT, self._master, trusted, self._signer, tenant.keys, tenant.epoch_key, names_key=names_key
             )
-        return self._known
+        return self._cached
 
 
 class Tenant:
@@ -127,13 +127,13 @@ class Tenant:
     operator: Signer = OPERATOR
     gate_key: Signer = GATE
     trusted: Mapping[str, Ed25519Verifier] = {OPERATOR.key_id: Ed25519Verifier(OPERATOR.public())}
-    """Whose commands and measurements count."""
+    """The keys whose commands and measurements are accepted."""
     keys: Keyring = NoKeyring()
     """What payloads are sealed with."""
 
     def __init__(self, clock_ms: int = EPOCH_MS) -> None:
         self.log = MemoryLog(partitions=PARTITIONS, clock_ms=clock_ms)
-        self.fold = ControlFold(CODEC, TENANT, dict(self.trusted), snapshot_terms)
+        self.fold = ControlFold(CODEC, TENANT, dict(self.trusted), load_snapshot_terms)
         self.numbers = 0
         self._states: dict[int, ControlState] = {}
         processors: tuple[Processor[Any], ...] = (
@@ -142,26 +142,26 @@ class Tenant:
             desk.PROCESSOR,
             workflows.PROCESSOR,
         )
-        self._sources = [Source(self, each.name) for each in processors]
+        self._sources = [ControlSource(self, processor.name) for processor in processors]
         self.engines = [
-            MemoryEngine(self.log, APPLICATIONS[each.name], each.bound(CODEC, TENANT, PARTITIONS), source)
-            for each, source in zip(processors, self._sources, strict=True)
+            MemoryEngine(self.log, APPLICATIONS[processor.name], processor.bind(CODEC, TENANT, PARTITIONS), source)
+            for processor, source in zip(processors, self._sources, strict=True)
         ]
-        self._read: dict[str, list[tuple[Record, Event]]] = {}
+        self._decoded: dict[str, list[tuple[Record, Event]]] = {}
         self._timers: list[TimerRequest] = []
         self._timers_read = 0
 
     def epoch_key(self, number: int) -> bytes | None:
-        """The key that the gate has of an epoch of sampled audit."""
-        return epoch_key(self.audit_master, number)
+        """Return the gate's key for an epoch of sampled audit."""
+        return derive_epoch_key(self.audit_master, number)
 
-    def number(self, word: str) -> str:
-        """A new id."""
+    def number(self, prefix: str) -> str:
+        """Return a new id with this prefix."""
         self.numbers += 1
-        return f"{word}-{self.numbers}"
+        return f"{prefix}-{self.numbers}"
 
     def state(self) -> ControlState:
-        """What is active and paused now."""
+        """Return the current control state: the active policy and the pauses."""
         records = [*self.log.records(SNAPSHOTS), *self.log.records(COMMANDS)]
         if len(records) not in self._states:
             state = ControlState()
@@ -172,7 +172,7 @@ class Tenant:
 
     @property
     def policy(self) -> CompiledPolicy:
-        """What the gate judges by."""
+        """The active compiled policy."""
         return self._sources[0].current().policy
 
     # --- writing
@@ -187,31 +187,31 @@ class Tenant:
         issued_ms_ago: int = 0,
         partition: int | None = None,
     ) -> Record:
-        """Write an event as the one who signs it."""
+        """Write an event, signed by ``signer``."""
         value = CODEC.encode(event)
         issued = self.log.clock_ms - issued_ms_ago
-        headers = sign(signer, topic, self.number("record"), issued, key.encode(), value)
+        headers = sign_record(signer, topic, self.number("record"), issued, key.encode(), value)
         return self.log.produce(topic, key.encode(), value, headers, partition=partition)
 
     def plain(self, topic: str, key: str, event: Event, headers: Headers = ()) -> Record:
-        """Write an event that no person, agent or operator signs; a service signs what only it may write."""
-        if not headers and topic in SIGNED_BY:
-            return self.signed(SIGNERS[SIGNED_BY[topic]], topic, key, event)
+        """Write an event that no person, agent or operator signs. On a service's own topic, that service signs it."""
+        if not headers and topic in REQUIRED_SIGNERS:
+            return self.signed(SIGNERS[REQUIRED_SIGNERS[topic]], topic, key, event)
         return self.log.produce(topic, key.encode(), CODEC.encode(event), headers)
 
     def command(self, kind: Any, scope: str = "everything", **fields: Any) -> None:
-        """Write what an operator commands."""
+        """Write an operator's command."""
         command = Command(command_id=self.number("command"), kind=kind, scope=scope, by=self.operator.key_id, **fields)
         self.signed(self.operator, COMMANDS, scope, command)
 
-    def publish(self, bundle: Bundle, settings: Mapping[str, Any], **told: Any) -> None:
-        """Publish a bundle and activate it under these settings; ``told`` is what the command says of the change."""
+    def publish(self, bundle: Bundle, settings: Mapping[str, Any], **fields: Any) -> None:
+        """Publish a bundle and activate it with these settings; ``fields`` are further fields of the command."""
         name, digest, by = bundle.snapshot_name, bundle.snapshot_digest, self.operator.key_id
         documents = rfc8785.dumps(dict(bundle.documents)).decode()
         event = SnapshotPublished(name=name, digest=digest, documents=documents, publisher=by, git_dirty=False)
         self.signed(self.operator, SNAPSHOTS, digest, event)
         self.command(
-            "activate", policy_snapshot=name, policy_digest=digest, settings=json.dumps(dict(settings)), **told
+            "activate", policy_snapshot=name, policy_digest=digest, settings=json.dumps(dict(settings)), **fields
         )
 
     # --- time
@@ -220,17 +220,17 @@ class Tenant:
         """Let every processor read to the end of the log."""
         run_until_idle(self.log, *self.engines)
 
-    def let_pass(self, ms: int) -> None:
+    def advance_ms(self, ms: int) -> None:
         """Let time pass; every timer that is due on the way fires at its time."""
         until_ms = self.log.clock_ms + ms
-        while (due := self._next_timer(until_ms)) is not None:
+        while (due := self._pop_due_timer(until_ms)) is not None:
             self.log.advance(max(0, due.fire_at_ms - self.log.clock_ms))
             self.fire(due)
             self.run()
         self.log.advance(max(0, until_ms - self.log.clock_ms))
 
     def fire(self, timer: TimerRequest) -> None:
-        """Say that a timer's time has come."""
+        """Write the event that fires a timer."""
         fired = TimerFired(owner=timer.owner, key=timer.key, timer_id=timer.timer_id, fire_at_ms=timer.fire_at_ms)
         self.plain(f"timer.fired.{timer.owner}", timer.key, fired)
 
@@ -243,8 +243,8 @@ class Tenant:
         wake_offset = next(offsets, -1)
         return [timer for timer in timers if not is_asleep(timer.after_control_offset, wake_offset)]
 
-    def _next_timer(self, until_ms: int) -> TimerRequest | None:
-        requests = [event for _, event in self.placed(TimerRequest)]
+    def _pop_due_timer(self, until_ms: int) -> TimerRequest | None:
+        requests = [event for _, event in self.read_by_type(TimerRequest)]
         self._timers += requests[self._timers_read :]
         self._timers_read = len(requests)
         due = min(self.awake(self._timers), key=lambda timer: timer.fire_at_ms, default=None)
@@ -255,16 +255,18 @@ class Tenant:
 
     # --- reading
 
-    def placed(self, cls: type[E]) -> list[tuple[Record, E]]:
-        """Every event of this class with its record, oldest first."""
-        topics = (name for name in names(tuple(self.policy.pools)) if cls.__name__ in spec_of(name).types)
+    def read_by_type(self, cls: type[E]) -> list[tuple[Record, E]]:
+        """Return every event of this class with its record, oldest first."""
+        topics = (
+            name for name in list_topic_names(tuple(self.policy.pools)) if cls.__name__ in get_topic_spec(name).types
+        )
         return [(record, event) for record, event in self.read(*topics) if isinstance(event, cls)]
 
     def read(self, *topics: str) -> list[tuple[Record, Event]]:
-        """Everything in these topics, oldest first."""
-        found: list[tuple[Record, Event]] = []
+        """Return all records of these topics with their events, oldest first."""
+        entries: list[tuple[Record, Event]] = []
         for topic in topics:
-            known = self._read.setdefault(topic, [])
-            known += [(record, CODEC.decode(record.value)) for record in self.log.records(topic)[len(known) :]]
-            found += known
-        return sorted(found, key=lambda each: each[0].timestamp_ms)
+            decoded = self._decoded.setdefault(topic, [])
+            decoded += [(record, CODEC.decode(record.value)) for record in self.log.records(topic)[len(decoded) :]]
+            entries += decoded
+        return sorted(entries, key=lambda entry: entry[0].timestamp_ms)

@@ -13,10 +13,10 @@ from sluicegate.clients.grants.handlers import Credentials, Handlers
 from sluicegate.clients.handler.budget import Ledger
 from sluicegate.clients.handler.call import Call, Handler, run_call
 from sluicegate.clients.handler.capabilities import NETWORK, RUNTIME
-from sluicegate.clients.handler.frames import Raised, Returned, Spent
+from sluicegate.clients.handler.frames import Raised, Returned, SpendResponse
 from sluicegate.clients.handler.judging import Lapse, Refuse, Start, Wait, judge_grant
-from sluicegate.clients.handler.keeper import Ended
-from sluicegate.clients.handler.process import Breach, Ending, spend_from
+from sluicegate.clients.handler.monitor_process import Ended
+from sluicegate.clients.handler.process import Breach, ExitInfo, spend_from
 from sluicegate.clients.handler.stopping import Stopping
 from sluicegate.schemas.events import Grant
 from sluicegate.streams.contract.engine import Out, Record
@@ -27,33 +27,33 @@ NAME: Final = "test"
 
 
 class _Attempt:
-    """A handler that runs: what it may spend, how long it may take, what it was kept from."""
+    """A running handler: its budgets, its time limit, and the breaches that were prevented."""
 
     def __init__(self, grant: Grant, record: Record, start: Start, began_ms: int) -> None:
         self.grant, self.record, self.terms = grant, record, start.terms
         self.breaches: list[Breach] = []
         self.stopping = Stopping()
         self.raised: BaseException | None = None
-        self.signs = 0
-        """How many signs of life it gave."""
+        self.heartbeats = 0
+        """How many heartbeats it has sent."""
         self._ledger = Ledger(start.terms.budget)
         self._began_ms, self._began = began_ms, time.monotonic()
 
-    def overran(self, now_ms: int) -> bool:
-        """Whether its `max_runtime_sec` has passed, on the wall clock or on the gate's."""
+    def check_overrun(self, now_ms: int) -> bool:
+        """Return whether `max_runtime_sec` has passed, on the wall clock or the gate's; if so, ask it to stop."""
         limit = self.terms.runtime_sec_max
-        taken_sec = max(time.monotonic() - self._began, (now_ms - self._began_ms) / 1000)
-        if limit is None or taken_sec <= limit:
+        elapsed_sec = max(time.monotonic() - self._began, (now_ms - self._began_ms) / 1000)
+        if limit is None or elapsed_sec <= limit:
             return False
         self.stopping.ask(f"`{RUNTIME}` of {limit:g} s has passed")
         return True
 
-    def refused(self, detail: str) -> None:
-        """It tried to reach a host that is not listed."""
+    def on_host_refused(self, detail: str) -> None:
+        """Record that the handler tried to reach a host that is not listed."""
         self.breaches.append(Breach(NETWORK, detail, prevented=True))
 
-    def spend(self, budget: str, amount: str) -> Spent:
-        """Take from a budget; `Call.budget` asks this."""
+    def spend(self, budget: str, amount: str) -> SpendResponse:
+        """Spend from a budget; `Call.budget` calls this."""
         answer = spend_from(self._ledger, budget, amount)
         if answer.exceeded and budget not in {breach.constraint for breach in self.breaches}:
             self.breaches.append(Breach(budget, str(answer.refused), prevented=True))
@@ -68,7 +68,7 @@ class Worker:
         self._handlers = Handlers(credentials=credentials)
         self._functions: list[Handler] = []
         self._events = WorkerEvents(CODEC, NAME)
-        self._events.signed_by(WORKERS, lambda: tenant.log.clock_ms)
+        self._events.set_signer(WORKERS, lambda: tenant.log.clock_ms)
         self._taken: set[str] = set()
         self._running: list[_Attempt] = []
         self.raised: dict[str, BaseException] = {}
@@ -87,34 +87,34 @@ class Worker:
         self._functions.append(handler)
 
     def work(self) -> bool:
-        """Take the first grant that can be taken now; whether there was one."""
-        grants = self._tenant.placed(Grant)
-        return any(self._take(grant, record) for record, grant in grants if grant.grant_id not in self._taken)
+        """Process the first grant that can be taken now; return whether there was one."""
+        grants = self._tenant.read_by_type(Grant)
+        return any(self._process_grant(grant, record) for record, grant in grants if grant.grant_id not in self._taken)
 
-    def _take(self, grant: Grant, record: Record) -> bool:
-        """Judge a grant and do what that says; False if it stays where it is."""
-        number = self._handlers.find(grant.topic)
-        if number is None:
+    def _process_grant(self, grant: Grant, record: Record) -> bool:
+        """Judge a grant and act on the result; return False if it must wait or has no handler."""
+        handler_index = self._handlers.find(grant.topic)
+        if handler_index is None:
             return False
         control, job = self._tenant.state(), (grant.agent_id, grant.topic, grant.judged_tags, grant.job_id)
         now_ms = self._tenant.log.clock_ms
-        found = judge_grant(grant, now_ms, (), control.paused(*job), tenant=TENANT, pool=grant.pool)
-        if isinstance(found, Start):
-            found = self._handlers.hold(number, found)
-        if isinstance(found, Wait):
+        judgement = judge_grant(grant, now_ms, (), control.find_pause(*job), tenant=TENANT, pool=grant.pool)
+        if isinstance(judgement, Start):
+            judgement = self._handlers.apply_constraints(handler_index, judgement)
+        if isinstance(judgement, Wait):
             return False
         self._taken.add(grant.grant_id)
-        if isinstance(found, Lapse):
-            self._write(self._events.lapsed(grant, record.headers))
-        elif isinstance(found, Refuse):
-            self._write(self._events.refused(grant, found.code, found.message, record))
+        if isinstance(judgement, Lapse):
+            self._write(self._events.build_lapsed(grant, record.headers))
+        elif isinstance(judgement, Refuse):
+            self._write(self._events.build_refused(grant, judgement.code, judgement.message, record))
         else:
-            self._write(self._events.started(grant, record.headers))
+            self._write(self._events.build_started(grant, record.headers))
             self._tenant.run()
-            self._run(number, _Attempt(grant, record, found, now_ms), found)
+            self._run(handler_index, _Attempt(grant, record, judgement, now_ms), judgement)
         return True
 
-    def _run(self, number: int, attempt: _Attempt, start: Start) -> None:
+    def _run(self, handler_index: int, attempt: _Attempt, start: Start) -> None:
         grant, headers = attempt.grant, attempt.record.headers
         call = Call(
             job_id=grant.job_id,
@@ -124,31 +124,35 @@ class Worker:
             attempt=grant.attempt,
             agent_id=grant.agent_id,
             on_behalf_of=grant.on_behalf_of,
-            progress=lambda note: self._progress(attempt, str(note)),
+            progress=lambda note: self._send_progress(attempt, str(note)),
             stopping=attempt.stopping,
-            credentials=self._handlers.credentials_of(start),
+            credentials=self._handlers.get_credentials(start),
             spender=attempt,
         )
         self._running.append(attempt)
         try:
-            with network.only(start.terms.network, attempt.refused):
-                said = run_call(self._remembering(self._functions[number], attempt), call)
+            with network.restrict_hosts(start.terms.network, attempt.on_host_refused):
+                result = run_call(self._capture_errors(self._functions[handler_index], attempt), call)
         finally:
             self._running.remove(attempt)
         if attempt.raised is not None:
             self.raised[grant.job_id] = attempt.raised
             if not isinstance(attempt.raised, Exception | SystemExit):
                 raise attempt.raised  # Ctrl-C, or pytest.fail in a handler, is for the test and no failure of the job
-        assert isinstance(said, Returned | Raised)
-        ending = Ending(said=said, ended=Ended(why="itself"), overran=attempt.overran(self._tenant.log.clock_ms))
-        done = finished(grant, ending, start.terms, asked=False)
-        breaches = [*attempt.breaches, *done.breaches]
+        assert isinstance(result, Returned | Raised)
+        ending = ExitInfo(
+            said=result, ended=Ended(why="itself"), overran=attempt.check_overrun(self._tenant.log.clock_ms)
+        )
+        completion = finished(grant, ending, start.terms, asked=False)
+        breaches = [*attempt.breaches, *completion.breaches]
         for index, breach in enumerate(breaches):
-            self._write(self._events.breached(grant, index + 1, breach, headers))
-        self._write(*self._events.output(done, headers, dict.fromkeys(breach.constraint for breach in breaches)))
+            self._write(self._events.build_breached(grant, index + 1, breach, headers))
+        self._write(
+            *self._events.build_output(completion, headers, dict.fromkeys(breach.constraint for breach in breaches))
+        )
 
-    def _remembering(self, handler: Handler, attempt: _Attempt) -> Handler:
-        """The handler; what it raises is kept with its traceback."""
+    def _capture_errors(self, handler: Handler, attempt: _Attempt) -> Handler:
+        """Wrap a handler so that what it raises is kept with its traceback."""
 
         def run(call: Call) -> Any:
             try:
@@ -161,18 +165,18 @@ class Worker:
         return run
 
     def advance(self, ms: int) -> None:
-        """Let time pass; what runs meanwhile gives signs of life, and is asked to stop when its time is over."""
+        """Advance the clock. Running handlers send heartbeats, and are asked to stop when their time is up."""
         step_ms = self._tenant.state().lease_sec * 1000 // 3 if self._running else ms
         while ms > 0:
-            self._tenant.let_pass(min(ms, step_ms))
+            self._tenant.advance_ms(min(ms, step_ms))
             ms -= step_ms
             for attempt in self._running:
-                attempt.overran(self._tenant.log.clock_ms)
-                self._progress(attempt, None)
+                attempt.check_overrun(self._tenant.log.clock_ms)
+                self._send_progress(attempt, None)
 
-    def _progress(self, attempt: _Attempt, note: str | None) -> None:
-        attempt.signs += 1
-        self._write(self._events.progressed(attempt.grant, attempt.signs, note, attempt.record.headers))
+    def _send_progress(self, attempt: _Attempt, note: str | None) -> None:
+        attempt.heartbeats += 1
+        self._write(self._events.build_progressed(attempt.grant, attempt.heartbeats, note, attempt.record.headers))
         self._tenant.run()
 
     def _write(self, *outs: Out) -> None:

@@ -1,1 +1,1 @@
-"""The reviewers' page: people see open requests and decide them. It stores nothing itself."""
+"""The web UI: people see open requests and decide them. It stores nothing itself."""

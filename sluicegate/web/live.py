@@ -1,4 +1,4 @@
-"""Server-sent events: a page hears that something changed, and reloads what it shows."""
+"""Server-sent events that tell browsers to reload what they show."""
 
 from __future__ import annotations
 
@@ -9,59 +9,59 @@ from typing import Final
 
 from starlette.responses import StreamingResponse
 
-from sluicegate.web.site.world import World
+from sluicegate.web.site.app_state import AppState
 
-LOOK_SEC: Final = 0.2
-SIGN_OF_LIFE_SEC: Final = 15.0
+POLL_SEC: Final = 0.2
+KEEPALIVE_SEC: Final = 15.0
 STREAM_SEC_MAX: Final = 600.0
 """After this long the browser reconnects, and its login is checked again."""
-AWAIT_SEC: Final = 0.2
-GAP_SEC: Final = 0.1
-"""The time between telling one page and the next: each of them reloads, which costs."""
+DESK_WAIT_SEC: Final = 0.2
+GAP_PER_STREAM_SEC: Final = 0.1
+"""Each open stream adds this much to the time between events, because every event causes a reload."""
 
 
-class Changes:
-    """One thread watches the desk, the outbox and what is away, however many pages are open."""
+class ChangeFeed:
+    """Polls the desk, the outbox and service availability in one thread, for all connected browsers."""
 
-    def __init__(self, world: World) -> None:
-        self._world = world
-        self._ending = threading.Event()
+    def __init__(self, app_state: AppState) -> None:
+        self._app_state = app_state
+        self._stop = threading.Event()
         self.version = 0
-        self._open = 0
+        self._stream_count = 0
         self._thread = threading.Thread(target=self._run, name="changes", daemon=True)
         self._thread.start()
 
     def _run(self) -> None:
-        world = self._world
-        known: tuple[int, int, tuple[str, ...]] = (0, 0, ())
-        while not self._ending.is_set():
-            desk = world.desk.await_change(known[0], AWAIT_SEC)
-            found = desk, world.outbox.version, world.away() if self._open else ()
-            if found != known:
-                known, self.version = found, self.version + 1
+        app_state = self._app_state
+        previous: tuple[int, int, tuple[str, ...]] = (0, 0, ())
+        while not self._stop.is_set():
+            desk_version = app_state.desk.await_change(previous[0], DESK_WAIT_SEC)
+            current = desk_version, app_state.outbox.version, app_state.away() if self._stream_count else ()
+            if current != previous:
+                previous, self.version = current, self.version + 1
 
     def close(self) -> None:
         """End every stream."""
-        self._ending.set()
+        self._stop.set()
         self._thread.join()
 
     async def _stream(self) -> AsyncIterator[str]:
-        told, silent_sec, lasted_sec = self.version, 0.0, 0.0
-        self._open += 1
+        last_sent, silent_sec, elapsed_sec = self.version, 0.0, 0.0
+        self._stream_count += 1
         try:
-            yield f"retry: 2000\nevent: changed\ndata: {told}\n\n"  # something may have happened before this began
-            while not self._ending.is_set() and lasted_sec < STREAM_SEC_MAX:
-                await asyncio.sleep(LOOK_SEC)
-                silent_sec, lasted_sec = silent_sec + LOOK_SEC, lasted_sec + LOOK_SEC
-                if self.version != told and silent_sec >= self._open * GAP_SEC:
-                    told, silent_sec = self.version, 0.0
-                    yield f"event: changed\ndata: {told}\n\n"
-                elif silent_sec >= max(SIGN_OF_LIFE_SEC, self._open * GAP_SEC):
+            yield f"retry: 2000\nevent: changed\ndata: {last_sent}\n\n"  # something may have happened before this began
+            while not self._stop.is_set() and elapsed_sec < STREAM_SEC_MAX:
+                await asyncio.sleep(POLL_SEC)
+                silent_sec, elapsed_sec = silent_sec + POLL_SEC, elapsed_sec + POLL_SEC
+                if self.version != last_sent and silent_sec >= self._stream_count * GAP_PER_STREAM_SEC:
+                    last_sent, silent_sec = self.version, 0.0
+                    yield f"event: changed\ndata: {last_sent}\n\n"
+                elif silent_sec >= max(KEEPALIVE_SEC, self._stream_count * GAP_PER_STREAM_SEC):
                     silent_sec = 0.0
                     yield ": still here\n\n"
         finally:
-            self._open -= 1
+            self._stream_count -= 1
 
-    def response(self) -> StreamingResponse:
-        """A stream for one page."""
+    def open_stream(self) -> StreamingResponse:
+        """Return the event stream for one browser tab."""
         return StreamingResponse(self._stream(), media_type="text/event-stream")

@@ -1,4 +1,4 @@
-"""Links that log somebody in to the reviewers' page."""
+"""Links that log somebody in to the web UI."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 
-def login_link(found: Settings, person: str) -> str:
-    """A link that logs a person in once. Raises Unavailable when no page was started in this run folder."""
-    from sluicegate.web.access.logins import new_link
-    from sluicegate.web.server import address
+def create_login_link(settings: Settings, person: str) -> str:
+    """Create a one-time login link. Raises Unavailable when no page was started in this run folder."""
+    from sluicegate.web.access.logins import create_link_code
+    from sluicegate.web.server import read_address
 
-    where = address(found.run_dir)
-    if where is None:
-        raise Unavailable(f"no page was started in `{escape_line(str(found.run_dir))}`; run `sluicegate up` first")
-    where = found.web_url.rstrip("/") or where
-    return f"{where}/login?code={new_link(found.run_dir, person, wall_clock.now_ms())}"
+    base_url = read_address(settings.run_dir)
+    if base_url is None:
+        raise Unavailable(f"no page was started in `{escape_line(str(settings.run_dir))}`; run `sluicegate up` first")
+    base_url = settings.web_url.rstrip("/") or base_url
+    return f"{base_url}/login?code={create_link_code(settings.run_dir, person, wall_clock.now_ms())}"

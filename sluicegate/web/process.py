@@ -1,4 +1,4 @@
-"""The reviewers' page as a process: connects `sluicegate.web` to Kafka, keys and policies."""
+"""The web UI as a process: connects `sluicegate.web` to Kafka, keys and policies."""
 
 from __future__ import annotations
 
@@ -13,45 +13,45 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.desk.view import DeskView
-from sluicegate.clients.operator import Operator, acknowledgements
+from sluicegate.clients.operator import Operator, listen_for_acks
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.policies.documents.login import PageEntry
-from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, announced, stopped_by_signals
-from sluicegate.processors.turn.control import Control
+from sluicegate.processors.base.control import Control
+from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, make_stop_event, set_health_check
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, StaleControl, Unavailable
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.control.pages import pausing_members
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.control.reader import ControlReader
-from sluicegate.streams.control.scopes import covers, scope_fault
+from sluicegate.streams.control.scopes import find_scope_fault, is_covered
 from sluicegate.streams.control.state import ControlState
-from sluicegate.streams.keys.folder import KEY_BYTES, load_names_key, read_private, service_signer, write_private
+from sluicegate.streams.control.web_commands import find_pausing_members
+from sluicegate.streams.keys.folder import KEY_BYTES, load_names_key, load_service_signer, read_private, write_private
 from sluicegate.streams.keys.logins import WEB
-from sluicegate.streams.keys.titles import title_reader
+from sluicegate.streams.keys.titles import create_title_reader
 from sluicegate.streams.process.health import Health
 from sluicegate.streams.process.listening import check_certificate, is_loopback, listen
 from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import Sessions
-from sluicegate.web.server import ENDPOINT, address, serve
-from sluicegate.web.services.impacts import Impacts, report_apart
-from sluicegate.web.services.index_feed import Fed, fed_index
-from sluicegate.web.services.presence import Presence
-from sluicegate.web.services.publishing import LogPublishing
-from sluicegate.web.site.commands import Commands
+from sluicegate.web.server import ENDPOINT_FILE, read_address, serve
+from sluicegate.web.services.impacts import ImpactRunner, run_report_process
+from sluicegate.web.services.index_feed import LiveIndex, open_live_index
+from sluicegate.web.services.presence import PresenceMonitor
+from sluicegate.web.services.publishing import KafkaPolicyPublisher
+from sluicegate.web.site.app_state import AppState, CommandResult, ControlAction, Switched
+from sluicegate.web.site.commands import CommandHistory
 from sluicegate.web.site.outbox import Outbox
-from sluicegate.web.site.people import ActivePolicy
-from sluicegate.web.site.world import Obeyed, Switched, SwitchWord, World
-from sluicegate.web.slack_actions import slack_actions
+from sluicegate.web.site.permissions import ActivePolicy
+from sluicegate.web.slack_actions import create_slack_actions
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 log = logging.getLogger(__name__)
 NAME: Final = "web"
-HANDS_MAX: Final = 1_000
-OBEYED_SEC_MAX: Final = 10.0
-"""How long a page waits for the gates to confirm a command."""
+REVIEWER_CLIENTS_MAX: Final = 1_000
+ACK_TIMEOUT_SEC: Final = 10.0
+"""How long a web UI waits for the gates to confirm a command."""
 
 
 def start_web(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
@@ -60,26 +60,26 @@ def start_web(name: str, settings: Settings, instance: str, stack: ExitStack) ->
 
 
 def _run(settings: Settings, instance: str) -> None:
-    stop = stopped_by_signals()
-    codec = Codec(registry_for(settings.registry_url))
-    commands = Commands()
+    stop = make_stop_event()
+    codec = Codec(get_registry(settings.registry_url))
+    commands = CommandHistory()
     control = StepControl(settings, WEB, f"{NAME}-{instance}", codec, commands).reader
     control.start()
     try:
         control.current()  # nobody can log in before the policy is known
-        titles = title_reader(settings, lambda: service_signer(settings, WEB))
-        with page_socket(settings) as listening, DeskView(settings, user=WEB, titles=titles) as view:
+        titles_reader = create_title_reader(settings, lambda: load_service_signer(settings, WEB))
+        with open_web_socket(settings) as listener, DeskView(settings, user=WEB, titles=titles_reader) as view:
             view.refresh()
             view.requests()  # builds what lists show of each request, so that the first visitor does not wait for it
-            gc.freeze()  # or each full collection stalls a page while it walks through all of them
-            with fed_index(settings, titles) as fed:
-                _serve(settings, listening, view, fed, control, commands, stop)
+            gc.freeze()  # or each full collection stalls a web UI while it walks through all of them
+            with open_live_index(settings, titles_reader) as live_index:
+                _serve(settings, listener, view, live_index, control, commands, stop)
     finally:
         control.stop()
 
 
-def page_socket(settings: Settings) -> socket.socket:
-    """The socket of a page. Raises BadInput for unusable TLS files, or for no TLS outside loopback; Unavailable."""
+def open_web_socket(settings: Settings) -> socket.socket:
+    """Open the listening socket. Raises BadInput for bad TLS files or no TLS outside loopback; Unavailable."""
     host, cert, key = settings.web_host, settings.web_tls_cert, settings.web_tls_key
     if cert and key:
         check_certificate(cert, key)
@@ -89,130 +89,136 @@ def page_socket(settings: Settings) -> socket.socket:
             "or only `web_url` to the https address of your proxy"
         )
     settings.run_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    return listen(settings.run_dir / ENDPOINT, "web_port", settings.web_port, host, "https" if cert else "http")
+    return listen(settings.run_dir / ENDPOINT_FILE, "web_port", settings.web_port, host, "https" if cert else "http")
 
 
 def _serve(
     settings: Settings,
-    listening: socket.socket,
+    listener: socket.socket,
     view: DeskView,
-    fed: Fed,
+    live_index: LiveIndex,
     control: ControlReader[ControlState],
-    commands: Commands,
+    commands: CommandHistory,
     stop: threading.Event,
 ) -> None:
-    policy = _Policy(settings, control)
+    policy = _PolicyCache(settings, control)
 
-    def payload_fault(topic: str, payload: Any) -> str | None:
-        return policy().compiled.action(topic).fault(payload)
+    def validate_payload(topic: str, payload: Any) -> str | None:
+        return policy().compiled.get_action(topic).find_schema_violation(payload)
 
-    hand = lru_cache(maxsize=HANDS_MAX)(
-        lambda person: Reviewer(settings, person, view=view, payload_fault=payload_fault)
+    reviewer_for = lru_cache(maxsize=REVIEWER_CLIENTS_MAX)(
+        lambda person: Reviewer(settings, person, view=view, payload_fault=validate_payload)
     )
-    clicks = slack_actions(settings, lambda slack_id: policy().person_in_slack(slack_id), hand)
-    sessions = Sessions(session_key(settings))
-    world = World(
+    click_handler = create_slack_actions(settings, lambda slack_id: policy().find_by_slack_id(slack_id), reviewer_for)
+    sessions = Sessions(load_session_key(settings))
+    app_state = AppState(
         desk=view,
-        hand=hand,
+        hand=reviewer_for,
         policy=policy,
-        publishing=LogPublishing(settings, control, Impacts(lambda bundle: report_apart(settings, bundle))),
-        switches=ControlSwitches(settings, control),
+        publishing=KafkaPolicyPublisher(
+            settings, control, ImpactRunner(lambda bundle: run_report_process(settings, bundle))
+        ),
+        switches=KafkaControlClient(settings, control),
         commands=commands,
         auditor=Auditor(settings),
         sessions=sessions,
         devices=Devices(settings.run_dir / NAME / "devices", sessions),
-        index=fed.store,
-        titles=fed.titles,
+        index=live_index.store,
+        titles=live_index.titles,
         logins=Logins(settings.run_dir),
         outbox=Outbox(settings.run_dir / NAME / "outbox"),
-        away=Presence(settings),
+        away=PresenceMonitor(settings),
         tenant=settings.tenant,
-        web_url=settings.web_url.rstrip("/") or address(settings.run_dir) or "",
-        clicks=clicks,
+        web_url=settings.web_url.rstrip("/") or read_address(settings.run_dir) or "",
+        clicks=click_handler,
     )
     with ExitStack() as stack:
-        if clicks is not None:
-            stack.callback(clicks.close)
+        if click_handler is not None:
+            stack.callback(click_handler.close)
         if settings.enrolment is not None:
-            from sluicegate.web.services.accounts import accounts_of
+            from sluicegate.web.services.accounts import open_oidc_sessions
 
-            world.accounts = stack.enter_context(accounts_of(settings, control, world))
+            app_state.accounts = stack.enter_context(open_oidc_sessions(settings, control, app_state))
 
         def on_start() -> None:
-            stack.callback(announced(lambda: Health(view.failure is None and control.age_ms <= CONTROL_AGE_MS_MAX)))
+            stack.callback(
+                set_health_check(lambda: Health(view.failure is None and control.age_ms <= CONTROL_AGE_MS_MAX))
+            )
 
-        serve(world, listening, stop, on_start, cert=settings.web_tls_cert, key=settings.web_tls_key)
+        serve(app_state, listener, stop, on_start, cert=settings.web_tls_cert, key=settings.web_tls_key)
 
 
-def session_key(settings: Settings) -> bytes:
-    """The key that signs sessions, created at the first start. Deleting the file logs everybody out."""
+def load_session_key(settings: Settings) -> bytes:
+    """Load the key that signs sessions, creating it at the first start. Deleting it logs everybody out."""
     path = settings.run_dir / NAME / "sessions.key"
     write_private(path, secrets.token_bytes(KEY_BYTES), replace=False)
     return read_private(path, "start the page once")
 
 
-class _Policy:
-    """Gives the active policy with the people who have logged in. Raises Unavailable if none is active."""
+class _PolicyCache:
+    """Returns the active policy, including OIDC users, when called. Raises Unavailable if none is active."""
 
     def __init__(self, settings: Settings, control: ControlReader[ControlState]) -> None:
         self._settings, self._control = settings, control
         self._names_key = load_names_key(settings)
-        self._known: tuple[ControlState, ActivePolicy] | None = None
+        self._cached: tuple[ControlState, ActivePolicy] | None = None
 
     def __call__(self) -> ActivePolicy:
-        state, known, own = self._control.latest, self._known, self._settings.enrolment
-        if known is not None and known[0] is state:
-            return known[1]
+        state, cached, enrolment = self._control.latest, self._cached, self._settings.enrolment
+        if cached is not None and cached[0] is state:
+            return cached[1]
         if state.active is None:
             raise Unavailable("no policy is active yet; run `sluicegate up` or `sluicegate policy publish`")
-        control, page = Control(state, self._settings.tenant, None, {}, names_key=self._names_key), None
-        if own is not None:
-            valid = state.member_id(own.role, own.name) == own.member_id
-            page = control.policy.page(own.member_id, own.name) if valid else PageEntry()
-            if valid and not (page.people or page.oidc):
-                log.warning("nobody can log in: list `%s` under `pages` in reviewers.yaml", own.member_id)
-        found = _read(state.active.documents).at(control.desk, page)
-        self._known = state, found
-        return found
+        control, web_entry = Control(state, self._settings.tenant, None, {}, names_key=self._names_key), None
+        if enrolment is not None:
+            is_enrolled = state.find_member_id(enrolment.role, enrolment.name) == enrolment.member_id
+            web_entry = (
+                control.policy.get_web_entry(enrolment.member_id, enrolment.name) if is_enrolled else PageEntry()
+            )
+            if is_enrolled and not (web_entry.people or web_entry.oidc):
+                log.warning("nobody can log in: list `%s` under `pages` in reviewers.yaml", enrolment.member_id)
+        policy = _parse_policy(state.active.documents).with_logins(control.desk, web_entry)
+        self._cached = state, policy
+        return policy
 
 
 @lru_cache(maxsize=4)
-def _read(documents: str) -> ActivePolicy:
+def _parse_policy(documents: str) -> ActivePolicy:
     return ActivePolicy(documents)
 
 
-class ControlSwitches:
-    """`Switches` that send control commands. An enrolled page signs for the person, others use their operator key."""
+class KafkaControlClient:
+    """Sends control commands. An enrolled web UI signs for the person; others use the person's operator key."""
 
     def __init__(self, settings: Settings, control: ControlReader[ControlState]) -> None:
         self._settings, self._control = settings, control
 
-    def now(self) -> Switched:
+    def get_state(self) -> Switched:
         state = self._control.latest
         return Switched(
             paused=list(state.pauses),
             policy_snapshot=None if state.active is None else state.active.name,
-            emergency_access=[(glass.scope, glass.until_ms) for glass in state.glasses],
+            emergency_access=[(access.scope, access.until_ms) for access in state.glasses],
         )
 
-    def throw(self, person: str, word: SwitchWord, scope: str, reason: str) -> Obeyed:
-        own = self._settings.enrolment
-        if own is not None and own.member_id not in pausing_members(self._control.latest):
-            raise BadInput(f"this page lacks `may_pause` in `reviewers.yaml`; use `sluicegate control {word}`")
-        speaking = Operator(self._settings, person, person=person if own else "", user=WEB)
-        with speaking, acknowledgements(self._settings, WEB) as watching:
-            obeyed = watching.wait(speaking.command(word, scope, reason), OBEYED_SEC_MAX)
-        with suppress(StaleControl):  # the command is given in any case
-            self._control.renewed()  # so that the next page shows it
-        return Obeyed(
-            command_id=obeyed.command_id,
-            acknowledged=len(obeyed.acknowledged),
-            missing=len(obeyed.missing),
-            refused=", ".join(sorted(set(obeyed.refused.values()))),
+    def send_command(self, person: str, action: ControlAction, scope: str, reason: str) -> CommandResult:
+        enrolment = self._settings.enrolment
+        if enrolment is not None and enrolment.member_id not in find_pausing_members(self._control.latest):
+            raise BadInput(f"this page lacks `may_pause` in `reviewers.yaml`; use `sluicegate control {action}`")
+        operator = Operator(self._settings, person, person=person if enrolment else "", user=WEB)
+        with operator, listen_for_acks(self._settings, WEB) as acks:
+            result = acks.wait(operator.command(action, scope, reason), ACK_TIMEOUT_SEC)
+        with suppress(StaleControl):  # the command has been sent in any case
+            self._control.refresh()  # so that the next page shows it
+        return CommandResult(
+            command_id=result.command_id,
+            acknowledged=len(result.acknowledged),
+            missing=len(result.missing),
+            refused=", ".join(sorted(set(result.refused.values()))),
         )
 
-    def covers(self, scope: str, agent_id: str, topic: str, tags: tuple[str, ...], job_id: str) -> bool:
-        return covers(scope, agent_id, topic, tags, job_id)
+    def is_in_scope(self, scope: str, agent_id: str, topic: str, tags: tuple[str, ...], job_id: str) -> bool:
+        return is_covered(scope, agent_id, topic, tags, job_id)
 
-    def fault(self, scope: str) -> str | None:
-        return scope_fault(scope)
+    def validate_scope(self, scope: str) -> str | None:
+        return find_scope_fault(scope)

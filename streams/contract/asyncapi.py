@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from sluicegate.schemas.avro import schema_json
-from sluicegate.streams.contract.topics import TIMER_OWNERS, TOPICS, TopicSpec, physical
+from sluicegate.streams.contract.topics import TIMER_OWNERS, TOPICS, TopicSpec, to_kafka_name
 
 
-def asyncapi(tenant: str, partitions: int, version: str) -> dict[str, Any]:
-    """The document as JSON values. It names no server, and leaves out the changelogs, which are not an interface."""
+def build_asyncapi(tenant: str, partitions: int, version: str) -> dict[str, Any]:
+    """Build the document as JSON values. It names no server and omits the changelogs, which are internal."""
     events = sorted({name for spec in TOPICS for name in spec.types})
     return {
         "asyncapi": "3.0.0",
@@ -22,7 +22,7 @@ def asyncapi(tenant: str, partitions: int, version: str) -> dict[str, Any]:
             "license": {"name": "Apache-2.0"},
         },
         "defaultContentType": "application/avro",
-        "channels": {spec.name: _channel(spec, tenant, partitions) for spec in TOPICS},
+        "channels": {spec.name: _build_channel(spec, tenant, partitions) for spec in TOPICS},
         "operations": {
             f"{action}.{spec.name}": {
                 "action": action,
@@ -32,11 +32,11 @@ def asyncapi(tenant: str, partitions: int, version: str) -> dict[str, Any]:
             for spec in TOPICS
             for action, roles in (("send", spec.writers), ("receive", spec.readers))
         },
-        "components": {"messages": {name: _message(name) for name in events}},
+        "components": {"messages": {name: _build_message(name) for name in events}},
     }
 
 
-def _channel(spec: TopicSpec, tenant: str, partitions: int) -> dict[str, Any]:
+def _build_channel(spec: TopicSpec, tenant: str, partitions: int) -> dict[str, Any]:
     config = spec.config()
     numbers = {name: int(config[name]) for name in ("retention.ms", "retention.bytes", "max.message.bytes")}
     binding = {
@@ -44,17 +44,17 @@ def _channel(spec: TopicSpec, tenant: str, partitions: int) -> dict[str, Any]:
         "topicConfiguration": {**config, **numbers, "cleanup.policy": [config["cleanup.policy"]]},
         "bindingVersion": "0.5.0",
     }
-    members = {"pool": {"description": "A pool of workers."}, "owner": {"enum": list(TIMER_OWNERS)}}
+    parameters = {"pool": {"description": "A pool of workers."}, "owner": {"enum": list(TIMER_OWNERS)}}
     return {
-        "address": physical(tenant, f"{spec.name}.{{{spec.per}}}" if spec.per else spec.name),
+        "address": to_kafka_name(tenant, f"{spec.name}.{{{spec.per}}}" if spec.per else spec.name),
         "description": f"Key of a record: {spec.key}.",
         "messages": {name: {"$ref": f"#/components/messages/{name}"} for name in spec.types},
         "bindings": {"kafka": binding},
-        **({"parameters": {spec.per: members[spec.per]}} if spec.per else {}),
+        **({"parameters": {spec.per: parameters[spec.per]}} if spec.per else {}),
     }
 
 
-def _message(name: str) -> dict[str, Any]:
+def _build_message(name: str) -> dict[str, Any]:
     binding = {"schemaIdLocation": "payload", "schemaIdPayloadEncoding": "confluent", "bindingVersion": "0.5.0"}
     return {
         "name": name,

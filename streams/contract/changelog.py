@@ -8,26 +8,26 @@ from __future__ import annotations
 
 from typing import Final
 
-from sluicegate.streams.contract.topics import APPLICATIONS, MESSAGE_BYTES_MAX, Application, physical
+from sluicegate.streams.contract.topics import APPLICATIONS, MESSAGE_BYTES_MAX, Application, to_kafka_name
 
 STORE: Final = "default"
 """Quix's name for the store of a frame."""
-WATCH_CHANGELOG: Final = "watch-timers-changelog"
-"""The Faust table of the watch; logical name."""
+TIMERS_CHANGELOG: Final = "timers-changelog"
+"""The Faust table of the timer service; logical name."""
 
 
-def changelog_name(tenant: str, application: Application) -> str:
+def build_changelog_name(tenant: str, application: Application) -> str:
     """The Kafka name of the changelog of an exactly-once application."""
-    inputs = "--".join(sorted(physical(tenant, name) for name in application.inputs))
-    return f"{changelog_prefix(tenant, application.name)}{inputs}--{STORE}"
+    inputs = "--".join(sorted(to_kafka_name(tenant, name) for name in application.inputs))
+    return f"{build_changelog_prefix(tenant, application.name)}{inputs}--{STORE}"
 
 
-def changelog_prefix(tenant: str, name: str) -> str:
+def build_changelog_prefix(tenant: str, name: str) -> str:
     """The common prefix of all changelogs of one application, including the final delimiter."""
-    return f"changelog__{physical(tenant, name)}--"
+    return f"changelog__{to_kafka_name(tenant, name)}--"
 
 
-def changelog_config() -> dict[str, str]:
+def build_changelog_config() -> dict[str, str]:
     """Topic settings of changelogs, the only compacted topics: the log can rebuild what they hold."""
     return {
         "cleanup.policy": "compact",
@@ -36,7 +36,7 @@ def changelog_config() -> dict[str, str]:
     }
 
 
-def changelogs(tenant: str) -> tuple[str, ...]:
+def list_changelogs(tenant: str) -> tuple[str, ...]:
     """The Kafka names of every changelog of a tenant."""
-    quix = tuple(changelog_name(tenant, app) for app in APPLICATIONS.values() if app.exactly_once)
-    return (*quix, physical(tenant, WATCH_CHANGELOG))
+    quix = tuple(build_changelog_name(tenant, app) for app in APPLICATIONS.values() if app.exactly_once)
+    return (*quix, to_kafka_name(tenant, TIMERS_CHANGELOG))

@@ -12,20 +12,20 @@ from typing import Final, Protocol, TypeVar
 import msgspec
 
 from sluicegate.schemas.errors import InvariantBroken, RecordTooLarge
-from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, spec_of
+from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, get_topic_spec
 
 Headers = tuple[tuple[str, bytes], ...]
 
 TRANSACTION_TIMEOUT_MS: Final = 10_000
 """Kafka aborts a transaction that is open for longer. Readers wait for that if its writer's host is lost."""
-AWAY_SEC_MAX: Final = 25.0
-"""How long a process waits for a Kafka that it cannot use. Kafka needs about 10 s to replace a broker that died."""
+OUTAGE_SEC_MAX: Final = 25.0
+"""How long a process waits while Kafka is unavailable. Kafka needs about 10 s to replace a broker that died."""
 ABORTING_SEC_MAX: Final = 60.0
 """How long transactions may fail in a row. Kafka itself waits 30 s for a broker that hangs before it ends one."""
 SESSION_TIMEOUT_MS: Final = 6_000
 """A process that Kafka does not hear from for this long loses its partitions to the other processes."""
 CLUSTER_SESSION_TIMEOUT_MS: Final = 18_000
-"""The same on several brokers. It outlasts the death of the group's coordinator, during which nobody is heard."""
+"""The same on several brokers. It outlasts a failover of the group coordinator, when no heartbeats arrive."""
 RECORD_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 2_048
 """Maximum size of key, value and headers of one `Out`, in bytes; Kafka's record batch needs the rest."""
 STATE_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 8_192
@@ -46,11 +46,11 @@ class Record(msgspec.Struct, frozen=True):
 
 
 Position = tuple[str, int, int]
-"""Where a record stands: logical topic, partition, offset."""
+"""The position of a record: logical topic, partition, offset."""
 
 
-def position_of(record: Record) -> Position:
-    """Where a record stands in the log."""
+def get_position(record: Record) -> Position:
+    """Return the position of a record in the log."""
     return record.topic, record.partition, record.offset
 
 
@@ -109,8 +109,8 @@ Step = Callable[[Store, Record, C], Sequence[Out]]
 """A step: pure, total, keyed by ``record.key``. What it raises ends the process before anything is committed."""
 
 
-def size_bytes(out: Out) -> int:
-    """The size of an output, to compare with `RECORD_BYTES_MAX` before a step returns it."""
+def measure_out(out: Out) -> int:
+    """Return the size of an output in bytes, to compare with `RECORD_BYTES_MAX` before a step returns it."""
     size = len(out.key) + len(out.value)
     for name, value in out.headers:
         size += len(name) + len(value) + _HEADER_FRAMING_BYTES
@@ -119,14 +119,14 @@ def size_bytes(out: Out) -> int:
 
 def check_out(out: Out) -> None:
     """Raises RecordTooLarge for an output that Kafka would refuse later."""
-    if (size := size_bytes(out)) > RECORD_BYTES_MAX and size > (most := _bytes_max(out.topic)):
+    if (size := measure_out(out)) > RECORD_BYTES_MAX and size > (limit := _get_size_limit(out.topic)):
         raise RecordTooLarge(
-            f"an output to `{out.topic}` has {size} bytes, more than {most}; the step must write it elsewhere"
+            f"an output to `{out.topic}` has {size} bytes, more than {limit}; the step must write it elsewhere"
         )
 
 
-def _bytes_max(topic: str) -> int:
-    return RECORD_BYTES_MAX + int(spec_of(topic).config()["max.message.bytes"]) - MESSAGE_BYTES_MAX
+def _get_size_limit(topic: str) -> int:
+    return RECORD_BYTES_MAX + int(get_topic_spec(topic).config()["max.message.bytes"]) - MESSAGE_BYTES_MAX
 
 
 def check_state(name: str, value: bytes) -> None:
@@ -140,7 +140,7 @@ def check_state(name: str, value: bytes) -> None:
 def check_writer(application: str, topic: str) -> None:
     """Raises InvariantBroken unless the topic table lets this application write there."""
     try:
-        writers: frozenset[str] = frozenset(spec_of(topic).writers)
+        writers: frozenset[str] = frozenset(get_topic_spec(topic).writers)
     except KeyError:
         raise InvariantBroken(f"`{application}` writes to `{topic}`, which is not in the topic table") from None
     if application not in writers:

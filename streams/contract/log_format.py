@@ -1,6 +1,6 @@
-"""Which format a log has, so that no version works on a log that it would misread.
+"""Identifies the format of a log, so that no version works on a log that it would misread.
 
-A stamp, `FORMAT VERSION`, stands in two places that no agent can write: in a file beside the data of the embedded
+A stamp, `FORMAT VERSION`, is stored in two places that no agent can write: in a file beside the data of the embedded
 Kafka, and in a header of the tenant's first policy snapshot. A log without a stamp is from 0.2.0 or earlier.
 """
 
@@ -27,7 +27,7 @@ _STAMP: Final = re.compile(rb"([\w.]{1,40}) ([\w.+]{1,40})\s*")
 
 
 @cache
-def log_format() -> str:
+def get_log_format() -> str:
     """The name of the format that this version reads and writes."""
     if RELEASED_FORMAT:
         return RELEASED_FORMAT
@@ -36,9 +36,9 @@ def log_format() -> str:
 
 
 @cache
-def format_stamp() -> bytes:
+def get_format_stamp() -> bytes:
     """The stamp that this version writes."""
-    return f"{log_format()} {version('sluicegate')}".encode()
+    return f"{get_log_format()} {version('sluicegate')}".encode()
 
 
 def check_folder_format(kafka_folder: Path) -> None:
@@ -46,21 +46,21 @@ def check_folder_format(kafka_folder: Path) -> None:
     if (kafka_folder / "endpoint").exists():
         file = kafka_folder / FORMAT_FILE
         stamp = file.read_bytes() if file.exists() else None
-        _check(stamp, f"run folder `{kafka_folder.parent}`", "move the folder away, or set another `run_dir`")
+        _check_stamp(stamp, f"run folder `{kafka_folder.parent}`", "move the folder away, or set another `run_dir`")
 
 
 def check_tenant_format(tenant: str, first_snapshot: Record) -> None:
     """Raises BadInput if the first record of `policy.snapshots` begins a log of another format."""
     stamp = dict(first_snapshot.headers).get(FORMAT_HEADER)
-    _check(stamp, f"the log of tenant `{tenant}`", "set another `tenant` and `run_dir`")
+    _check_stamp(stamp, f"the log of tenant `{tenant}`", "set another `tenant` and `run_dir`")
 
 
-def _check(stamp: bytes | None, subject: str, remedy: str) -> None:
+def _check_stamp(stamp: bytes | None, subject: str, remedy: str) -> None:
     if stamp is None:
         reader = "Sluicegate 0.2.0 (commit 8118a3c)"
     elif (parts := _STAMP.fullmatch(stamp)) is None:
         reader = "the version that wrote it (its stamp is damaged)"
-    elif parts[1].decode() == log_format():
+    elif parts[1].decode() == get_log_format():
         return
     else:
         reader = f"the build of Sluicegate {parts[2].decode()} that wrote it (format {parts[1].decode()})"

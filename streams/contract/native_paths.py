@@ -1,4 +1,4 @@
-"""Names of folders for libraries that cannot take every path: they parse it as a URL or a template, or need UTF-8."""
+"""Safe folder paths for native libraries that parse a path as a URL or template, or that require UTF-8."""
 
 from __future__ import annotations
 
@@ -14,14 +14,17 @@ from typing import Final
 _PLAIN: Final = re.compile(r"[A-Za-z0-9_./-]+")
 
 
-def is_plain(path: Path) -> bool:
-    """Whether a path, also with its links resolved, has only characters that mean nothing to any library."""
+def is_plain_path(path: Path) -> bool:
+    """Check that a path, also with symlinks resolved, has no characters that are special to any library."""
     return _PLAIN.fullmatch(f"{path.absolute()}{path.resolve()}") is not None
 
 
-def make_plain(folder: Path) -> Path:
-    """The folder itself if `is_plain`. Else it is created, and gets a plain second name that holds for this process."""
-    return folder if is_plain(folder) else _open_alias(folder.resolve())
+def make_plain_path(folder: Path) -> Path:
+    """Return the folder if `is_plain_path`.
+
+    Otherwise create it and return an alias in `/proc`, valid in this process.
+    """
+    return folder if is_plain_path(folder) else _open_alias(folder.resolve())
 
 
 @cache

@@ -12,22 +12,22 @@ _MASK: Final = 0xFFFFFFFF
 
 
 def murmur2(key: bytes) -> int:
-    """The unsigned 32-bit hash that Kafka's default partitioner takes of a key."""
+    """Compute the unsigned 32-bit hash that Kafka's default partitioner uses for a key."""
     length = len(key)
-    whole = length & ~3
-    found = _SEED ^ length
-    for (word,) in struct.iter_unpack("<I", key[:whole]):
+    aligned_length = length & ~3
+    digest = _SEED ^ length
+    for (word,) in struct.iter_unpack("<I", key[:aligned_length]):
         mixed = (word * _MULTIPLIER) & _MASK
         mixed = ((mixed ^ (mixed >> 24)) * _MULTIPLIER) & _MASK
-        found = ((found * _MULTIPLIER) & _MASK) ^ mixed
-    if length != whole:
-        found ^= int.from_bytes(key[whole:], "little")
-        found = (found * _MULTIPLIER) & _MASK
-    found = ((found ^ (found >> 13)) * _MULTIPLIER) & _MASK
-    return found ^ (found >> 15)
+        digest = ((digest * _MULTIPLIER) & _MASK) ^ mixed
+    if length != aligned_length:
+        digest ^= int.from_bytes(key[aligned_length:], "little")
+        digest = (digest * _MULTIPLIER) & _MASK
+    digest = ((digest ^ (digest >> 13)) * _MULTIPLIER) & _MASK
+    return digest ^ (digest >> 15)
 
 
 @lru_cache(maxsize=65_536)
-def partition_for(key: bytes, partitions: int) -> int:
-    """The partition of a key in a topic of so many partitions."""
+def choose_partition(key: bytes, partitions: int) -> int:
+    """Return the partition of a key in a topic with this many partitions."""
     return (murmur2(key) & 0x7FFFFFFF) % partitions

@@ -25,12 +25,12 @@ if TYPE_CHECKING:
     import httpx2
 
 TIMEOUT_SEC: Final = 10
-_MAY_NOT_REGISTER: Final = (401, 403, 405, 422)
+_READ_ONLY_STATUSES: Final = (401, 403, 405, 422)
 """How a server answers a login that may only read, or in read-only mode."""
 _ID_MAX: Final = 2**32 - 1
 
 
-def file_id(schema: dict[str, Any]) -> int:
+def compute_schema_id(schema: dict[str, Any]) -> int:
     """A deterministic id: 31 bits of the SHA-256 of the schema's parsing canonical form (Avro specification)."""
     canonical = fastavro.schema.to_parsing_canonical_form(schema)
     return int.from_bytes(hashlib.sha256(canonical.encode()).digest()[:4], "big") >> 1
@@ -40,16 +40,16 @@ class FileRegistry:
     """The schemas of this package; their ids are computed from their content."""
 
     def __init__(self) -> None:
-        self._ids = {name: file_id(schema_json(name)) for name in EVENT_TYPES}
+        self._ids = {name: compute_schema_id(schema_json(name)) for name in EVENT_TYPES}
         self._schemas = {schema_id: schema_json(name) for name, schema_id in self._ids.items()}
         if len(self._schemas) != len(self._ids):
             raise InvariantBroken("two schemas have the same id; rename one event or use a schema registry")
 
-    def id_of(self, name: str) -> int:
+    def get_id(self, name: str) -> int:
         """The id of an event's schema; raises KeyError for an unknown name."""
         return self._ids[name]
 
-    def schema_of(self, schema_id: int) -> dict[str, Any]:
+    def get_schema(self, schema_id: int) -> dict[str, Any]:
         """The schema with this id. Raises Undecodable for an unknown id."""
         try:
             return self._schemas[schema_id]
@@ -69,11 +69,11 @@ class ServerRegistry:
         self._names: dict[int, str] = {}
         self._lock = threading.Lock()
 
-    def id_of(self, name: str) -> int:
+    def get_id(self, name: str) -> int:
         """The server's id for an event's schema; raises KeyError for an unknown name."""
         return {event: schema_id for schema_id, event in self._load_names().items()}[name]
 
-    def schema_of(self, schema_id: int) -> dict[str, Any]:
+    def get_schema(self, schema_id: int) -> dict[str, Any]:
         """Our schema with this id. Raises Undecodable for any other id."""
         name = self._load_names().get(schema_id)
         if name is None:
@@ -94,33 +94,33 @@ class ServerRegistry:
             with httpx2.Client(base_url=address, auth=login, headers=headers, timeout=TIMEOUT_SEC) as http:
                 names = {self._register(http, name): name for name in EVENT_TYPES}
         except (httpx2.HTTPError, httpx2.InvalidURL, OSError, ValueError) as error:
-            raise self._unavailable(f"does not answer ({mask_passwords(str(error), self._url)})") from None
+            raise self._make_error(f"does not answer ({mask_passwords(str(error), self._url)})") from None
         if len(names) != len(EVENT_TYPES):
-            raise self._unavailable("gave two schemas the same id")
+            raise self._make_error("gave two schemas the same id")
         return names
 
     def _register(self, http: httpx2.Client, name: str) -> int:
         subject, body = f"{NAMESPACE}.{name}", {"schema": json.dumps(schema_json(name))}
-        answer = http.post(f"subjects/{subject}/versions", json=body)
-        status = answer.status_code
-        if status in _MAY_NOT_REGISTER:
-            answer = http.post(f"subjects/{subject}", json=body)  # finds what somebody else has registered
-        if not answer.is_success:
-            raise self._unavailable(f"answered {status} to the schema of subject `{subject}`")
+        response = http.post(f"subjects/{subject}/versions", json=body)
+        status = response.status_code
+        if status in _READ_ONLY_STATUSES:
+            response = http.post(f"subjects/{subject}", json=body)  # finds what somebody else has registered
+        if not response.is_success:
+            raise self._make_error(f"answered {status} to the schema of subject `{subject}`")
         with suppress(ValueError, RecursionError):
-            match answer.json():
+            match response.json():
                 case {"id": int(schema_id)} if 0 <= schema_id <= _ID_MAX:
                     return schema_id
-        raise self._unavailable(f"gave no id for subject `{subject}`")
+        raise self._make_error(f"gave no id for subject `{subject}`")
 
-    def _unavailable(self, fault: str) -> Unavailable:
+    def _make_error(self, fault: str) -> Unavailable:
         return Unavailable(
             f"the registry at `{mask_url(self._url)}` {fault}; check the server and the setting `registry_url`"
         )
 
 
 @cache
-def registry_for(url: str) -> Registry:
+def get_registry(url: str) -> Registry:
     """The registry for the setting `registry_url`; the schemas of this package if it is empty."""
     parsed_schema("Intent")
     return ServerRegistry(url) if url else FileRegistry()

@@ -35,17 +35,17 @@ SERVICES: Final = {
         Service("outputs", _STEP, 2, ("payload_keys",)),
         Service("desk", _STEP, 3, ("epoch_keys", "names_key", "signing_key")),
         Service("workflows", _STEP, 4, ("agent_master", "payload_keys")),
-        Service("watch", "processors.run:start_timers", 5),
+        Service("timers", "processors.run:start_timers", 5),
         Service("oversight", "processors.run:start_oversight", 6, ("names_key",)),
         Service("keys", "processors.run:start_keys", 7, ("agent_master",)),
         Service("projector", "processors.run:start_projector", 8),
         Service("web", "web.process:start_web", 9, ("names_key",), is_processor=False),
-        Service("door", "api.process:start_api", 10, is_processor=False),
+        Service("api", "api.process:start_api", 10, is_processor=False),
         Service("notify", "processors.run:start_notify", 11, is_processor=False),
     )
 }
 
 
-def holders_of(secret: Secret) -> tuple[str, ...]:
+def list_holders(secret: Secret) -> tuple[str, ...]:
     """The names of the services that hold a secret."""
     return tuple(service.name for service in SERVICES.values() if secret in service.secrets)

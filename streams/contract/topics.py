@@ -16,12 +16,12 @@ Role = Literal[
     "outputs",
     "desk",
     "workflows",
-    "watch",
+    "timers",
     "keys",
     "oversight",
     "notify",
     "projector",
-    "door",
+    "api",
     "web",
     "reviewer",
     "operator",
@@ -52,15 +52,17 @@ DEAD_LETTERS: Final = "dead.letters"
 
 DEFAULT_TENANT: Final = "default"
 DEFAULT_POOL: Final = "default"
-FOR_EVER: Final = -1
+FOREVER: Final = -1
 DAY_MS: Final = 24 * 60 * 60 * 1000
 MESSAGE_BYTES_MAX: Final = 1_000_000
 """Maximum size of a record (key, value and headers), in bytes."""
-LETTER_BYTES_MAX: Final = 2 * MESSAGE_BYTES_MAX
+DEAD_LETTER_BYTES_MAX: Final = 2 * MESSAGE_BYTES_MAX
 """The same for dead letters, which contain a whole record of another topic."""
 
 
-OURS: Final[frozenset[Role]] = frozenset({"gate", "outputs", "desk", "workflows", "watch", "oversight", "notify"})
+INTERNAL_WRITERS: Final[frozenset[Role]] = frozenset(
+    {"gate", "outputs", "desk", "workflows", "timers", "oversight", "notify"}
+)
 """Writers that are processors of Sluicegate; all others are programs of users."""
 
 
@@ -89,30 +91,30 @@ class TopicSpec:
             "retention.ms": str(self.retention_ms),
             "retention.bytes": "-1",
             "message.timestamp.type": "LogAppendTime",
-            "max.message.bytes": str(LETTER_BYTES_MAX if self.name == "dead.letters" else MESSAGE_BYTES_MAX),
+            "max.message.bytes": str(DEAD_LETTER_BYTES_MAX if self.name == "dead.letters" else MESSAGE_BYTES_MAX),
             # The broker unpacks compressed batches and checks their size. Otherwise an agent could send a batch that
             # no client can unpack, and every reader of the topic would stop for ever.
-            "compression.type": "producer" if self.writers <= OURS else "uncompressed",
+            "compression.type": "producer" if self.writers <= INTERNAL_WRITERS else "uncompressed",
         }
 
 
-def _spec(
+def _define_topic(
     name: str,
     key: str,
     writers: str,
     readers: str,
     types: str,
     *,
-    retention_ms: int = FOR_EVER,
+    retention_ms: int = FOREVER,
     single: bool = False,
     per: Literal["", "pool", "owner"] = "",
 ) -> TopicSpec:
-    always = "projector auditor"
+    common_readers = "projector auditor"
     return TopicSpec(
         name,
         key,
         frozenset(writers.split()),  # type: ignore[arg-type]  # the words are Role literals; a test checks them
-        frozenset(f"{readers} {always}".split()),  # type: ignore[arg-type]  # as above
+        frozenset(f"{readers} {common_readers}".split()),  # type: ignore[arg-type]  # as above
         retention_ms,
         tuple(types.split()),
         single,
@@ -121,44 +123,46 @@ def _spec(
 
 
 TOPICS: Final[tuple[TopicSpec, ...]] = (
-    _spec(INTENTS, "agent", "agent door workflows", "gate keys", "Intent Withdrawal Answer"),
-    _spec(
+    _define_topic(INTENTS, "agent", "agent api workflows", "gate keys", "Intent Withdrawal Answer"),
+    _define_topic(
         DECISIONS,
         "agent",
         "gate",
-        "agent door outputs workflows reviewer web",
+        "agent api outputs workflows reviewer web",
         "Decision Granted Repeated Refused Held Closed Questioned Compared Noted Acknowledged "
         "AttemptLost Reopened Answered NotWithdrawn ScoreChanged IncidentRecorded BreachRecorded",
     ),
-    _spec("job.grants", "job", "gate", "worker door", "Grant", retention_ms=7 * DAY_MS, per="pool"),
-    _spec(
+    _define_topic("job.grants", "job", "gate", "worker api", "Grant", retention_ms=7 * DAY_MS, per="pool"),
+    _define_topic(
         STARTS,
         "agent",
-        "worker door",
+        "worker api",
         "outputs",
         "Started Lapsed GrantRefused Progressed Ended StopAnswered Breached",
     ),
-    _spec(OUTPUTS, "agent", "worker door", "outputs", "Output", retention_ms=30 * DAY_MS),
-    _spec(
+    _define_topic(OUTPUTS, "agent", "worker api", "outputs", "Output", retention_ms=30 * DAY_MS),
+    _define_topic(
         RESULTS,
         "agent",
         "outputs",
-        "gate agent door",
+        "gate agent api",
         "Result Quarantined AttemptOpened AttemptStarted AttemptRenewed AttemptReopened AttemptEnded Parked "
         "Refused Noted",
     ),
-    _spec(INCIDENTS, "agent", "monitor operator", "gate", "Incident"),
-    _spec(AUTONOMY, "agent", "gate", "reviewer web", "LevelChanged"),
-    _spec(AUDITS, "agent", "gate", "reviewer web oversight", "AuditDrawn Finding"),
-    _spec(
+    _define_topic(INCIDENTS, "agent", "monitor operator", "gate", "Incident"),
+    _define_topic(AUTONOMY, "agent", "gate", "reviewer web", "LevelChanged"),
+    _define_topic(AUDITS, "agent", "gate", "reviewer web oversight", "AuditDrawn Finding"),
+    _define_topic(
         REQUESTS,
         "desk",
         "gate outputs workflows",
         "desk reviewer web keys",
         "ApprovalRequest RequestWithdrawn RequestAnswered RequestTitle Comparison ActionEnded",
     ),
-    _spec(VERDICTS, "desk", "reviewer web oversight", "desk", "Verdict Viewed Handling Duty Alarm LoginChecked"),
-    _spec(
+    _define_topic(
+        VERDICTS, "desk", "reviewer web oversight", "desk", "Verdict Viewed Handling Duty Alarm LoginChecked"
+    ),
+    _define_topic(
         APPROVAL_EVENTS,
         "desk",
         "desk",
@@ -166,54 +170,54 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "RequestOpened RequestEscalated VerdictAccepted ViewAccepted Resolved Handled DutyChanged SecondReviewDrawn "
         "RequestTitled Alarmed LoginAccepted Refused Noted",
     ),
-    _spec(
+    _define_topic(
         "approval.resolutions", "reply_key", "desk", "gate outputs workflows", "Resolution Question ComparisonAnswered"
     ),
-    _spec("approval.logins", "desk", "desk", "reviewer web oversight keys", "LoginAccepted", single=True),
-    _spec(NOTICES, "channel", "notify", "notify reviewer web operator", "Notice"),
-    _spec(
+    _define_topic("approval.logins", "desk", "desk", "reviewer web oversight keys", "LoginAccepted", single=True),
+    _define_topic(NOTICES, "channel", "notify", "notify reviewer web operator", "Notice"),
+    _define_topic(
         "timer.requests",
         "the owner's key",
         "gate outputs desk workflows",
-        "watch",
+        "timers",
         "TimerRequest",
         retention_ms=90 * DAY_MS,
     ),
-    _spec("timer.fired", "the owner's key", "watch", "gate outputs desk workflows", "TimerFired", per="owner"),
-    _spec(TRIGGERS, "run", "agent operator", "workflows", "Trigger RunCommand"),
-    _spec("workflow.replies", "run", "gate outputs", "workflows", "Decision Granted Closed Refused Result"),
-    _spec(
+    _define_topic("timer.fired", "the owner's key", "timers", "gate outputs desk workflows", "TimerFired", per="owner"),
+    _define_topic(TRIGGERS, "run", "agent operator", "workflows", "Trigger RunCommand"),
+    _define_topic("workflow.replies", "run", "gate outputs", "workflows", "Decision Granted Closed Refused Result"),
+    _define_topic(
         RUNS,
         "run",
         "workflows",
         "agent reviewer web",
         "RunStarted StepChanged RunChanged RunEnded Refused Noted",
     ),
-    _spec(
+    _define_topic(
         COMMANDS,
         "scope",
         "operator oversight web",
-        "gate outputs desk workflows worker watch keys oversight reviewer web agent door",
+        "gate outputs desk workflows worker timers keys oversight reviewer web agent api",
         "Command TokenChanged MemberEnrolled MemberRevoked",
         single=True,
     ),
-    _spec(
+    _define_topic(
         SNAPSHOTS,
         "digest",
         "operator oversight",
-        "gate outputs desk workflows worker keys oversight reviewer web agent door",
+        "gate outputs desk workflows worker keys oversight reviewer web agent api",
         "SnapshotPublished",
         single=True,
     ),
-    _spec(KEY_EVENTS, "agent", "keys", "keys", "KeysMade KeysErased KeyIssued", single=True),
-    _spec(
+    _define_topic(KEY_EVENTS, "agent", "keys", "keys", "KeysMade KeysErased KeyIssued", single=True),
+    _define_topic(
         DEAD_LETTERS, "the cause's", "gate outputs desk workflows", "operator", "DeadLetter", retention_ms=90 * DAY_MS
     ),
 )
 
-COPIES: Final = frozenset({"workflow.replies", "approval.logins"})
+COPY_TOPICS: Final = frozenset({"workflow.replies", "approval.logins"})
 """Topics that repeat events of other journals; in ClickHouse they are only in the table `events`."""
-BY_NAME: Final[dict[str, TopicSpec]] = {spec.name: spec for spec in TOPICS}
+TOPICS_BY_NAME: Final[dict[str, TopicSpec]] = {spec.name: spec for spec in TOPICS}
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,20 +253,20 @@ APPLICATIONS: Final[dict[str, Application]] = {
             ("workflow.triggers", "workflow.replies", "approval.resolutions", "timer.fired.workflows"),
             "workflow.runs",
         ),
-        Application("watch", ("timer.requests",), "", exactly_once=False),
+        Application("timers", ("timer.requests",), "", exactly_once=False),
         Application("notify", ("approval.events",), "approval.notices", exactly_once=False),
     )
 }
 TIMER_OWNERS: Final = ("gate", "outputs", "desk", "workflows")
 
 
-def physical(tenant: str, name: str) -> str:
-    """The Kafka name of a logical name (``job.grants.default``) in a tenant."""
+def to_kafka_name(tenant: str, name: str) -> str:
+    """Convert a logical topic name (``job.grants.default``) to its Kafka name in a tenant."""
     return name if tenant == DEFAULT_TENANT else f"{tenant}.{name}"
 
 
-def logical(tenant: str, topic: str) -> str:
-    """The logical name of a Kafka topic. Raises ValueError for a topic of another tenant."""
+def to_logical_name(tenant: str, topic: str) -> str:
+    """Convert a Kafka topic name to its logical name. Raises ValueError for a topic of another tenant."""
     if tenant == DEFAULT_TENANT:
         return topic
     prefix = f"{tenant}."
@@ -271,31 +275,31 @@ def logical(tenant: str, topic: str) -> str:
     return topic[len(prefix) :]
 
 
-def spec_of(name: str) -> TopicSpec:
-    """The row of a logical name, also of one like ``job.grants.default``. Raises KeyError."""
-    if name in BY_NAME:
-        return BY_NAME[name]
+def get_topic_spec(name: str) -> TopicSpec:
+    """Look up a logical name in the topic table, also one like ``job.grants.default``. Raises KeyError."""
+    if name in TOPICS_BY_NAME:
+        return TOPICS_BY_NAME[name]
     family = name.rsplit(".", 1)[0]
-    spec = BY_NAME[family]
+    spec = TOPICS_BY_NAME[family]
     if not spec.per:
         raise KeyError(name)
     return spec
 
 
-def belongs(kind: str, topic: str) -> bool:
-    """Whether events of a class are written to a logical topic. Only the topic proves who wrote an event."""
+def is_allowed_on_topic(kind: str, topic: str) -> bool:
+    """Check that an event class belongs on a logical topic. Only the topic proves who wrote an event."""
     try:
-        return kind in spec_of(topic).types
+        return kind in get_topic_spec(topic).types
     except KeyError:
         return False
 
 
-def names(pools: tuple[str, ...] = (DEFAULT_POOL,)) -> list[str]:
+def list_topic_names(pools: tuple[str, ...] = (DEFAULT_POOL,)) -> list[str]:
     """All logical topic names, with those for each of these pools and each timer owner."""
-    found: list[str] = []
+    topic_names: list[str] = []
     for spec in TOPICS:
-        members = {"pool": pools, "owner": TIMER_OWNERS, "": ()}[spec.per]
-        found.extend(f"{spec.name}.{member}" for member in members)
+        suffixes = {"pool": pools, "owner": TIMER_OWNERS, "": ()}[spec.per]
+        topic_names.extend(f"{spec.name}.{suffix}" for suffix in suffixes)
         if not spec.per:
-            found.append(spec.name)
-    return found
+            topic_names.append(spec.name)
+    return topic_names

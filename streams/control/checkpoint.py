@@ -26,19 +26,19 @@ import msgspec
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, SluicegateError, Unavailable
 from sluicegate.schemas.events import SnapshotPublished
-from sluicegate.schemas.payload import framed
+from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.log_format import format_stamp
+from sluicegate.streams.contract.log_format import get_format_stamp
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
-from sluicegate.streams.control.accepted import CommandHistory, telling
 from sluicegate.streams.control.fold import ControlFold
+from sluicegate.streams.control.listener import CommandHistory, with_listener
 from sluicegate.streams.control.members import is_revoked
 from sluicegate.streams.control.state import LOGINS, ControlState, Snapshot, SnapshotEntry
 from sluicegate.streams.control.terms import SnapshotTerms
 from sluicegate.streams.kafka.client import Tail
-from sluicegate.streams.keys.enrolment import OWN_KEY
-from sluicegate.streams.keys.folder import read_private, trusted_operators, trusted_services, write_private
-from sluicegate.streams.keys.logins import password_of
+from sluicegate.streams.keys.enrolment import MEMBER_KEY
+from sluicegate.streams.keys.folder import load_trusted_operators, load_trusted_services, read_private, write_private
+from sluicegate.streams.keys.logins import read_password
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -89,25 +89,26 @@ class CheckpointedFold:
         logins: bool = False,
         history: CommandHistory | None = None,
     ) -> None:
+        _ = settings.servers  # without Kafka, say that first: missing keys are only its consequence
         self._settings, self._user, self._codec, self._history = settings, user, codec, history
         self.topics = (SNAPSHOTS, COMMANDS, LOGINS) if logins else (SNAPSHOTS, COMMANDS)
         """A record may refer to those of the topics before its own."""
-        operators, services = trusted_operators(settings), trusted_services(settings) if logins else {}
+        operators, services = load_trusted_operators(settings), load_trusted_services(settings) if logins else {}
         desks = {key_id: key for key_id, key in services.items() if key_id.startswith("desk/")}
         self._terms_of, self._unusable = terms_of, set[tuple[str, str]]()
         read_terms = None if terms_of is None else self._read_terms
         fold = ControlFold(codec, settings.tenant, operators, read_terms, desks, self.load_snapshot)
-        self.fold = fold if history is None else telling(fold, codec, history.accept)
+        self.fold = fold if history is None else with_listener(fold, codec, history.accept)
         parts = {"policy": terms_of is not None, "logins": logins, "history": history is not None}
         name = "+".join([user, *(part for part, is_kept in parts.items() if is_kept)])
         self.path = settings.run_dir / FOLDER / f"{settings.tenant}.{name}.checkpoint"
         trusted = {key_id: key.public for key_id, key in {**operators, **desks}.items()}
         # Builds between two releases have the same version, but may differ in the fields of the state.
-        inputs = (format_stamp(), msgspec.json.schema(_Checkpoint), self.path.name, settings.registry_url, trusted)
-        own_key = b"" if settings.enrolment is None else settings.enrolment.files.get(OWN_KEY, b"")
+        inputs = (get_format_stamp(), msgspec.json.schema(_Checkpoint), self.path.name, settings.registry_url, trusted)
+        own_key = b"" if settings.enrolment is None else settings.enrolment.files.get(MEMBER_KEY, b"")
         self._key = hmac.digest(
-            framed(password_of(settings, user).encode(), own_key),
-            framed(b"sluicegate.control_checkpoint.v1", msgspec.json.encode(inputs, order="sorted")),
+            join_framed(read_password(settings, user).encode(), own_key),
+            join_framed(b"sluicegate.control_checkpoint.v1", msgspec.json.encode(inputs, order="sorted")),
             "sha256",
         )
 
@@ -124,7 +125,7 @@ class CheckpointedFold:
                 raise InvariantBroken("it belongs to another log")
             if is_revoked(saved.state, self._settings.enrolment):
                 raise InvariantBroken("this host was revoked")  # a process ends when it reads that record
-            entries = [saved.state.snapshot(digest, name) for digest, name in saved.unusable]
+            entries = [saved.state.find_snapshot(digest, name) for digest, name in saved.unusable]
             if any(entry is None or self._read_terms(self.load_snapshot(entry)) is not None for entry in entries):
                 raise InvariantBroken("it refused a policy that can be used now")
             if self._history is not None:
@@ -162,7 +163,7 @@ class CheckpointedFold:
         starts = {(topic, 0): last[topic].offset + 1 if topic in last else 0 for topic in self.topics}
         with closing(Tail(self._settings, self._user, (), start=starts, once=True)) as tail:
             # Asked in this order, the ends include whatever a record before them refers to.
-            ends = {topic: tail.span(topic, 0)[1] for topic in reversed(self.topics)}
+            ends = {topic: tail.fetch_offset_range(topic, 0)[1] for topic in reversed(self.topics)}
             records = list(_read_until(tail, ends))
         for record in sorted(records, key=lambda record: self.topics.index(record.topic)):
             state, last[record.topic] = self.fold(state, record), record
@@ -203,7 +204,7 @@ class CheckpointedFold:
 def _read_until(tail: Tail, ends: Mapping[str, int], *, or_end: bool = False) -> Iterator[Record]:
     """The records before an offset of each topic. With ``or_end`` the topics may be shorter. Raises Unavailable."""
     deadline = time.monotonic() + STALL_SEC_MAX
-    while any(tail.positions()[topic, 0] < end for topic, end in ends.items()) and not (or_end and tail.at_end()):
+    while any(tail.positions()[topic, 0] < end for topic, end in ends.items()) and not (or_end and tail.is_at_end()):
         if records := [record for record in tail.poll(POLL_SEC) if record.offset < ends[record.topic]]:
             deadline = time.monotonic() + STALL_SEC_MAX
         elif time.monotonic() > deadline:

@@ -14,10 +14,10 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.events import Command
-from sluicegate.schemas.payload import framed
+from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.contract.topics import DAY_MS
 
-KINDS: Final = ("epoch", "reveal")
+EPOCH_COMMANDS: Final = ("epoch", "reveal")
 """The commands that start an epoch and publish its key; oversight may give them, too."""
 UNREVEALED_MAX: Final = 100
 """Maximum number of epochs with secret keys that one signer has begun; its next one is refused.
@@ -43,27 +43,27 @@ class Epoch(msgspec.Struct, frozen=True):
     signer: str = ""
 
 
-def epoch_key(master: bytes, number: int) -> bytes:
+def derive_epoch_key(master: bytes, number: int) -> bytes:
     """The key of an epoch, derived from the tenant's master key of audits."""
-    return hmac.digest(master, framed(b"sluicegate.epoch.v1", str(number).encode()), hashlib.sha256)
+    return hmac.digest(master, join_framed(b"sluicegate.epoch.v1", str(number).encode()), hashlib.sha256)
 
 
-def commitment_of(key: bytes) -> str:
-    """The hash of a key that is published first."""
+def compute_commitment(key: bytes) -> str:
+    """Return the hash of a key, which is published when its epoch begins."""
     return hashlib.sha256(key).hexdigest()
 
 
-def told_key(event: Command) -> bytes | None:
-    """The key that a command publishes; None if it is not valid."""
+def parse_revealed_key(event: Command) -> bytes | None:
+    """Return the key that a command reveals; None if it is malformed."""
     return bytes.fromhex(event.revealed) if re.fullmatch(_COMMITMENT, event.revealed or "") and event.revealed else None
 
 
-def after(epochs: tuple[Epoch, ...], event: Command, signer: str, at_ms: int) -> tuple[Epoch, ...] | str:
-    """The epochs with secret keys after a command under this key id, or the code why the command is refused."""
-    return _begun(epochs, event, signer, at_ms) if event.kind == "epoch" else _told(epochs, event, at_ms)
+def apply_epoch_command(epochs: tuple[Epoch, ...], event: Command, signer: str, at_ms: int) -> tuple[Epoch, ...] | str:
+    """Apply a command to the epochs whose keys are still secret. Returns the new epochs, or a refusal code."""
+    return _begin_epoch(epochs, event, signer, at_ms) if event.kind == "epoch" else _reveal_epoch(epochs, event, at_ms)
 
 
-def _begun(epochs: tuple[Epoch, ...], event: Command, signer: str, at_ms: int) -> tuple[Epoch, ...] | str:
+def _begin_epoch(epochs: tuple[Epoch, ...], event: Command, signer: str, at_ms: int) -> tuple[Epoch, ...] | str:
     if event.epoch != (epochs[-1].number + 1 if epochs else 1):
         return "bad_epoch"
     commitment, scale = event.commitment or "", event.scale or ""
@@ -74,17 +74,17 @@ def _begun(epochs: tuple[Epoch, ...], event: Command, signer: str, at_ms: int) -
         if at_ms < own[0].ended_at_ms + ABANDONED_AFTER_MS:
             return "too_many_epochs"
         epochs = tuple(epoch for epoch in epochs if epoch is not own[0])
-    ended = tuple(msgspec.structs.replace(each, ended_at_ms=at_ms) for each in epochs[-1:])
+    ended = tuple(msgspec.structs.replace(epoch, ended_at_ms=at_ms) for epoch in epochs[-1:])
     return (*epochs[:-1], *ended, Epoch(event.epoch, commitment, scale, at_ms, signer=signer))
 
 
-def _told(epochs: tuple[Epoch, ...], event: Command, at_ms: int) -> tuple[Epoch, ...] | str:
-    over = next((each for each in epochs[:-1] if each.number == event.epoch), None)
-    if over is None:
+def _reveal_epoch(epochs: tuple[Epoch, ...], event: Command, at_ms: int) -> tuple[Epoch, ...] | str:
+    ended = next((epoch for epoch in epochs[:-1] if epoch.number == event.epoch), None)
+    if ended is None:
         return "bad_epoch"
-    if at_ms < over.ended_at_ms + REVEAL_AFTER_MS:
+    if at_ms < ended.ended_at_ms + REVEAL_AFTER_MS:
         return "too_soon"
-    key = told_key(event)
-    if key is None or commitment_of(key) != over.commitment:
+    key = parse_revealed_key(event)
+    if key is None or compute_commitment(key) != ended.commitment:
         return "bad_key"
-    return tuple(each for each in epochs if each is not over)
+    return tuple(epoch for epoch in epochs if epoch is not ended)

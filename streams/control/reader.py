@@ -1,7 +1,7 @@
-"""Reads `policy.snapshots` and `control.commands` beside the step, and knows whether its state is up to date.
+"""Reads `policy.snapshots` and `control.commands` in a background thread, and tracks whether the state is current.
 
 A process may decide only if it confirmed within the last ``age_ms_max`` that it has read `control.commands` to the
-end. To confirm, it asks Kafka for the end of the partition, and takes the time before the question. So every command
+end. To confirm, it asks Kafka for the end of the partition, and notes the time before the request. So every command
 that was acknowledged by then is part of the state. It asks when somebody needs the state, so a quiet process costs the
 broker next to nothing. End-of-partition events cannot confirm this: Kafka sends one for each offset, and none while the
 topic is quiet. They only show that the reader has passed a transaction marker, which is not a record.
@@ -23,18 +23,18 @@ import msgspec
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from sluicegate.schemas.errors import InvariantBroken, LoginRefused, SluicegateError, StaleControl, Unavailable
-from sluicegate.streams.contract.engine import AWAY_SEC_MAX, Out, Record
-from sluicegate.streams.contract.topics import COMMANDS, DEFAULT_TENANT, SNAPSHOTS, logical, physical
-from sluicegate.streams.kafka.client import AGAIN_SEC, find_leaders
-from sluicegate.streams.kafka.connection import LOGGER, await_broker, login_message, refuses_login
-from sluicegate.streams.kafka.messages import arrived, produce_out, record_of
+from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, Out, Record
+from sluicegate.streams.contract.topics import COMMANDS, DEFAULT_TENANT, SNAPSHOTS, to_kafka_name, to_logical_name
+from sluicegate.streams.kafka.client import RETRY_SEC, refresh_leaders
+from sluicegate.streams.kafka.connection import LOGGER, await_broker, describe_refused_login, is_login_refused
+from sluicegate.streams.kafka.messages import poll_batch, produce_out, to_record
 
 S = TypeVar("S")
 
 log = logging.getLogger(__name__)
 
 QUIET_SEC: Final = 2.0
-"""How often a state is confirmed that nobody asks for: the health page shows how old it is."""
+"""How often the state is confirmed while nobody requests it: the health page shows how old it is."""
 CONFIRM_SEC_MAX: Final = 1.0
 SAVE_EVERY_SEC: Final = 10.0
 """The shortest time between two checkpoints."""
@@ -54,7 +54,7 @@ class ControlConfig(msgspec.Struct, frozen=True):
     instance: str
     tenant: str = DEFAULT_TENANT
     age_ms_max: int = 500
-    wait_sec_max: float = AWAY_SEC_MAX
+    wait_sec_max: float = OUTAGE_SEC_MAX
     topics: tuple[str, ...] = (SNAPSHOTS, COMMANDS)
 
 
@@ -106,16 +106,16 @@ class ControlReader(Generic[S]):
         self._checkpoints = checkpoints
         self._last: dict[str, Record] = {}
         self._unsaved = False
-        self._reached: dict[str, int] = dict.fromkeys(config.topics, 0)
-        self._waiting: list[Record] = []
-        self._owed: list[tuple[str, Out]] = []
+        self._next_offsets: dict[str, int] = dict.fromkeys(config.topics, 0)
+        self._pending_commands: list[Record] = []
+        self._pending_acks: list[tuple[str, Out]] = []
         self._caught_up = False
         self._failure: SluicegateError | None = None
         self._stopping = False
-        # By default one question that times out ends the connection, even during a login that is only slow.
-        self._asking = Consumer({**self._reading(), "socket.max.fails": 6}, logger=LOGGER)
-        """Asks for the end of a topic. On the connection that reads, each question would wait until a fetch is over."""
-        self._one_asks = threading.Lock()
+        # By default one request that times out closes the connection, even during a login that is only slow.
+        self._metadata_consumer = Consumer({**self._build_consumer_config(), "socket.max.fails": 6}, logger=LOGGER)
+        """Queries end offsets. On the fetching connection, each query would wait for the current fetch to finish."""
+        self._metadata_lock = threading.Lock()
         self._changed = threading.Condition()
         self._thread = threading.Thread(target=self._run, name="control-reader", daemon=True)
 
@@ -131,8 +131,8 @@ class ControlReader(Generic[S]):
             self._changed.notify_all()
         if self._thread.ident is not None:
             self._thread.join()
-        with self._one_asks:
-            self._asking.close()
+        with self._metadata_lock:
+            self._metadata_consumer.close()
 
     @property
     def age_ms(self) -> float:
@@ -150,10 +150,10 @@ class ControlReader(Generic[S]):
             return self._state
         return self._wait()
 
-    def renewed(self) -> S:
-        """As `current`, with every command that was acknowledged before this call.
+    def refresh(self) -> S:
+        """Like `current`, but include every command that was acknowledged before this call.
 
-        Use it before refusing somebody whom a valid state does not know: a new one may have been published just now.
+        Use it before refusing a principal that the state does not know: they may have been added just now.
         """
         return self._wait(_clock())
 
@@ -169,27 +169,30 @@ class ControlReader(Generic[S]):
 
     def _wait(self, asked_after: float = 0.0) -> S:
         deadline = _clock() + self._config.wait_sec_max
-        confirmed = asked_after + self._config.age_ms_max / 1000
-        read = 0
+        required_until = asked_after + self._config.age_ms_max / 1000
+        last_offset = 0
         while True:
             now = _clock()
-            if not self._fresh_until and sum(self._reached.values()) > read:  # a long first read that still gets on
-                read, deadline = sum(self._reached.values()), now + self._config.wait_sec_max
-            if now < self._fresh_until and confirmed <= self._fresh_until:
+            if (
+                not self._fresh_until and sum(self._next_offsets.values()) > last_offset
+            ):  # a long first read that is still making progress
+                last_offset, deadline = sum(self._next_offsets.values()), now + self._config.wait_sec_max
+            if now < self._fresh_until and required_until <= self._fresh_until:
                 return self._state
             if self._failure is not None:
                 raise self._failure
             if self._stopping or now >= deadline:
                 raise StaleControl(
-                    f"`{COMMANDS}` was not confirmed for {self._config.wait_sec_max:g} s ({self._why()}); "
+                    f"`{COMMANDS}` was not confirmed for {self._config.wait_sec_max:g} s "
+                    f"({self._explain_staleness()}); "
                     f"restart the process when Kafka answers"
                 )
-            if self._caught_up and not self._waiting and self._confirm():
+            if self._caught_up and not self._pending_commands and self._confirm():
                 continue
             with self._changed:
                 self._changed.wait(min(_POLL_SEC, deadline - now))
 
-    def _why(self) -> str:
+    def _explain_staleness(self) -> str:
         if not self._caught_up:
             return "it was never read to its end"
         return "Kafka does not answer" if self._complete(self._folded) else "the active policy snapshot has not arrived"
@@ -209,28 +212,28 @@ class ControlReader(Generic[S]):
 
     def _read(self) -> None:
         self._restore()
-        consumer = self._consumer()
-        producer = self._producer() if self._acknowledge else None
+        consumer = self._create_consumer()
+        producer = self._create_producer() if self._acknowledge else None
         try:
             ends: dict[str, int | None] = dict.fromkeys(self._config.topics)
             confirm_at = save_at = 0.0
             while not self._stopping:
-                idle = self._caught_up and not self._waiting
+                idle = self._caught_up and not self._pending_commands
                 wait_sec = min(max(confirm_at - _clock(), 0.0), _IDLE_SEC_MAX) if idle else _POLL_SEC
-                messages = arrived(consumer, _BATCH_RECORDS, wait_sec)
+                messages = poll_batch(consumer, _BATCH_RECORDS, wait_sec)
                 for message in messages:
-                    self._take(message)
+                    self._handle_message(message)
                 now = _clock()
-                if self._waiting:
-                    self._fold_waiting()
+                if self._pending_commands:
+                    self._fold_pending()
                 if not self._caught_up:
-                    ends = {name: self._end(name) if end is None else end for name, end in ends.items()}
-                    self._catch_up(ends)
+                    ends = {name: self._fetch_end_offset(name) if end is None else end for name, end in ends.items()}
+                    self._check_caught_up(ends)
                 elif messages or now >= confirm_at:
                     confirmed = self._confirm()
                     confirm_at = now + (QUIET_SEC if confirmed else _POLL_SEC)
                     if confirmed:
-                        self._pay(producer)
+                        self._send_acks(producer)
                 if self._fresh_until and self._unsaved and now >= save_at:
                     self._save()
                     save_at = now + SAVE_EVERY_SEC
@@ -256,40 +259,40 @@ class ControlReader(Generic[S]):
             self._folded = self._checkpoints.save(self._folded, self._last)
 
     def _confirm(self) -> bool:
-        """Ask whether the state has everything, and take it if so. Safe from any thread."""
-        asked_at, reached = _clock(), self._reached[COMMANDS]
+        """Check with Kafka that the folded state is complete, and if so make it the current one. Thread-safe."""
+        asked_at, reached = _clock(), self._next_offsets[COMMANDS]
         ends: dict[str, int] = {}
         for topic in self._config.topics[1:]:  # a snapshot matters only once a command names it
-            if (end := self._end(topic)) is None:
+            if (end := self._fetch_end_offset(topic)) is None:
                 return False
             ends[topic] = end
         if (end := ends[COMMANDS]) < reached:
             raise InvariantBroken(f"`{COMMANDS}` ends at {end}, but more was read before: someone deleted records")
         with self._changed:
-            behind = any(self._reached[topic] < offset for topic, offset in ends.items())
-            if behind or self._waiting or not self._complete(self._folded):
+            behind = any(self._next_offsets[topic] < offset for topic, offset in ends.items())
+            if behind or self._pending_commands or not self._complete(self._folded):
                 return False
             self._state = self._folded
             self._fresh_until = max(self._fresh_until, asked_at + self._config.age_ms_max / 1000)
             self._changed.notify_all()
         return True
 
-    def _take(self, message: Message) -> None:
+    def _handle_message(self, message: Message) -> None:
         error = message.error()
         topic, offset = message.topic(), message.offset()
         if error is not None:
             if error.code() == KafkaError._PARTITION_EOF and topic is not None and offset is not None:
-                self._advance(logical(self._config.tenant, topic), offset)
-            elif refuses_login(error):
-                raise LoginRefused(login_message(self._config.connection))
+                self._advance(to_logical_name(self._config.tenant, topic), offset)
+            elif is_login_refused(error):
+                raise LoginRefused(describe_refused_login(self._config.connection))
             elif error.code() in (KafkaError.TOPIC_AUTHORIZATION_FAILED, KafkaError.UNKNOWN_TOPIC_OR_PART):
                 raise Unavailable(
                     f"`{topic}` cannot be read: {error.str()}; run `sluicegate up` first, which creates the topics"
                 )
             return
-        record = record_of(logical(self._config.tenant, topic or ""), message)
+        record = to_record(to_logical_name(self._config.tenant, topic or ""), message)
         if record.topic != SNAPSHOTS:
-            self._waiting.append(record)
+            self._pending_commands.append(record)
             return
         self._fold_one(record)
 
@@ -302,84 +305,86 @@ class ControlReader(Generic[S]):
     def _owe(self, record: Record) -> None:
         out = self._acknowledge(self._folded, record) if self._acknowledge is not None else None
         if out is not None:
-            self._owed.append((record.topic, out))
+            self._pending_acks.append((record.topic, out))
 
-    def _fold_waiting(self) -> None:
+    def _fold_pending(self) -> None:
         """Apply a record only after all that the topic before its own had by then; topics have no common order."""
         for earlier, topic in pairwise(self._config.topics):
-            if not (records := [record for record in self._waiting if record.topic == topic]):
+            if not (records := [record for record in self._pending_commands if record.topic == topic]):
                 continue
-            end = self._end(earlier)
-            if end is None or self._reached[earlier] < end:
+            end = self._fetch_end_offset(earlier)
+            if end is None or self._next_offsets[earlier] < end:
                 return
             for record in records:
                 self._fold_one(record)
             # Only now, because another thread may confirm what is folded.
-            self._waiting = [record for record in self._waiting if record.topic != topic]
+            self._pending_commands = [record for record in self._pending_commands if record.topic != topic]
 
     def _advance(self, topic: str, offset: int) -> None:
-        self._reached[topic] = max(self._reached[topic], offset)
+        self._next_offsets[topic] = max(self._next_offsets[topic], offset)
 
-    def _catch_up(self, ends: dict[str, int | None]) -> None:
+    def _check_caught_up(self, ends: dict[str, int | None]) -> None:
         """Check whether all topics were read to the end that they had when the reader started."""
-        read = all(end is not None and self._reached[name] >= end for name, end in ends.items())
-        self._caught_up = read and not self._waiting
+        is_at_end = all(end is not None and self._next_offsets[name] >= end for name, end in ends.items())
+        self._caught_up = is_at_end and not self._pending_commands
         if self._caught_up:
-            self._owed = [owed for owed in self._owed if owed[0] == COMMANDS][-1:]
+            self._pending_acks = [ack for ack in self._pending_acks if ack[0] == COMMANDS][-1:]
 
-    def _pay(self, producer: Producer | None) -> None:
+    def _send_acks(self, producer: Producer | None) -> None:
         """Write acknowledgements; each one is tried again until it is in the log."""
         if producer is None:
             return
-        owed, self._owed = self._owed, []
-        for _, out in owed:
-            produce_out(producer, physical(self._config.tenant, out.topic), out)
+        acks, self._pending_acks = self._pending_acks, []
+        for _, out in acks:
+            produce_out(producer, to_kafka_name(self._config.tenant, out.topic), out)
         producer.poll(0)
 
-    def _end(self, name: str) -> int | None:
-        """The end of a topic for readers of committed records; None if Kafka does not answer, or another asks."""
-        at = TopicPartition(physical(self._config.tenant, name), 0)
-        if not self._one_asks.acquire(blocking=False):  # after a wait in a queue, every answer would be too old
+    def _fetch_end_offset(self, name: str) -> int | None:
+        """Fetch a topic's committed end offset; None if Kafka does not respond or another thread is querying."""
+        tp = TopicPartition(to_kafka_name(self._config.tenant, name), 0)
+        if not self._metadata_lock.acquire(blocking=False):  # after a wait in a queue, every answer would be too old
             return None
         try:
             if self._stopping:
                 return None
-            begin, end = self._asking.get_watermark_offsets(at, timeout=CONFIRM_SEC_MAX, cached=False)
+            begin, end = self._metadata_consumer.get_watermark_offsets(tp, timeout=CONFIRM_SEC_MAX, cached=False)
         except KafkaException as exc:
-            if refuses_login(exc.args[0]):
-                raise LoginRefused(login_message(self._config.connection)) from exc
+            if is_login_refused(exc.args[0]):
+                raise LoginRefused(describe_refused_login(self._config.connection)) from exc
             log.warning("the end of `%s` is unknown: %s", name, exc.args[0].str())
-            time.sleep(AGAIN_SEC)
-            find_leaders(self._asking, at.topic)
-            self._asking.poll(0)  # its log lines pile up otherwise
+            time.sleep(RETRY_SEC)
+            refresh_leaders(self._metadata_consumer, tp.topic)
+            self._metadata_consumer.poll(0)  # its log lines pile up otherwise
             return None
         finally:
-            self._one_asks.release()
+            self._metadata_lock.release()
         if begin > 0:
             raise InvariantBroken(f"`{name}` begins at offset {begin}, not 0: someone deleted records")
         return int(end)
 
     @property
     def _client_id(self) -> str:
-        return physical(self._config.tenant, f"{self._config.user}.{self._config.instance}.control")
+        return to_kafka_name(self._config.tenant, f"{self._config.user}.{self._config.instance}.control")
 
-    def _consumer(self) -> Consumer:
-        consumer = Consumer({**self._reading(), "enable.partition.eof": True}, logger=LOGGER)
-        starts = {physical(self._config.tenant, name): at or OFFSET_BEGINNING for name, at in self._reached.items()}
+    def _create_consumer(self) -> Consumer:
+        consumer = Consumer({**self._build_consumer_config(), "enable.partition.eof": True}, logger=LOGGER)
+        starts = {
+            to_kafka_name(self._config.tenant, name): at or OFFSET_BEGINNING for name, at in self._next_offsets.items()
+        }
         consumer.assign([TopicPartition(topic, 0, offset) for topic, offset in starts.items()])
         return consumer
 
-    def _reading(self) -> dict[str, Any]:
+    def _build_consumer_config(self) -> dict[str, Any]:
         return {
             **self._config.connection,
             "client.id": self._client_id,
-            "group.id": physical(self._config.tenant, self._config.user),  # only a name: it joins no group
+            "group.id": to_kafka_name(self._config.tenant, self._config.user),  # only a name: it joins no group
             "enable.auto.commit": False,
             "isolation.level": "read_committed",
             "auto.offset.reset": "earliest",
         }
 
-    def _producer(self) -> Producer:
+    def _create_producer(self) -> Producer:
         return Producer(
             {
                 **self._config.connection,

@@ -12,19 +12,19 @@ from sluicegate.streams.contract.topics import DAY_MS
 
 EVERYTHING: Final = "everything"
 SCOPES: Final = ("agent", "topic", "tag", "job")
-STOPS_KEPT_MS: Final = 2 * DAY_MS
+STOPS_RETENTION_MS: Final = 2 * DAY_MS
 STOPS_MAX: Final = 1_000
-"""Maximum number of stops that are kept; see `with_stop`."""
-REVOCATIONS_KEPT_MS: Final = 8 * DAY_MS
+"""Maximum number of stops that are kept; see `add_stop`."""
+REVOCATIONS_RETENTION_MS: Final = 8 * DAY_MS
 """How long a revocation is kept unchanged: a day longer than Kafka keeps a grant."""
 REVOCATIONS_MAX: Final = 1_000
-"""Maximum number of revocations that are kept unchanged; see `kept_revocations` for the others."""
-GLASSES_MAX: Final = 100
+"""Maximum number of revocations that are kept unchanged; see `compact_revocations` for the others."""
+BREAK_GLASS_MAX: Final = 100
 """Maximum number of open emergency access commands; another one is refused."""
 
 
-class Scoped(msgspec.Struct, frozen=True):
-    """What a command about a scope leaves in the state."""
+class ScopedCommand(msgspec.Struct, frozen=True):
+    """The fields of a scoped command that the control state keeps."""
 
     command_id: str
     scope: str
@@ -34,11 +34,11 @@ class Scoped(msgspec.Struct, frozen=True):
     reason: str | None
 
 
-class Stop(Scoped, frozen=True):
+class Stop(ScopedCommand, frozen=True):
     """A command to stop running jobs in a scope. It applies to attempts that started before it."""
 
 
-class Revocation(Scoped, frozen=True):
+class Revocation(ScopedCommand, frozen=True):
     """A command that makes all earlier grants of a scope invalid."""
 
 
@@ -54,17 +54,17 @@ class BreakGlass(msgspec.Struct, frozen=True):
     reason: str
 
 
-def job_scope(agent_id: str, job_id: str) -> str:
+def format_job_scope(agent_id: str, job_id: str) -> str:
     """The scope of one job. Agents choose job ids, so two agents may use the same one."""
     return f"job:{agent_id}/{job_id}"
 
 
-def covers(scope: str, agent_id: str, topic: str, tags: Collection[str], job_id: str) -> bool:
+def is_covered(scope: str, agent_id: str, topic: str, tags: Collection[str], job_id: str) -> bool:
     """Whether a scope covers a job.
 
     For a scope that forbids (pause, stop, revoke) ``tags`` are all risk tags of the job, including those that the agent
     added. For emergency access they are only those of the action, because agents choose the ones they add. Agents also
-    choose job ids, so emergency access cannot name a job (`glass_scope_fault`).
+    choose job ids, so emergency access cannot name a job (`find_glass_scope_fault`).
     """
     kind, _, value = scope.partition(":")
     return (
@@ -72,12 +72,12 @@ def covers(scope: str, agent_id: str, topic: str, tags: Collection[str], job_id:
         or (kind == "agent" and value == agent_id)
         or (kind == "topic" and fnmatchcase(topic, value))
         or (kind == "tag" and value in tags)
-        or (kind == "job" and scope == job_scope(agent_id, job_id))
+        or (kind == "job" and scope == format_job_scope(agent_id, job_id))
     )
 
 
-def scope_fault(scope: str) -> str | None:
-    """The error in a scope, or None."""
+def find_scope_fault(scope: str) -> str | None:
+    """Return an error message if the scope is invalid, else None."""
     if scope == EVERYTHING:
         return None
     kind, _, value = scope.partition(":")
@@ -85,49 +85,49 @@ def scope_fault(scope: str) -> str | None:
         return f"scope `{scope}` is not valid; use `everything`, `agent:ID`, `topic:GLOB`, `tag:TAG` or `job:AGENT/ID`"
     if kind == "job" and "/" not in value.strip("/"):
         return f"scope `{scope}` does not say whose job it is; write `job:AGENT/{value.strip('/')}`"
-    if kind == "topic" and any(sign in value for sign in "?["):
+    if kind == "topic" and any(char in value for char in "?["):
         return f"scope `{scope}` contains `?` or `[`; the only wildcard is `*`"
     return None
 
 
-def erase_scope_fault(scope: str) -> str | None:
-    """The error in the scope of an erasure, or None. `job:ID` is enough there: keys are found by the job's id."""
+def find_erase_scope_fault(scope: str) -> str | None:
+    """Return an error message if an erasure's scope is invalid, else None. `job:ID` suffices: keys are found by id."""
     kind, _, value = scope.partition(":")
     return None if kind in ("agent", "job") and value else f"scope `{scope}` is not valid; use `agent:ID` or `job:ID`"
 
 
-def glass_scope_fault(scope: str) -> str | None:
+def find_glass_scope_fault(scope: str) -> str | None:
     """Why a valid scope cannot be used for emergency access, or None."""
     if scope.startswith("job:"):
         return f"`{scope}` names a job id, which the agent chooses; use `agent:`, `topic:`, `tag:` or `everything`"
     return None
 
 
-def kept_stops(stops: tuple[Stop, ...], at_ms: int) -> tuple[Stop, ...]:
-    """The stops that a running attempt may still have to answer: those of the last 48 hours."""
-    return tuple(stop for stop in stops if stop.appended_at_ms + STOPS_KEPT_MS >= at_ms)
+def prune_stops(stops: tuple[Stop, ...], at_ms: int) -> tuple[Stop, ...]:
+    """Keep the stops that a running attempt may still have to answer: those of the last 48 hours."""
+    return tuple(stop for stop in stops if stop.appended_at_ms + STOPS_RETENTION_MS >= at_ms)
 
 
-def with_stop(stops: tuple[Stop, ...], stop: Stop) -> tuple[Stop, ...] | None:
-    """The stops with a new one, at most `STOPS_MAX`; None if there is no room.
+def add_stop(stops: tuple[Stop, ...], stop: Stop) -> tuple[Stop, ...] | None:
+    """Return the stops plus a new one, at most `STOPS_MAX`; None if there is no room.
 
     A worker may read many stops at once, so none is dropped because of its age. If there are too many, a new stop
     replaces those of the same scope, and a stop of everything replaces all: it covers the same attempts.
     """
     if len(stops) < STOPS_MAX:
         return (*stops, stop)
-    left = () if stop.scope == EVERYTHING else tuple(each for each in stops if each.scope != stop.scope)
-    return (*left, stop) if len(left) < STOPS_MAX else None
+    remaining = () if stop.scope == EVERYTHING else tuple(older for older in stops if older.scope != stop.scope)
+    return (*remaining, stop) if len(remaining) < STOPS_MAX else None
 
 
-def kept_revocations(revocations: tuple[Revocation, ...], at_ms: int) -> tuple[Revocation, ...]:
-    """The revocations, at most `REVOCATIONS_MAX` and one more.
+def compact_revocations(revocations: tuple[Revocation, ...], at_ms: int) -> tuple[Revocation, ...]:
+    """Compact the revocations to at most `REVOCATIONS_MAX` + 1 entries.
 
     Older ones are not forgotten, because a grant may still start. They are merged into one revocation of everything,
     which makes more grants invalid, never fewer.
     """
-    aged = sum(each.appended_at_ms + REVOCATIONS_KEPT_MS < at_ms for each in revocations)
-    cut = max(aged, len(revocations) - REVOCATIONS_MAX)
+    expired_count = sum(revocation.appended_at_ms + REVOCATIONS_RETENTION_MS < at_ms for revocation in revocations)
+    cut = max(expired_count, len(revocations) - REVOCATIONS_MAX)
     if cut <= 0:
         return revocations
     return (msgspec.structs.replace(revocations[cut - 1], scope=EVERYTHING), *revocations[cut:])

@@ -16,11 +16,11 @@ from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.control.epochs import Epoch
 from sluicegate.streams.control.recent_ids import RecentIds
-from sluicegate.streams.control.scopes import BreakGlass, Revocation, Stop, covers
+from sluicegate.streams.control.scopes import BreakGlass, Revocation, Stop, is_covered
 from sluicegate.streams.control.terms import SignOff
 from sluicegate.streams.keys.members import Member
 
-IGNORE: Final = "ignore-unknown-commands"
+IGNORE_UNKNOWN: Final = "ignore-unknown-commands"
 """The reason with which a `resume` lets processes go on in spite of earlier commands that they cannot read."""
 LOGINS: Final = "approval.logins"
 
@@ -61,7 +61,7 @@ class Proposal(msgspec.Struct, frozen=True):
     signed: tuple[str, ...] = ()
 
 
-class Folded(msgspec.Struct, frozen=True):
+class FoldResult(msgspec.Struct, frozen=True):
     """Whether a command or a snapshot was accepted. For a snapshot ``command_id`` is its digest."""
 
     command_id: str
@@ -69,7 +69,7 @@ class Folded(msgspec.Struct, frozen=True):
     code: str | None
 
 
-class LevelSet(msgspec.Struct, frozen=True):
+class LevelOverride(msgspec.Struct, frozen=True):
     """The autonomy level that an operator set with the command at ``offset``."""
 
     offset: int
@@ -78,7 +78,7 @@ class LevelSet(msgspec.Struct, frozen=True):
     reason: str | None
 
 
-def level_name(agent_id: str, domain: str) -> str:
+def build_level_key(agent_id: str, domain: str) -> str:
     """The key in `levels` for an agent, or for an agent in one domain."""
     return f"{agent_id}\n{domain}" if domain else agent_id
 
@@ -98,36 +98,37 @@ class ControlState(msgspec.Struct, frozen=True):
     stops: tuple[Stop, ...] = ()
     revocations: tuple[Revocation, ...] = ()
     glasses: tuple[BreakGlass, ...] = ()
-    levels: dict[str, LevelSet] = {}
-    """The last level that operators set for each agent, or each agent in a domain, by `level_name`."""
+    levels: dict[str, LevelOverride] = {}
+    """The last level that operators set for each agent, or each agent in a domain, by `build_level_key`."""
     epochs: tuple[Epoch, ...] = ()
     """Epochs of sampled audits whose keys are still secret, in order; the last one is current."""
     tokens: dict[str, str] = {}
-    """SHA-256 in hex of each valid token for the door, and its agent."""
+    """SHA-256 in hex of each valid token for the agent API, and its agent."""
     first_token_at_ms: int = 0
-    """When the first token was given; 0 before. The door reads nothing until then."""
+    """When the first token was given; 0 before. The agent API reads nothing until then."""
     members: dict[str, Member] = {}
     """Every host that was ever enrolled, by member id."""
     logins: dict[str, LoginAccepted] = {}
     """Logins at the OIDC provider, by subject; empty in a process that does not read `approval.logins`."""
     pausing_pages: tuple[str, ...] = ()
-    """Names or member ids of the enrolled pages that may pause and resume."""
+    """Names or member ids of the enrolled web UIs that may pause and resume."""
     proposed: Proposal | None = None
     activated: tuple[str, ...] = ()
     shortest_lease_sec: int | None = None
     snapshots: dict[str, SnapshotEntry] = {}
     seen: RecentIds = ()
-    last: Folded | None = None
-    last_snapshot: Folded | None = None
+    last: FoldResult | None = None
+    last_snapshot: FoldResult | None = None
     unknown_at: int | None = None
     """The offset of an operator's command that this version cannot read."""
 
-    def understood(self) -> bool:
-        """True, or raises NewerVersion: a command that cannot be read may forbid what this process is about to do."""
+    def check_understood(self) -> bool:
+        """Return True, or raise NewerVersion: an unreadable command may forbid what this process is about to do."""
         if self.unknown_at is not None:
             raise NewerVersion(
                 f"this version does not know the command at offset {self.unknown_at} of `{COMMANDS}`; upgrade this "
-                f"process, or, if nothing depends on it, pause everything and resume it with `--reason {IGNORE}`"
+                "process, or, if nothing depends on it, pause everything and resume it with `--reason "
+                f"{IGNORE_UNKNOWN}`"
             )
         return True
 
@@ -140,45 +141,51 @@ class ControlState(msgspec.Struct, frozen=True):
     def lease_sec(self) -> int:
         """The shortest lease of all activations, in seconds.
 
-        Workers do not know which activation is in effect. A sign of life that is too early does no harm; one that is
+        Workers do not know which activation is in effect. A heartbeat that is too early does no harm; one that is
         too late loses the attempt.
         """
         return self.settings.attempt_lease_sec if self.shortest_lease_sec is None else self.shortest_lease_sec
 
-    def member_id(self, role: str, name: str) -> str | None:
+    def find_member_id(self, role: str, name: str) -> str | None:
         """The id of the valid member of this role and name, or None."""
-        named = (key for key, each in self.members.items() if (each.role, each.name) == (role, name))
-        return next((key for key in named if self.members[key].revoked_at_ms is None), None)
+        matching_ids = (key for key, member in self.members.items() if (member.role, member.name) == (role, name))
+        return next((key for key in matching_ids if self.members[key].revoked_at_ms is None), None)
 
-    def level_set(self, agent_id: str, domain: str) -> LevelSet | None:
+    def find_level_override(self, agent_id: str, domain: str) -> LevelOverride | None:
         """The last level that operators set for an agent, in this domain or in all."""
-        found = [self.levels.get(agent_id)] + ([self.levels.get(level_name(agent_id, domain))] if domain else [])
-        return max((each for each in found if each is not None), key=lambda each: each.offset, default=None)
+        overrides = [self.levels.get(agent_id)] + (
+            [self.levels.get(build_level_key(agent_id, domain))] if domain else []
+        )
+        return max(
+            (override for override in overrides if override is not None),
+            key=lambda override: override.offset,
+            default=None,
+        )
 
-    def paused(self, agent_id: str, topic: str, tags: Collection[str], job_id: str) -> str | None:
+    def find_pause(self, agent_id: str, topic: str, tags: Collection[str], job_id: str) -> str | None:
         """The first paused scope that covers a job, or None."""
-        return next((scope for scope in self.pauses if covers(scope, agent_id, topic, tags, job_id)), None)
+        return next((scope for scope in self.pauses if is_covered(scope, agent_id, topic, tags, job_id)), None)
 
-    def stops_after(
+    def find_stops_after(
         self, control_offset: int, agent_id: str, topic: str, tags: Collection[str], job_id: str
     ) -> tuple[Stop, ...]:
         """The stops that apply to an attempt that started at this ``control_offset``."""
-        found = [stop for stop in self.stops if stop.offset > control_offset]
-        return tuple(stop for stop in found if covers(stop.scope, agent_id, topic, tags, job_id))
+        later_stops = [stop for stop in self.stops if stop.offset > control_offset]
+        return tuple(stop for stop in later_stops if is_covered(stop.scope, agent_id, topic, tags, job_id))
 
-    def revoked(
+    def find_revocation(
         self, control_offset: int, agent_id: str, topic: str, tags: Collection[str], job_id: str
     ) -> Revocation | None:
         """The first revocation that makes a grant from this ``control_offset`` invalid, or None."""
-        for each in self.revocations:
-            if each.offset > control_offset and covers(each.scope, agent_id, topic, tags, job_id):
-                return each
+        for revocation in self.revocations:
+            if revocation.offset > control_offset and is_covered(revocation.scope, agent_id, topic, tags, job_id):
+                return revocation
         return None
 
-    def snapshot(self, digest: str, name: str) -> SnapshotEntry | None:
+    def find_snapshot(self, digest: str, name: str) -> SnapshotEntry | None:
         """The published snapshot of this digest and name, or None."""
-        found = self.snapshots.get(digest)
-        return found if found is not None and found.name == name else self.snapshots.get(f"{digest} {name}")
+        snapshot = self.snapshots.get(digest)
+        return snapshot if snapshot is not None and snapshot.name == name else self.snapshots.get(f"{digest} {name}")
 
     def without_earlier_documents(self) -> ControlState:
         """The state with the documents of only the newest entry of `snapshots`, which may be activated next."""
@@ -186,7 +193,7 @@ class ControlState(msgspec.Struct, frozen=True):
         released = {key: msgspec.structs.replace(entry, documents=None) for key, entry in earlier if entry.documents}
         return msgspec.structs.replace(self, snapshots={**self.snapshots, **released}) if released else self
 
-    def glass(
+    def find_break_glass(
         self,
         at_ms: int,
         agent_id: str,
@@ -202,10 +209,10 @@ class ControlState(msgspec.Struct, frozen=True):
         access for a tag uses only these, because an agent must not be able to choose what runs without approval.
         """
         job = (agent_id, topic, tags, job_id)
-        if not self.glasses or self.paused(*job) is not None:
+        if not self.glasses or self.find_pause(*job) is not None:
             return None
-        for each in self.glasses:
-            covered = at_ms < each.until_ms and covers(each.scope, agent_id, topic, action_tags, job_id)
-            if covered and self.revoked(each.offset, *job) is None:
-                return each
+        for access in self.glasses:
+            covered = at_ms < access.until_ms and is_covered(access.scope, agent_id, topic, action_tags, job_id)
+            if covered and self.find_revocation(access.offset, *job) is None:
+                return access
         return None

@@ -1,6 +1,6 @@
 """The rules of a policy about control: who must sign off an activation, and who may use emergency access. Pure.
 
-The control state needs nothing else from a policy. `processors/turn/control.py` reads these rules from the snapshot.
+The control state needs nothing else from a policy. `processors/base/control.py` reads these rules from the snapshot.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import msgspec
 
 from sluicegate.schemas.events import Command
 from sluicegate.streams.contract.topics import DAY_MS
-from sluicegate.streams.control.scopes import glass_scope_fault
+from sluicegate.streams.control.scopes import find_glass_scope_fault
 from sluicegate.streams.keys.identity import Ed25519Verifier
 
 PROPOSAL_MS_MAX: Final = DAY_MS
@@ -32,8 +32,8 @@ class SignOff(msgspec.Struct, frozen=True):
     people: int
     roles: tuple[str, ...] = ()
 
-    def asks(self, person: Person) -> bool:
-        """Whether this person counts."""
+    def is_eligible(self, person: Person) -> bool:
+        """Check that this person's sign-off counts towards the requirement."""
         return not self.roles or not person.roles.isdisjoint(self.roles)
 
 
@@ -51,38 +51,40 @@ class SnapshotTerms(msgspec.Struct, frozen=True):
     persons: Mapping[str, Person] = {}
 
 
-def required_sign_off(active: SnapshotTerms | None, new: SnapshotTerms) -> tuple[SignOff, ...]:
-    """Who must sign off an activation: the active snapshot and the new one each have their own demand; () is nobody.
+def list_required_sign_offs(active: SnapshotTerms | None, new: SnapshotTerms) -> tuple[SignOff, ...]:
+    """Return the sign-offs that an activation needs, from both the active and the new snapshot; () means none.
 
     Both must be met, because more people of one role do not replace a person of another role. The first activation
     needs no sign-off, because there are no reviewers yet.
     """
     if active is None:
         return ()
-    asked = [SignOff(each.sign_off_people, each.sign_off_roles) for each in (active, new)]
-    return tuple(dict.fromkeys(each for each in asked if each.people))
+    requirements = [SignOff(terms.sign_off_people, terms.sign_off_roles) for terms in (active, new)]
+    return tuple(dict.fromkeys(requirement for requirement in requirements if requirement.people))
 
 
-def still_open(needs: tuple[SignOff, ...], signers: Iterable[Person]) -> tuple[SignOff, ...]:
-    """The demands that these signers, counted as different people, do not meet."""
-    found = tuple(signers)
-    return tuple(need for need in needs if sum(need.asks(person) for person in found) < need.people)
+def find_unmet_sign_offs(needs: tuple[SignOff, ...], signers: Iterable[Person]) -> tuple[SignOff, ...]:
+    """Return the requirements that these signers, counted as different people, do not meet."""
+    people = tuple(signers)
+    return tuple(need for need in needs if sum(need.is_eligible(person) for person in people) < need.people)
 
 
-def could_agree(active: SnapshotTerms, by: str, key: bytes | None) -> list[Person]:
+def list_possible_signers(active: SnapshotTerms, by: str, key: bytes | None) -> list[Person]:
     """The people who could sign off an activation by ``by`` with the key ``key``; each key counts once."""
-    able = {
-        person.verifier.public: person for key_id, person in active.persons.items() if name_of(key_id) != name_of(by)
+    by_public_key = {
+        person.verifier.public: person
+        for key_id, person in active.persons.items()
+        if get_signer_name(key_id) != get_signer_name(by)
     }
-    return [person for public, person in able.items() if public != key]
+    return [person for public, person in by_public_key.items() if public != key]
 
 
-def name_of(key_id: str) -> str:
-    """The name of a key id: `operator/rosa` and `person/rosa` are one person."""
+def get_signer_name(key_id: str) -> str:
+    """Return the name in a key id: `operator/rosa` and `person/rosa` are one person."""
     return key_id.partition("/")[2]
 
 
-def sign_off_fault(
+def find_sign_off_fault(
     event: Command,
     person: Person,
     *,
@@ -91,22 +93,22 @@ def sign_off_fault(
     needs: tuple[SignOff, ...],
     signed: Mapping[str, Person],
 ) -> str | None:
-    """The code why a person's sign-off does not count, or None if it does.
+    """Return the refusal code of a person's sign-off, or None if it counts.
 
     ``asked_by`` and ``asked_key`` are name and key bytes of the activating operator; ``signed`` are those who agreed.
     People with the same key, or with the same name, count as one person.
     """
     key = person.verifier.public
-    if name_of(event.by) == name_of(asked_by) or key == asked_key:
+    if get_signer_name(event.by) == get_signer_name(asked_by) or key == asked_key:
         return "own_activation"
-    if event.by in signed or any(key == each.verifier.public for each in signed.values()):
+    if event.by in signed or any(key == signer.verifier.public for signer in signed.values()):
         return "signed_before"
-    return None if any(need.asks(person) for need in needs) else "role_missing"
+    return None if any(need.is_eligible(person) for need in needs) else "role_missing"
 
 
-def break_glass_fault(event: Command, terms: SnapshotTerms, person: Person, appended_at_ms: int) -> str | None:
-    """The code why an emergency access command is refused, or None if it is valid."""
-    if glass_scope_fault(event.scope) is not None:
+def find_break_glass_fault(event: Command, terms: SnapshotTerms, person: Person, appended_at_ms: int) -> str | None:
+    """Return the refusal code of an emergency access command, or None if it is valid."""
+    if find_glass_scope_fault(event.scope) is not None:
         return "bad_scope"
     if terms.break_glass_role is None:
         return "no_break_glass"

@@ -13,9 +13,9 @@ These private parts may change with any release, so both versions are pinned exa
 - `aiokafka.consumer.consumer.AIOKafkaConsumer._fetch_max_wait_ms`: waits 0.5 s for records instead of 1.5 s
 - `faust.transport.drivers.aiokafka.Consumer._new_consumer_thread`: installs the changed consumer
 - `faust.transport.consumer.Consumer._committed_offset`: without it records are lost at the end of a recovery
-- `faust.transport.consumer.Consumer._is_changelog_tp`: belongs to the one before
+- `faust.transport.consumer.Consumer._is_changelog_tp`: needed by the previous item
 - `faust.transport.consumer.Consumer._add_gap`: without it the gaps that transactions leave stop all commits
-- `faust.transport.consumer.Consumer._read_offset`: belongs to the one before
+- `faust.transport.consumer.Consumer._read_offset`: needed by the previous item
 - `faust.transport.drivers.aiokafka.Producer._settings_extra`: makes the producer idempotent, so that a repeated send
   leaves one record
 - `faust.app.base.App._new_transport`: installs the changed consumer
@@ -41,9 +41,9 @@ from faust.transport.drivers.aiokafka import Transport as FaustTransport
 from faust.types import TP, Message
 
 from sluicegate.schemas.errors import InvariantBroken
-from sluicegate.streams.contract.partitioner import partition_for
-from sluicegate.streams.contract.topics import DEFAULT_TENANT, Application, physical
-from sluicegate.streams.keys.logins import login_of, password_of, read_enrolled_ca
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.topics import DEFAULT_TENANT, Application, to_kafka_name
+from sluicegate.streams.keys.logins import read_enrolled_ca, read_password, resolve_login
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -75,7 +75,7 @@ class FaustConfig(msgspec.Struct, frozen=True):
     @property
     def group(self) -> str:
         """The consumer group, which is also Faust's id of the application."""
-        return physical(self.tenant, self.application.name)
+        return to_kafka_name(self.tenant, self.application.name)
 
 
 def _set_private(owner: object, name: str, value: object) -> None:
@@ -104,7 +104,7 @@ class _ConsumerThread(AIOKafkaConsumerThread):
 
 
 class _Consumer(FaustConsumer):
-    """Faust's consumer with three errors about offsets corrected.
+    """Faust's consumer with fixes for three offset bugs.
 
     Transaction markers and aborted records leave gaps in the offsets. Faust counts the record after a gap as part of
     it, so commits stop at the second gap. It misses a gap after offset 0, so the partition is never committed. And
@@ -117,9 +117,11 @@ class _Consumer(FaustConsumer):
     async def perform_seek(self) -> None:
         """Go back to the committed offsets, or to the beginning of partitions without one."""
         await super().perform_seek()
-        fresh = [tp for tp in self.assignment() if self._committed_offset[tp] is None and not self._is_changelog_tp(tp)]
-        if fresh:
-            await self.seek_wait(await self.earliest_offsets(*fresh))
+        uncommitted = [
+            tp for tp in self.assignment() if self._committed_offset[tp] is None and not self._is_changelog_tp(tp)
+        ]
+        if uncommitted:
+            await self.seek_wait(await self.earliest_offsets(*uncommitted))
 
     async def _add_gap(self, tp: TP, offset_from: int, offset_to: int) -> None:
         await super()._add_gap(tp, offset_from, offset_to - 1)
@@ -154,7 +156,7 @@ def murmur2_partitioner(key: bytes | None, all_partitions: list[int], _available
     """The partitioner in the form that aiokafka calls. Raises InvariantBroken without a key."""
     if key is None:
         raise InvariantBroken("a record without a key has no partition; give it a key")
-    return sorted(all_partitions)[partition_for(key, len(all_partitions))]
+    return sorted(all_partitions)[choose_partition(key, len(all_partitions))]
 
 
 def make_app(config: FaustConfig) -> faust.App:
@@ -177,7 +179,7 @@ def make_app(config: FaustConfig) -> faust.App:
         producer_request_timeout=SEND_SEC_MAX / 6,  # leaves time to try another broker
         store="memory://",
         datadir=str(config.state_dir),
-        stream_wait_empty=False,  # else a stop waits for ever for records that a failed turn did not acknowledge
+        stream_wait_empty=False,  # else a stop waits for ever for records that a failed batch did not acknowledge
         table_standby_replicas=0,
         topic_allow_declare=False,
         topic_disable_leader=True,
@@ -199,8 +201,8 @@ class ChangelogTable(faust.Table):  # type: ignore[type-arg]  # bytes to bytes; 
 
     def entries(self, partition: int) -> dict[bytes, bytes]:
         """The entries of a partition; complete after the table has recovered."""
-        owners = self._owners()
-        return {key: value for key, value in self.data.items() if owners.get(key) == partition}
+        key_partitions = self._get_key_partitions()
+        return {key: value for key, value in self.data.items() if key_partitions.get(key) == partition}
 
     async def write(self, partition: int, writes: list[tuple[bytes, bytes | None]]) -> None:
         """Store and delete in this order, and wait until Kafka has everything. Raises the errors of Kafka."""
@@ -213,29 +215,29 @@ class ChangelogTable(faust.Table):  # type: ignore[type-arg]  # bytes to bytes; 
             )
         for send in sends:
             await send
-        owners = self._owners()
+        key_partitions = self._get_key_partitions()
         for key, value in writes:
             if value is None:
                 self.data.pop(key, None)
-                owners.pop(key, None)
+                key_partitions.pop(key, None)
             else:
                 self.data[key] = value
-                owners[key] = partition
+                key_partitions[key] = partition
 
-    def _owners(self) -> dict[bytes, int]:
+    def _get_key_partitions(self) -> dict[bytes, int]:
         # Faust keeps the partition of each recovered key here, and uses it to drop keys; our own writes are added.
-        found: dict[bytes, int] = self.data._key_partition  # type: ignore[attr-defined]  # as the line above says
-        return found
+        key_partitions: dict[bytes, int] = self.data._key_partition  # type: ignore[attr-defined]  # as the line above says
+        return key_partitions
 
     async def on_rebalance(
         self, assigned: set[TP], revoked: set[TP], newly_assigned: set[TP], generation_id: int = 0
     ) -> None:
         """Drop the entries of lost partitions: another instance may delete them, and we might never see that."""
-        gone = {tp.partition for tp in revoked if tp.topic == self.changelog_topic_name}
-        for partition in gone:
+        lost_partitions = {tp.partition for tp in revoked if tp.topic == self.changelog_topic_name}
+        for partition in lost_partitions:
             for key in self.entries(partition):
                 self.data.pop(key, None)
-                self._owners().pop(key, None)
+                self._get_key_partitions().pop(key, None)
         await super().on_rebalance(assigned, revoked, newly_assigned, generation_id)
 
     async def on_recovery_completed(self, active_tps: set[TP], standby_tps: set[TP]) -> None:
@@ -244,7 +246,7 @@ class ChangelogTable(faust.Table):  # type: ignore[type-arg]  # bytes to bytes; 
         await super().on_recovery_completed(active_tps, standby_tps)
 
 
-def changelog_table(app: faust.App, name: str, topic: str) -> ChangelogTable:
+def add_changelog_table(app: faust.App, name: str, topic: str) -> ChangelogTable:
     """Add a table to the application, with ``topic`` (a Kafka name) as its changelog."""
     changelog = app.topic(
         topic,
@@ -263,14 +265,14 @@ def changelog_table(app: faust.App, name: str, topic: str) -> ChangelogTable:
     return table
 
 
-def faust_credentials(settings: Settings, user: str) -> Any:
-    """The same login for Faust (`broker_credentials`)."""
+def build_faust_credentials(settings: Settings, user: str) -> Any:
+    """Return a user's Kafka login in the form that Faust needs (`broker_credentials`)."""
     context = None
     if settings.security_protocol == "SASL_SSL":
         context = ssl.create_default_context(cafile=settings.ssl_ca_location or None, cadata=read_enrolled_ca(settings))
     return faust.SASLCredentials(
-        username=login_of(settings, user),
-        password=password_of(settings, user),
+        username=resolve_login(settings, user),
+        password=read_password(settings, user),
         mechanism=settings.sasl_mechanism,
         ssl_context=context,
     )

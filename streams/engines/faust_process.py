@@ -21,7 +21,7 @@ STOP_SEC_MAX: Final = 10.0
 
 
 class Service(Protocol):
-    """The work on an application: `run` works until it is cancelled, `finish` cancels it at a safe point."""
+    """A service on a Faust application: `run` works until it is cancelled, `finish` cancels it at a safe point."""
 
     name: str
     app: faust.App
@@ -38,11 +38,11 @@ S = TypeVar("S", bound=Service)
 async def run_service(service: Service, stop: asyncio.Event) -> None:
     """Run until ``stop`` is set. Raises Unavailable if the service does not get ready or loses Kafka."""
     await service.app.start()
-    turns = asyncio.create_task(service.run(), name=f"{service.name}.turns")
+    work_task = asyncio.create_task(service.run(), name=f"{service.name}.turns")
     stopping = asyncio.create_task(stop.wait(), name=f"{service.name}.stop")
     ended = asyncio.create_task(service.app.wait_until_stopped(), name=f"{service.name}.app")
     ready = asyncio.create_task(service.ready.wait(), name=f"{service.name}.ready")
-    tasks = (turns, stopping, ended)
+    tasks = (work_task, stopping, ended)
     try:
         await asyncio.wait((*tasks, ready), timeout=READY_SEC_MAX, return_when=asyncio.FIRST_COMPLETED)
         if not (ready.done() or any(task.done() for task in tasks)):
@@ -52,35 +52,35 @@ async def run_service(service: Service, stop: asyncio.Event) -> None:
                 "login may read them"
             )
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        _check(service, turns, stop)
-        await service.finish(turns)
+        _raise_on_failure(service, work_task, stop)
+        await service.finish(work_task)
     finally:
         service.ready.clear()
         for task in (*tasks, ready):
             task.cancel()
         await asyncio.gather(*tasks, ready, return_exceptions=True)
-        await _stop(service.app)
+        await _stop_app(service.app)
 
 
-def _check(service: Service, turns: asyncio.Task[None], stop: asyncio.Event) -> None:
-    failure = turns.exception() if turns.done() and not turns.cancelled() else service.app.crash_reason
+def _raise_on_failure(service: Service, work_task: asyncio.Task[None], stop: asyncio.Event) -> None:
+    failure = work_task.exception() if work_task.done() and not work_task.cancelled() else service.app.crash_reason
     if isinstance(failure, SluicegateError):
         raise failure
     if failure is not None:
-        what = f"{type(failure).__name__}: {failure}"
-        raise Unavailable(f"`{service.name}` failed ({what}); it restarts from its saved state") from failure
+        description = f"{type(failure).__name__}: {failure}"
+        raise Unavailable(f"`{service.name}` failed ({description}); it restarts from its saved state") from failure
     if not stop.is_set():
         raise Unavailable(f"`{service.name}` stopped unexpectedly; it restarts from its saved state")
 
 
-async def _stop(app: faust.App) -> None:
+async def _stop_app(app: faust.App) -> None:
     stopping = asyncio.create_task(app.stop(), name="app.stopping")
     await asyncio.wait({stopping}, timeout=STOP_SEC_MAX)  # parts of Faust ignore a cancellation, so none is sent
     if not stopping.done():
         # A process that hangs is worse than one that is killed, because the supervisor does not restart it.
-        rude = threading.Timer(STOP_SEC_MAX, os._exit, (1,))
-        rude.daemon = True
-        rude.start()
+        kill_timer = threading.Timer(STOP_SEC_MAX, os._exit, (1,))
+        kill_timer.daemon = True
+        kill_timer.start()
         log.warning("the application did not stop within %g s; its state is saved", STOP_SEC_MAX)
 
 

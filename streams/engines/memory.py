@@ -22,14 +22,14 @@ from sluicegate.streams.contract.engine import (
     check_state,
     check_writer,
 )
-from sluicegate.streams.contract.partitioner import partition_for
-from sluicegate.streams.contract.topics import Application, spec_of
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.topics import Application, get_topic_spec
 
 C = TypeVar("C")
 
 EPOCH_MS: Final = 1_767_225_600_000
 """Default start of the log's clock: 2026-01-01T00:00:00Z."""
-TURNS_MAX: Final = 1_000_000
+ROUNDS_MAX: Final = 1_000_000
 
 
 class Entry(msgspec.Struct):
@@ -41,7 +41,7 @@ class Entry(msgspec.Struct):
     """When readers get it. A test can delay records of one topic, because topics have no common order."""
 
 
-class Group(msgspec.Struct):
+class ConsumerGroup(msgspec.Struct):
     """Offsets of a consumer group, and the state in its changelog."""
 
     offsets: dict[tuple[str, int], int] = {}
@@ -56,7 +56,7 @@ class MemoryLog:
         self.clock_ms = clock_ms
         self._entries: dict[tuple[str, int], list[Entry]] = {}
         self._order = 0
-        self._groups: dict[str, Group] = {}
+        self._groups: dict[str, ConsumerGroup] = {}
 
     def advance(self, ms: int) -> None:
         """Move the clock; a negative amount sets it back."""
@@ -70,22 +70,24 @@ class MemoryLog:
 
     def records(self, topic: str) -> list[Record]:
         """All records of a topic, in the order of their appending."""
-        found = [entry for at, entries in self._entries.items() if at[0] == topic for entry in entries]
-        return [entry.record for entry in sorted(found, key=lambda entry: entry.order) if entry.record is not None]
+        topic_entries = [entry for tp, entries in self._entries.items() if tp[0] == topic for entry in entries]
+        return [
+            entry.record for entry in sorted(topic_entries, key=lambda entry: entry.order) if entry.record is not None
+        ]
 
-    def group(self, application: Application) -> Group:
+    def group(self, application: Application) -> ConsumerGroup:
         """The consumer group of an application."""
-        return self._groups.setdefault(application.name, Group())
+        return self._groups.setdefault(application.name, ConsumerGroup())
 
-    def count_of(self, topic: str) -> int:
+    def count_partitions(self, topic: str) -> int:
         """The number of partitions of a topic."""
-        return 1 if spec_of(topic).single else self.partitions
+        return 1 if get_topic_spec(topic).single else self.partitions
 
     def next_entry(self, topic: str, partition: int, offset: int) -> Entry | None:
         """The first record at or after an offset; None while it is delayed."""
         entries = self._entries.get((topic, partition), [])[offset:]
-        found = next((entry for entry in entries if entry.record is not None), None)
-        return None if found is None or found.visible_at_ms > self.clock_ms else found
+        first = next((entry for entry in entries if entry.record is not None), None)
+        return None if first is None or first.visible_at_ms > self.clock_ms else first
 
     def skip_delay(self) -> bool:
         """Move the clock to the time when the first delayed record appears. Returns False when there is none."""
@@ -97,10 +99,10 @@ class MemoryLog:
     def append(self, out: Out, partition: int | None = None) -> Record:
         """Append one record, by default to the partition of its key."""
         check_out(out)
-        at = partition_for(out.key, self.count_of(out.topic)) if partition is None else partition
-        entries = self._entries.setdefault((out.topic, at), [])
+        target = choose_partition(out.key, self.count_partitions(out.topic)) if partition is None else partition
+        entries = self._entries.setdefault((out.topic, target), [])
         self.clock_ms += 1
-        record = Record(out.topic, at, len(entries), out.key, out.value, out.headers, self.clock_ms)
+        record = Record(out.topic, target, len(entries), out.key, out.value, out.headers, self.clock_ms)
         entries.append(Entry(self._order, record))
         self._order += 1
         return record
@@ -111,7 +113,7 @@ class MemoryLog:
             self._entries[topic, partition].append(Entry(self._order, None))
 
 
-class Pending(msgspec.Struct):
+class PendingTransaction(msgspec.Struct):
     """What a transaction will make visible."""
 
     outs: list[Out] = []
@@ -152,8 +154,8 @@ class MemoryEngine(Generic[C]):
 
     def run_once(self) -> int:
         """Run one transaction; returns how many records were committed. After an error of the step nothing is."""
-        pending, count = Pending(), 0
-        while count < self.batch_records and (record := self._next(pending.offsets)) is not None:
+        pending, count = PendingTransaction(), 0
+        while count < self.batch_records and (record := self._next_record(pending.offsets)) is not None:
             self._effect()
             self._process(record, pending)
             count += 1
@@ -164,9 +166,9 @@ class MemoryEngine(Generic[C]):
         return count
 
     def _effect(self) -> None:
-        """Called between any two effects of a transaction, where a process can be interrupted; for injected faults."""
+        """Hook for fault injection, called between any two effects of a transaction, where a crash could happen."""
 
-    def _next(self, read: Mapping[tuple[str, int], int]) -> Record | None:
+    def _next_record(self, read: Mapping[tuple[str, int], int]) -> Record | None:
         """The oldest record of all inputs that is not read yet."""
         entry = min(self._readable(read), key=lambda entry: entry.order, default=None)
         return None if entry is None else entry.record
@@ -174,13 +176,13 @@ class MemoryEngine(Generic[C]):
     def _readable(self, read: Mapping[tuple[str, int], int]) -> Iterator[Entry]:
         """The next record of each partition."""
         for topic in self._application.inputs:
-            for partition in range(self._log.count_of(topic)):
-                at = topic, partition
-                entry = self._log.next_entry(topic, partition, read.get(at, self._group.offsets.get(at, 0)))
+            for partition in range(self._log.count_partitions(topic)):
+                tp = topic, partition
+                entry = self._log.next_entry(topic, partition, read.get(tp, self._group.offsets.get(tp, 0)))
                 if entry is not None:
                     yield entry
 
-    def _process(self, record: Record, pending: Pending) -> None:
+    def _process(self, record: Record, pending: PendingTransaction) -> None:
         key = record.partition, record.key
         store = _MemoryStore(self._group.state.get(key, {}), pending.state.setdefault(key, {}))
         for out in self._step(store, record, self._control.current()):
@@ -190,7 +192,7 @@ class MemoryEngine(Generic[C]):
             pending.outs.append(out)
         pending.offsets[record.topic, record.partition] = record.offset + 1
 
-    def _commit(self, pending: Pending) -> None:
+    def _commit(self, pending: PendingTransaction) -> None:
         self._log.end_transaction([self._log.append(out) for out in pending.outs])
         for key, changes in pending.state.items():
             entries = {**self._group.state.get(key, {}), **changes}
@@ -201,10 +203,10 @@ class MemoryEngine(Generic[C]):
 def run_until_idle(log: MemoryLog, *engines: MemoryEngine[Any]) -> None:
     """Run engines in turn until there is nothing left to do.
 
-    Raises the error of a step, or InvariantBroken if the engines do not finish within `TURNS_MAX` turns.
+    Raises the error of a step, or InvariantBroken if the engines do not finish within `ROUNDS_MAX` rounds.
     """
-    for _ in range(TURNS_MAX):
+    for _ in range(ROUNDS_MAX):
         counts = [engine.run_once() for engine in engines]
         if not any(counts) and not log.skip_delay():
             return
-    raise InvariantBroken(f"the engines did not finish within {TURNS_MAX} turns; a step may be answering itself")
+    raise InvariantBroken(f"the engines did not finish within {ROUNDS_MAX} turns; a step may be answering itself")

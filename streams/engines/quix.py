@@ -25,11 +25,11 @@ on one input stops all inputs. The journal records the order of inputs, so mergi
 private part of Quix; a conformance test checks the effect.
 
 *Brokers that fail.* Outputs and changes stay in memory until the commit, which `sluicegate.streams.kafka.transact`
-makes. If the transaction fails before a commit was asked for, the checkpoint is thrown away and the step meets the same
+makes. If the transaction fails before a commit was asked for, the checkpoint is thrown away and the step gets the same
 records again, with the same state. Only a commit without a clear answer ends the process. The next process has the same
-transactional id, ends what is open, and reads from Kafka where it stands.
+transactional id, ends what is open, and reads its position from Kafka.
 
-*Lost partitions.* A process loses its partitions if it was suspended, or if the coordinator of its group is away. Quix
+*Lost partitions.* A process loses its partitions if it was suspended, or if the coordinator of its group is down. Quix
 keeps the open checkpoint, and would commit it after it has joined the group again, although other processes may have
 done that work. Here it is thrown away. (If partitions are revoked in order, the checkpoint is committed first.)
 
@@ -74,10 +74,10 @@ from sluicegate.streams.contract.engine import (
     check_state,
     check_writer,
 )
-from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.engines.quix_application import EngineConfig, StepApplication
-from sluicegate.streams.kafka.connection import await_broker, login_message, refuses_login
-from sluicegate.streams.kafka.messages import record_of
+from sluicegate.streams.kafka.connection import await_broker, describe_refused_login, is_login_refused
+from sluicegate.streams.kafka.messages import to_record
 
 __all__ = ["EngineConfig", "QuixEngine"]
 
@@ -86,7 +86,7 @@ C = TypeVar("C")
 log = logging.getLogger(__name__)
 
 STATUS_INTERVAL_SEC: Final = 1.0
-STILL_SEC_MAX: Final = 5.0
+STALL_SEC_MAX: Final = 5.0
 _STATE_FORMAT: Final = b"\xfe"
 KEY_BYTES_MAX: Final = 1_024
 
@@ -98,12 +98,12 @@ class QuixEngine(Generic[C]):
         self._config = config
         self._step = step
         self._control = control
-        self._physical = _Names(config)
-        self._logical = {physical(config.tenant, name): name for name in config.application.inputs}
+        self._kafka_names = _OutputTopicNames(config)
+        self._logical_names = {to_kafka_name(config.tenant, name): name for name in config.application.inputs}
         self._app: StepApplication | None = None
         self._frame: StreamingDataFrame | None = None
         self._stopping = threading.Event()
-        self._ended_by: Exception | None = None
+        self._fatal_error: Exception | None = None
         self._processed_count = 0
         self._status = EngineStatus()
         self._status_due = 0.0
@@ -112,13 +112,13 @@ class QuixEngine(Generic[C]):
     def status(self) -> EngineStatus:
         """The latest snapshot; safe to read from any thread.
 
-        It is not ready while a turn of the loop, such as a commit, takes longer than `STILL_SEC_MAX`.
+        It is not ready while an iteration of the loop, such as a commit, takes longer than `STALL_SEC_MAX`.
         """
-        return self._status if self.turn_sec <= STILL_SEC_MAX else msgspec.structs.replace(self._status, ready=False)
+        return self._status if self.turn_sec <= STALL_SEC_MAX else msgspec.structs.replace(self._status, ready=False)
 
     @property
     def turn_sec(self) -> float:
-        """For how long the current turn of the loop has lasted, for a watchdog; safe to read from any thread."""
+        """How long the current loop iteration has lasted, for the watchdog; safe to read from any thread."""
         return 0.0 if self._app is None else self._app.turn_sec
 
     def stop(self) -> None:
@@ -130,48 +130,48 @@ class QuixEngine(Generic[C]):
     def run(self) -> None:
         """Process records until `stop`, SIGTERM or SIGINT.
 
-        Raises Unavailable, StaleControl or NothingWritten if Kafka is away for long; LoginRefused, NotPermitted,
+        Raises Unavailable, StaleControl or NothingWritten if Kafka is down for long; LoginRefused, NotPermitted,
         IndeterminateCommit, RecordTooLarge, or an error of the step or of Quix. The caller must end the process, and a
         supervisor restarts it with the same instance name. Never call `run` twice.
         """
         await_broker(self._config.connection)
         app = self._app = StepApplication(self._config, self._on_error)
-        self._frame = self._build(app)
+        self._frame = self._build_frame(app)
         try:
             app.prepare_state(self._stopping.is_set)
             if self._stopping.is_set():
                 return
             app.run()
         except Exception as exc:
-            if self._ended_by is not None:
-                raise self._ended_by from exc
+            if self._fatal_error is not None:
+                raise self._fatal_error from exc
             if isinstance(exc, StaleControl) and app.asked_to_stop:
                 return
             reason = exc.__cause__ if isinstance(exc, PartitionAssignmentError) and exc.__cause__ else exc
             if isinstance(reason, KafkaException) and reason.args[0].fatal():
-                said = reason.args[0].str()
+                detail = reason.args[0].str()
                 raise IndeterminateCommit(
-                    f"the consumer of `{self._config.member}` ended ({said}); the process must restart"
+                    f"the consumer of `{self._config.member}` ended ({detail}); the process must restart"
                 ) from exc
             raise reason from None
         finally:
             app.close()
             self._status = msgspec.structs.replace(self._status, ready=False)
-        if self._ended_by is not None:
-            raise self._ended_by
+        if self._fatal_error is not None:
+            raise self._fatal_error
 
-    def _build(self, app: StepApplication) -> StreamingDataFrame:
+    def _build_frame(self, app: StepApplication) -> StreamingDataFrame:
         frame: StreamingDataFrame | None = None
-        for name in self._logical:
+        for name in self._logical_names:
             topic = app.topic(name, value_deserializer="bytes", key_deserializer="bytes")
-            topic.row_deserialize = _RowReader(self._logical[name], topic)  # type: ignore[assignment]
-            read = app.dataframe(topic)
-            frame = read if frame is None else frame.concat(read)
+            topic.row_deserialize = _RowReader(self._logical_names[name], topic)  # type: ignore[assignment]
+            topic_frame = app.dataframe(topic)
+            frame = topic_frame if frame is None else frame.concat(topic_frame)
         if frame is None:
             raise InvariantBroken(f"application `{self._config.application.name}` has no inputs")
         frame.register_store()
         frame.update(self._process)
-        app.begin_unaligned(self._tick)
+        app.configure_loop(self._tick)
         return frame
 
     def _process(self, record: Record) -> None:
@@ -183,45 +183,48 @@ class QuixEngine(Generic[C]):
         state = frame.processing_context.checkpoint.get_store_transaction(frame.stream_id, record.partition)
         for out in self._step(_QuixStore(state, record.key), record, control):
             check_out(out)
-            app.produce(self._physical[out.topic], out)
+            app.produce(self._kafka_names[out.topic], out)
         self._processed_count += 1
 
     def _tick(self) -> None:
-        """Called in every turn of Quix's loop, so it must be cheap."""
+        """Commit if due and refresh the status. Runs in every iteration of Quix's loop, so it must be cheap."""
         now = time.monotonic()
         app = self._app
         assert app is not None
         assert self._frame is not None
-        app.turn_began()
+        app.mark_progress()
         app.commit_if_due(self._frame.processing_context)
         if now < self._status_due:
             return
         self._status_due = now + STATUS_INTERVAL_SEC
         if self._stopping.is_set() or app.asked_to_stop:
             app.stop()  # again, because Quix forgets a stop that came before its loop started
-        if not app.settled:
+        if not app.is_recovered:
             self._status_due = 0.0
             return
         self._status = EngineStatus(
-            ready=app.failing_sec <= STILL_SEC_MAX,
+            ready=app.failing_sec <= STALL_SEC_MAX,
             processed_count=self._processed_count,
             commit_count=app.commit_count,
-            held_partitions=len(app.holding),
+            held_partitions=len(app.held_partitions),
             committed_at_ms=app.committed_at_ms,
-            lag_records={f"{self._logical[topic]}/{at}": lag for (topic, at), lag in app.lags(self._logical).items()},
+            lag_records={
+                f"{self._logical_names[topic]}/{partition}": lag
+                for (topic, partition), lag in app.measure_lags(self._logical_names).items()
+            },
         )
 
     def _on_error(self, error: KafkaError) -> None:
-        """Errors that librdkafka reports. It recovers from most of them, but not from a refused login."""
-        if not refuses_login(error):
+        """Handle an error from librdkafka. It recovers from most of them, but not from a refused login."""
+        if not is_login_refused(error):
             log.warning("kafka: %s", error.str())
             return
-        self._ended_by = LoginRefused(login_message(self._config.connection))
+        self._fatal_error = LoginRefused(describe_refused_login(self._config.connection))
         if self._app is not None:
             self._app.stop(fail=True)
 
 
-class _Names(dict[str, str]):
+class _OutputTopicNames(dict[str, str]):
     """Logical to Kafka topic names of outputs; the first use of each is checked with the topic table."""
 
     def __init__(self, config: EngineConfig) -> None:
@@ -230,8 +233,8 @@ class _Names(dict[str, str]):
 
     def __missing__(self, name: str) -> str:
         check_writer(self._config.application.name, name)
-        found = self[name] = physical(self._config.tenant, name)
-        return found
+        kafka_name = self[name] = to_kafka_name(self._config.tenant, name)
+        return kafka_name
 
 
 class _QuixStore:
@@ -245,8 +248,8 @@ class _QuixStore:
         self._prefix = len(key).to_bytes(4, "big") + (key if len(key) <= KEY_BYTES_MAX else sha256(key).digest())
 
     def get(self, name: str) -> bytes | None:
-        found = self._state.get_bytes(self._prefix + name.encode(), b"")
-        return None if found is None else found[1:]
+        value = self._state.get_bytes(self._prefix + name.encode(), b"")
+        return None if value is None else value[1:]
 
     def set(self, name: str, value: bytes) -> None:
         check_state(name, value)
@@ -277,5 +280,5 @@ class _RowReader:
         self._physical = topic.name
 
     def __call__(self, message: Message) -> _Row:
-        record = record_of(self._logical, message)
+        record = to_record(self._logical, message)
         return _Row(record, self._physical, record.partition, record.offset, record.timestamp_ms)

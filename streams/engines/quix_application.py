@@ -5,7 +5,7 @@ is pinned, and `tests/streams/test_engine_private.py` fails with the text below 
 
 - `quixstreams.app.Application._producer`: replaced by one that outlives the failure of a broker
 - `quixstreams.internal_producer.InternalProducer._producer`: where the replacement goes
-- `quixstreams.app.Application._processing_context`: `_commit` stands around its commit, to do failed work again
+- `quixstreams.app.Application._processing_context`: `_commit` wraps its commit, to retry failed work
 - `quixstreams.app.Application._consumer`: reads offsets and how far the inputs are behind; `_next_row` and `_ends` take
   the place of two of its methods
 - `quixstreams.kafka.consumer.BaseConsumer._user_error_cb`: without it a refused login is tried for ever
@@ -45,16 +45,16 @@ from sluicegate.schemas.errors import KeysUnavailable
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS, Out
 from sluicegate.streams.contract.topics import (
+    DEAD_LETTER_BYTES_MAX,
     DEFAULT_TENANT,
-    FOR_EVER,
-    LETTER_BYTES_MAX,
+    FOREVER,
     Application,
-    physical,
-    spec_of,
+    get_topic_spec,
+    to_kafka_name,
 )
-from sluicegate.streams.engines.holding import Holding
-from sluicegate.streams.engines.standby import Standby, drop_outdated
-from sluicegate.streams.kafka.client import AGAIN_SEC, partition_count, span_of
+from sluicegate.streams.engines.held_partitions import HeldPartitions
+from sluicegate.streams.engines.standby import Standby, drop_outdated_state
+from sluicegate.streams.kafka.client import RETRY_SEC, count_partitions, fetch_watermarks
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.kafka.messages import produce_out
 from sluicegate.streams.kafka.transact import NothingWritten, Transactor
@@ -62,16 +62,16 @@ from sluicegate.streams.kafka.transact import NothingWritten, Transactor
 log = logging.getLogger(__name__)
 
 IDLE_SEC: Final = 0.2
-"""How long an engine without open work waits for a record before it looks whether it was told to stop."""
-GATHER_SEC: Final = 0.005
+"""How long an engine without open work waits for a record before it checks for a stop request."""
+LINGER_SEC_PER_RECORD: Final = 0.005
 """How long the next transaction stays open for each record of the last one, beyond `ONE_JOB_RECORDS`."""
 ONE_JOB_RECORDS: Final = 3
-"""So many records come together if only one job is under way. Then there is nothing to wait for."""
-EMPTY_SEC: Final = 5.0
+"""The size of a batch when only one job is in flight. Lingering gains nothing then."""
+EMPTY_CHECKPOINT_SEC: Final = 5.0
 """How long Quix keeps a checkpoint that holds nothing."""
 SHORT_CHANGELOG_RECORDS: Final = 10_000
-"""Quix reads so many in a moment; a connection to copy them first would only delay the start."""
-BROKER_AWAY_SEC_MAX: Final = 30.0
+"""Quix recovers a changelog of this size quickly; copying it first would only delay the start."""
+BROKER_OUTAGE_SEC_MAX: Final = 30.0
 POLL_INTERVAL_MS_MAX: Final = 60_000
 """Between two polls a step may wait for control data, and then a commit for Kafka."""
 
@@ -98,7 +98,7 @@ class EngineConfig(msgspec.Struct, frozen=True):
     @property
     def group(self) -> str:
         """The consumer group; the access rules and the name of the changelog are made from it."""
-        return physical(self.tenant, self.application.name)
+        return to_kafka_name(self.tenant, self.application.name)
 
     @property
     def member(self) -> str:
@@ -115,7 +115,7 @@ class _Producer(QuixProducer):
     def __init__(self, app: StepApplication, config: EngineConfig) -> None:
         super().__init__(app.config.broker_address, transactional=True)
         self._app = app
-        self.held: list[tuple[str, Out]] = []
+        self.outputs: list[tuple[str, Out]] = []
         self._changes: list[dict[str, Any]] = []
         self._positions: list[TopicPartition] = []
         self.transactor = Transactor(
@@ -124,17 +124,17 @@ class _Producer(QuixProducer):
             timeout_ms=config.transaction_timeout_ms,
             options={
                 "linger.ms": 100,  # a flush sends at once
-                "message.max.bytes": LETTER_BYTES_MAX,
+                "message.max.bytes": DEAD_LETTER_BYTES_MAX,
                 "queue.buffering.max.messages": 0,  # a whole transaction, which is in memory anyway
             },
         )
 
     def begin_transaction(self) -> None:
-        self._app.turn_began()
+        self._app.mark_progress()
         self.abort_transaction()
 
     def abort_transaction(self, timeout: float | None = None) -> None:
-        self.held, self._changes, self._positions = [], [], []
+        self.outputs, self._changes, self._positions = [], [], []
 
     def produce(self, **change: Any) -> None:  # type: ignore[override]  # Quix names every argument
         """Keep a record of the changelog."""
@@ -158,67 +158,67 @@ class _Producer(QuixProducer):
     def _write(self, producer: Producer) -> None:
         self._write_records(producer)
         # This fails if a record was not delivered, or if the partitions belong to another member by now.
-        self.transactor.add_offsets(self._positions, self._app.membership)
+        self.transactor.add_offsets(self._positions, self._app.group_metadata)
 
     def _write_records(self, producer: Producer) -> None:
         for change in self._changes:
             record = {name: change[name] for name in ("topic", "partition", "key", "value", "headers")}
-            producer.produce(**record, on_delivery=partial(_if_delivered, change["on_delivery"]))
-        for topic, out in self.held:
+            producer.produce(**record, on_delivery=partial(_report_if_delivered, change["on_delivery"]))
+        for topic, out in self.outputs:
             produce_out(producer, topic, out)
         self.transactor.flush()
 
 
-def _if_delivered(tell: Callable[[None, Message], None], error: KafkaError | None, message: Message) -> None:
-    """Tell Quix the offset of a change. An error it would keep, and raise in the next transaction."""
+def _report_if_delivered(callback: Callable[[None, Message], None], error: KafkaError | None, message: Message) -> None:
+    """Pass a successful delivery report to Quix. Errors are withheld: it would raise them in the next transaction."""
     if error is None:
-        tell(None, message)
+        callback(None, message)
 
 
-def gathering_sec(records: int, interval_sec: float) -> float:
-    """How long to gather after a commit of so many records.
+def compute_linger_sec(records: int, interval_sec: float) -> float:
+    """Return how long to keep collecting records after a commit of this many.
 
     A transaction costs Kafka milliseconds, however small it is. So a busy engine makes few, and a quiet one waits for
     nothing.
     """
-    return min(max(records - ONE_JOB_RECORDS, 0) * GATHER_SEC, interval_sec)
+    return min(max(records - ONE_JOB_RECORDS, 0) * LINGER_SEC_PER_RECORD, interval_sec)
 
 
-def _split(connection: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
-    """The settings that Quix accepts as a connection, and the other ones of librdkafka, which it takes separately."""
-    known = {name.replace("_", ".") for name in ConnectionConfig.model_fields}
-    login = {name: value for name, value in connection.items() if name in known}
-    return login, {name: value for name, value in connection.items() if name not in known}
+def _split_connection(connection: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
+    """Split librdkafka settings into those that Quix's `ConnectionConfig` accepts, and the rest."""
+    quix_keys = {name.replace("_", ".") for name in ConnectionConfig.model_fields}
+    login = {name: value for name, value in connection.items() if name in quix_keys}
+    return login, {name: value for name, value in connection.items() if name not in quix_keys}
 
 
 class StepApplication(QuixApplication):
     """Quix's application with our settings."""
 
     def __init__(self, config: EngineConfig, report: Callable[[KafkaError], None]) -> None:
-        self.membership: Any = None
-        """Who this member was when it got its partitions. Kafka refuses its commits once the group has moved on."""
+        self.group_metadata: Any = None
+        """The group metadata at the last assignment. Kafka refuses commits with it after a later rebalance."""
         self.standby: Standby
         self._engine_config = config
         self._user = config.application.name
-        self._copied_partitions: set[int] = set()
+        self._standby_partitions: set[int] = set()
         self.commit_count = self.committed_at_ms = 0
         self.asked_to_stop = False
         self._assigned_once = False
-        self._turn_began_at = 0.0
-        self._begun_at: dict[tuple[str, int], int] = {}
-        self._expiring = {
-            physical(config.tenant, name)
+        self._iteration_began_at = 0.0
+        self._start_offsets: dict[tuple[str, int], int] = {}
+        self._expiring_topics = {
+            to_kafka_name(config.tenant, name)
             for name in config.application.inputs
-            if spec_of(name).retention_ms != FOR_EVER
+            if get_topic_spec(name).retention_ms != FOREVER
         }
-        login, more = _split(config.connection)
+        login, extra_config = _split_connection(config.connection)
         super().__init__(
             broker_address=ConnectionConfig.from_librdkafka_dict(login),
             consumer_group=config.group,
             auto_offset_reset="earliest",
-            commit_interval=EMPTY_SEC,  # `commit_if_due` commits what holds something
+            commit_interval=EMPTY_CHECKPOINT_SEC,  # `commit_if_due` commits what holds something
             consumer_extra_config={
-                **more,
+                **extra_config,
                 "client.id": config.member,
                 "group.instance.id": config.member,
                 "session.timeout.ms": config.session_timeout_ms,
@@ -226,14 +226,14 @@ class StepApplication(QuixApplication):
                 "max.poll.interval.ms": max(POLL_INTERVAL_MS_MAX, config.session_timeout_ms),
                 "isolation.level": "read_committed",
             },
-            producer_extra_config=more,  # Quix reads the settings of topics with them
+            producer_extra_config=extra_config,  # Quix reads the settings of topics with them
             state_dir=config.state_dir,
             loglevel=None,
             on_processing_error=lambda *_: False,  # Quix would log a traceback for each try of a held record
             auto_create_topics=False,
             auto_recover_from_source_offset_out_of_range=False,
             processing_guarantee="exactly-once",
-            broker_availability_timeout=BROKER_AWAY_SEC_MAX,
+            broker_availability_timeout=BROKER_OUTAGE_SEC_MAX,
         )
         self._producer._producer = self._step_producer = _Producer(self, config)
         self._commit_once = self._processing_context.commit_checkpoint
@@ -241,22 +241,24 @@ class StepApplication(QuixApplication):
         self._consumer._user_error_cb = report
         self._poll_row = self._consumer.poll_row
         self._consumer.poll_row = self._next_row  # type: ignore[method-assign]  # Quix has one limit for both cases
-        asking = {"client.id": f"{config.member}.asking", "isolation.level": "read_uncommitted"}
-        self._asking = Consumer({**config.connection, "group.id": config.group, **asking}, logger=LOGGER)
-        self._ends_known = self._consumer.get_watermark_offsets
-        self._consumer.get_watermark_offsets = self._ends  # type: ignore[method-assign]  # see there
+        metadata_config = {"client.id": f"{config.member}.asking", "isolation.level": "read_uncommitted"}
+        self._metadata_consumer = Consumer(
+            {**config.connection, "group.id": config.group, **metadata_config}, logger=LOGGER
+        )
+        self._quix_watermarks = self._consumer.get_watermark_offsets
+        self._consumer.get_watermark_offsets = self._fetch_watermarks  # type: ignore[method-assign]  # see there
         self._commit_sec = config.interval_ms / 1000
-        self._open_since = self._rest_until = 0.0
+        self._open_since = self._linger_until = 0.0
         self._drained = False
         self._open_rows: list[Any] = []
-        self._again: deque[Any] = deque()
+        self._row_queue: deque[Any] = deque()
         """Records of a transaction that failed, and those that were read after them."""
-        inputs = [physical(config.tenant, name) for name in config.application.inputs]
-        self.holding = Holding(self._consumer, inputs, self._again)
+        inputs = [to_kafka_name(config.tenant, name) for name in config.application.inputs]
+        self.held_partitions = HeldPartitions(self._consumer, inputs, self._row_queue)
         self._failing_since = 0.0
 
-    def begin_unaligned(self, tick: Callable[[], None]) -> None:
-        """Call this once the frame is built. Inputs are not merged by time; ``tick`` runs in every turn of the loop."""
+    def configure_loop(self, tick: Callable[[], None]) -> None:
+        """Turn off merging inputs by time, and run ``tick`` in every iteration. Call after building the frame."""
         self._dataframe_registry._requires_time_alignment = False
         self._dataframe_registry.register_periodic_task(tick)
 
@@ -264,43 +266,46 @@ class StepApplication(QuixApplication):
         """Bring the state files up to date before `run` takes partitions from others, unless ``stopped`` says so."""
         config = self._engine_config
         (changelog,) = self._topic_manager.changelog_topics_list
-        (store,) = (each for named in self._state_manager.stores.values() for each in named.values())
+        (store,) = (candidate for stores in self._state_manager.stores.values() for candidate in stores.values())
         assert isinstance(store, RocksDBStore)
-        reading = {**config.connection, "group.id": config.group, "client.id": f"{config.member}.standby"}
-        self.standby = Standby(store, changelog.name, reading)
-        drop_outdated(config.state_dir)
+        consumer_config = {**config.connection, "group.id": config.group, "client.id": f"{config.member}.standby"}
+        self.standby = Standby(store, changelog.name, consumer_config)
+        drop_outdated_state(config.state_dir)
         if config.standby:
-            self._copied_partitions = set(range(partition_count(self._asking, changelog.name, self._user)))
-        ends = {at: span_of(self._asking, changelog.name, at, self._user)[1] for at in self._copied_partitions}
-        self.standby.catch_up([at for at, end in ends.items() if end > SHORT_CHANGELOG_RECORDS], stopped)
+            self._standby_partitions = set(range(count_partitions(self._metadata_consumer, changelog.name, self._user)))
+        ends = {
+            partition: fetch_watermarks(self._metadata_consumer, changelog.name, partition, self._user)[1]
+            for partition in self._standby_partitions
+        }
+        self.standby.catch_up([partition for partition, end in ends.items() if end > SHORT_CHANGELOG_RECORDS], stopped)
 
     def _next_row(self, timeout: float | None = None, buffered: bool = False) -> Any:
         """The next record; waits for one only while there is nothing to commit."""
-        patience_sec = max(self._rest_until - time.monotonic(), 0.0) if self._open_since else IDLE_SEC
+        wait_sec = max(self._linger_until - time.monotonic(), 0.0) if self._open_since else IDLE_SEC
         # Only this call learns of a rebalance, so it is made while records are done again, too.
-        if not self._again or not self._open_rows:
-            read = self._poll_row(0.0 if self._again else patience_sec, buffered)
-            if read is not None:
-                self.holding.add(read)
-        self._drained = not self._again
+        if not self._row_queue or not self._open_rows:
+            row = self._poll_row(0.0 if self._row_queue else wait_sec, buffered)
+            if row is not None:
+                self.held_partitions.add(row)
+        self._drained = not self._row_queue
         if self._drained:
             return None
-        self._open_rows.append(self._again.popleft())
+        self._open_rows.append(self._row_queue.popleft())
         return self._open_rows[-1]
 
     def _process_message(self, dataframe_composed: Any) -> None:
-        self.holding.look()
+        self.held_partitions.retry_due()
         try:
             super()._process_message(dataframe_composed)  # type: ignore[no-untyped-call]
         except KeysUnavailable as error:
-            self.holding.hold(self._open_rows.pop(), str(error))
+            self.held_partitions.hold(self._open_rows.pop(), str(error))
 
     def _commit(self, force: bool = False, revoking: bool = False) -> None:
         """Commit if it is due. If nothing was written, forget the work and do its records again."""
         context = self._processing_context
         if not force and not context.checkpoint.expired():
             return
-        self.turn_began()
+        self.mark_progress()
         try:
             self._commit_once(force=True)
             self._failing_since = 0.0
@@ -309,31 +314,33 @@ class StepApplication(QuixApplication):
             if self.failing_sec > ABORTING_SEC_MAX:
                 raise
             log.warning("%d records are processed again: %s", len(self._open_rows), error)
-            self._again.extendleft(reversed(self._open_rows))
+            self._row_queue.extendleft(reversed(self._open_rows))
             context.init_checkpoint()  # type: ignore[no-untyped-call]
-            time.sleep(AGAIN_SEC)
+            time.sleep(RETRY_SEC)
         self._open_rows = []
 
-    def _ends(self, partition: TopicPartition, timeout: float | None = None, cached: bool = False) -> tuple[int, int]:
-        """Ask for the ends of a partition on a connection of its own.
+    def _fetch_watermarks(
+        self, partition: TopicPartition, timeout: float | None = None, cached: bool = False
+    ) -> tuple[int, int]:
+        """Fetch the low and high watermarks of a partition on a separate connection.
 
-        A connection answers in order: the one that reads would answer only after its idle fetch, for each partition
+        Responses come in order, so the fetching connection would respond only after its long poll, for each partition
         again. The end includes open transactions. The last owner's may be committed and only lack its marker here,
         and a recovery that stopped before it would lose state.
         """
         if cached:
-            return self._ends_known(partition, cached=True)
-        self.turn_began()
-        return span_of(self._asking, partition.topic, partition.partition, self._user)
+            return self._quix_watermarks(partition, cached=True)
+        self.mark_progress()
+        return fetch_watermarks(self._metadata_consumer, partition.topic, partition.partition, self._user)
 
     def close(self) -> None:
         """Close what `run` leaves open."""
         self.standby.release()
-        self._asking.close()
+        self._metadata_consumer.close()
         self._step_producer.transactor.close()
 
     def commit_if_due(self, context: ProcessingContext) -> None:
-        """Commit the open work if no record waits, or if it is open for ``interval_ms``. Call it in every turn."""
+        """Commit the open work if no record waits, or if it is open for ``interval_ms``. Call it in every loop."""
         if context.checkpoint.empty():
             self._open_since = 0.0
             return
@@ -342,17 +349,17 @@ class StepApplication(QuixApplication):
             records = len(self._open_rows)
             context.commit_checkpoint(force=True)
             self._open_since = 0.0
-            self._rest_until = time.monotonic() + gathering_sec(records, self._commit_sec)
+            self._linger_until = time.monotonic() + compute_linger_sec(records, self._commit_sec)
 
     def produce(self, topic: str, out: Out) -> None:
         """Add an output to the open transaction.
 
         This needs no delivery report: if a record cannot be delivered, the transaction cannot be committed.
         """
-        self._step_producer.held.append((topic, out))
+        self._step_producer.outputs.append((topic, out))
 
     @property
-    def settled(self) -> bool:
+    def is_recovered(self) -> bool:
         """Whether this instance has its partitions (perhaps none) and their state is recovered."""
         return self._assigned_once and not self._state_manager.recovery_required
 
@@ -361,26 +368,26 @@ class StepApplication(QuixApplication):
         """For how long no transaction has succeeded; 0 if the last one did."""
         return time.monotonic() - since if (since := self._failing_since) else 0.0
 
-    def turn_began(self) -> None:
-        """Note that the loop moves on."""
-        self._turn_began_at = time.monotonic()
+    def mark_progress(self) -> None:
+        """Record that the loop is making progress, for the watchdog."""
+        self._iteration_began_at = time.monotonic()
 
     @property
     def turn_sec(self) -> float:
-        """For how long the current turn of the loop has lasted; 0 while state is recovered, which may take long."""
+        """How long the current loop iteration has lasted; 0 during state recovery, which may take long."""
         if self._assigned_once and self._state_manager.recovery_required:
-            self._turn_began_at = time.monotonic()
-        return time.monotonic() - self._turn_began_at if self._turn_began_at else 0.0
+            self._iteration_began_at = time.monotonic()
+        return time.monotonic() - self._iteration_began_at if self._iteration_began_at else 0.0
 
-    def lags(self, topics: Mapping[str, str]) -> dict[tuple[str, int], int]:
-        """Number of unread records in each assigned input partition, as the broker last said."""
-        found: dict[tuple[str, int], int] = {}
-        assigned = [at for at in self._consumer.assignment() if at.topic in topics]
-        for at in self._consumer.position(assigned) if assigned else ():
-            _, end = self._consumer.get_watermark_offsets(at, cached=True)
-            begun = self._begun_at.get((at.topic, at.partition), 0)
-            found[at.topic, at.partition] = max(0, end - max(at.offset, begun))
-        return found
+    def measure_lags(self, topics: Mapping[str, str]) -> dict[tuple[str, int], int]:
+        """Return the number of unread records in each assigned input partition, from cached watermarks."""
+        lags: dict[tuple[str, int], int] = {}
+        assigned = [tp for tp in self._consumer.assignment() if tp.topic in topics]
+        for tp in self._consumer.position(assigned) if assigned else ():
+            _, end = self._consumer.get_watermark_offsets(tp, cached=True)
+            start_offset = self._start_offsets.get((tp.topic, tp.partition), 0)
+            lags[tp.topic, tp.partition] = max(0, end - max(tp.offset, start_offset))
+        return lags
 
     def stop(self, fail: bool = False) -> None:
         self.asked_to_stop = self.asked_to_stop or not fail
@@ -391,11 +398,11 @@ class StepApplication(QuixApplication):
             super()._setup_signal_handlers()  # type: ignore[no-untyped-call]
 
     def _on_assign(self, consumer: Any, topic_partitions: list[TopicPartition]) -> None:
-        self.membership = consumer.consumer_group_metadata()
+        self.group_metadata = consumer.consumer_group_metadata()
         self.standby.release()
-        drop_outdated(self._engine_config.state_dir)
+        drop_outdated_state(self._engine_config.state_dir)
         super()._on_assign(consumer, topic_partitions)
-        self.standby.follow(self._copied_partitions - {at.partition for at in topic_partitions})
+        self.standby.follow(self._standby_partitions - {tp.partition for tp in topic_partitions})
         self._assigned_once = True
 
     def _on_revoke(self, consumer: Any, topic_partitions: list[TopicPartition]) -> None:
@@ -403,7 +410,7 @@ class StepApplication(QuixApplication):
         self._drop_work()
 
     def _on_lost(self, consumer: Any, topic_partitions: list[TopicPartition]) -> None:
-        """The group has not heard this member for too long. Others may have done the work that is open here."""
+        """Drop the open work after the session timed out: other members may already have done it."""
         log.warning("this process lost its partitions; it joins its group again")
         self._drop_work()
         super()._on_lost(consumer, topic_partitions)
@@ -412,22 +419,22 @@ class StepApplication(QuixApplication):
         """Forget all that is not committed. A rebalance takes all partitions; their next owner reads it again."""
         self._processing_context.init_checkpoint()  # type: ignore[no-untyped-call]
         self._open_rows, self._failing_since = [], 0.0
-        self._again.clear()
-        self.holding.drop()
+        self._row_queue.clear()
+        self.held_partitions.reset()
 
     def _assign_partitions(self, topic_partitions: list[TopicPartition]) -> None:
-        inputs = [at for at in topic_partitions if at.topic in self._topic_manager.non_changelog_topics]
+        inputs = [tp for tp in topic_partitions if tp.topic in self._topic_manager.non_changelog_topics]
         moved = []
-        for at in self._consumer.committed(inputs, timeout=30):
-            self._begun_at[at.topic, at.partition] = max(0, at.offset)
-            if at.topic not in self._expiring:
+        for tp in self._consumer.committed(inputs, timeout=30):
+            self._start_offsets[tp.topic, tp.partition] = max(0, tp.offset)
+            if tp.topic not in self._expiring_topics:
                 continue
-            low, _ = self._consumer.get_watermark_offsets(TopicPartition(at.topic, at.partition), timeout=30)
-            if 0 <= at.offset < low:
+            low, _ = self._consumer.get_watermark_offsets(TopicPartition(tp.topic, tp.partition), timeout=30)
+            if 0 <= tp.offset < low:
                 log.warning(
-                    "%s/%d: records %d to %d expired before they were read", at.topic, at.partition, at.offset, low - 1
+                    "%s/%d: records %d to %d expired before they were read", tp.topic, tp.partition, tp.offset, low - 1
                 )
-                moved.append(TopicPartition(at.topic, at.partition, low))
+                moved.append(TopicPartition(tp.topic, tp.partition, low))
         if moved:
             self._consumer.commit(offsets=moved, asynchronous=False)
         super()._assign_partitions(topic_partitions)

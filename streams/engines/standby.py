@@ -21,7 +21,7 @@ from quixstreams.state.base import PartitionTransactionCache
 from quixstreams.state.rocksdb import RocksDBStore, RocksDBStorePartition
 from rocksdict import WriteBatch
 
-from sluicegate.streams.contract.engine import AWAY_SEC_MAX
+from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX
 from sluicegate.streams.kafka.connection import LOGGER
 
 log = logging.getLogger(__name__)
@@ -32,7 +32,7 @@ UNUSED_SEC_MAX: Final = 12 * 3_600
 """Kafka forgets after a day that an entry was deleted (`delete.retention.ms`). Older files would bring it back."""
 
 
-def drop_outdated(state_dir: Path) -> None:
+def drop_outdated_state(state_dir: Path) -> None:
     """Delete the state of each partition that was not written for `UNUSED_SEC_MAX`. None of it may be open."""
     for folder in [file.parent for file in state_dir.rglob("CURRENT")]:  # each RocksDB has this file
         if time.time() - max(file.stat().st_mtime for file in folder.iterdir()) > UNUSED_SEC_MAX:
@@ -42,16 +42,16 @@ def drop_outdated(state_dir: Path) -> None:
 
 
 class Standby:
-    """The copier of one store. ``reading`` holds librdkafka's settings; ``changelog`` is a Kafka name."""
+    """Keeps a standby copy of one store. ``reading`` holds librdkafka's settings; ``changelog`` is a Kafka name."""
 
     def __init__(self, store: RocksDBStore, changelog: str, reading: Mapping[str, str]) -> None:
-        self._store, self._changelog, self._reading = store, changelog, reading
+        self._store, self._changelog, self._consumer_config = store, changelog, reading
         self._stopping, self._released = threading.Event(), threading.Event()
         self._released.set()
         self.copied_count = 0
 
     def catch_up(self, partitions: Collection[int], stopped: Callable[[], bool]) -> None:
-        """Copy these partitions to their ends, unless ``stopped`` says so or Kafka is silent for `AWAY_SEC_MAX`."""
+        """Copy these partitions to their ends, unless ``stopped`` says so or Kafka is silent for `OUTAGE_SEC_MAX`."""
         if partitions:
             self._copy(partitions, stopped, once=True)
 
@@ -60,13 +60,13 @@ class Standby:
         if partitions:
             self._stopping.clear()
             self._released.clear()
-            given = (partitions, self._stopping.is_set)
-            threading.Thread(target=self._copy, args=given, name="standby", daemon=True).start()
+            copy_args = (partitions, self._stopping.is_set)
+            threading.Thread(target=self._copy, args=copy_args, name="standby", daemon=True).start()
 
     def release(self) -> None:
         """Stop following, and wait until the files are closed. RocksDB lets nobody else open them before."""
         self._stopping.set()
-        self._released.wait(AWAY_SEC_MAX)
+        self._released.wait(OUTAGE_SEC_MAX)
 
     def _copy(self, partitions: Collection[int], stopped: Callable[[], bool], *, once: bool = False) -> None:
         options = {
@@ -74,26 +74,36 @@ class Standby:
             "enable.auto.commit": False,
             "enable.partition.eof": once,
             "auto.offset.reset": "error",
-            "fetch.queue.backoff.ms": 10,  # by default it rests for a second whenever it is ahead of us
+            "fetch.queue.backoff.ms": 10,  # by default it pauses for a second whenever it is ahead of us
             **({"fetch.wait.max.ms": 10} if once else {"fetch.min.bytes": 100_000}),  # a standby is in no hurry
         }
-        with closing(Consumer({**self._reading, **options}, logger=LOGGER)) as consumer, ExitStack() as stack:
+        with closing(Consumer({**self._consumer_config, **options}, logger=LOGGER)) as consumer, ExitStack() as stack:
             stack.callback(self._released.set)
             try:
-                files = {at: stack.enter_context(closing(self._store.create_new_partition(at))) for at in partitions}
-                consumer.assign([TopicPartition(self._changelog, at, _next(each)) for at, each in files.items()])
-                left, heard_at = set(partitions), time.monotonic()
-                while left and not stopped() and not (once and time.monotonic() - heard_at > AWAY_SEC_MAX):
+                files = {
+                    partition: stack.enter_context(closing(self._store.create_new_partition(partition)))
+                    for partition in partitions
+                }
+                consumer.assign(
+                    [
+                        TopicPartition(self._changelog, partition, _get_next_offset(store_partition))
+                        for partition, store_partition in files.items()
+                    ]
+                )
+                remaining, last_message_at = set(partitions), time.monotonic()
+                while (
+                    remaining and not stopped() and not (once and time.monotonic() - last_message_at > OUTAGE_SEC_MAX)
+                ):
                     if messages := consumer.consume(BATCH_RECORDS, POLL_SEC):
-                        left -= self._write(files, messages)
-                        heard_at = time.monotonic()
+                        remaining -= self._write(files, messages)
+                        last_message_at = time.monotonic()
             except Exception:  # RocksDB raises plain exceptions
                 log.exception("the standby state is not kept up to date; the next recovery takes longer")
 
     def _write(self, files: Mapping[int, RocksDBStorePartition], messages: list[Message]) -> set[int]:
         """Store the changes; returns the partitions whose end was reached."""
         ended: set[int] = set()
-        changes: dict[int, list[Message]] = {at: [] for at in files}
+        changes: dict[int, list[Message]] = {partition: [] for partition in files}
         for message in messages:
             if (error := message.error()) is None:
                 changes[message.partition() or 0].append(message)
@@ -101,17 +111,17 @@ class Standby:
                 ended.add(message.partition() or 0)
             else:
                 raise KafkaException(error)
-        for at, found in changes.items():
+        for partition, updates in changes.items():
             batch = WriteBatch(raw_mode=True)
-            for key, value in {message.key() or b"": message.value() for message in found}.items():
+            for key, value in {message.key() or b"": message.value() for message in updates}.items():
                 batch.delete(key) if value is None else batch.put(key, value)
-            if found:
-                files[at].write(PartitionTransactionCache(), found[-1].offset(), batch)
-                self.copied_count += len(found)
+            if updates:
+                files[partition].write(PartitionTransactionCache(), updates[-1].offset(), batch)
+                self.copied_count += len(updates)
         return ended
 
 
-def _next(files: RocksDBStorePartition) -> int:
+def _get_next_offset(files: RocksDBStorePartition) -> int:
     """The offset of the first change that is missing."""
     last = files.get_changelog_offset()
     return int(OFFSET_BEGINNING) if last is None else last + 1

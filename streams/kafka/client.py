@@ -17,13 +17,13 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Produ
 from sluicegate.schemas.errors import LoginRefused, RecordTooLarge, SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.contract.engine import AWAY_SEC_MAX, Headers, Record
-from sluicegate.streams.contract.partitioner import partition_for
-from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, logical, physical
-from sluicegate.streams.kafka.connection import LOGGER, await_broker, refuses_login
-from sluicegate.streams.kafka.messages import arrived, record_of
-from sluicegate.streams.keys.identity import RECORD_ID, Signer, sign
-from sluicegate.streams.keys.logins import kafka_config
+from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, Headers, Record
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, to_kafka_name, to_logical_name
+from sluicegate.streams.kafka.connection import LOGGER, await_broker, is_login_refused
+from sluicegate.streams.kafka.messages import poll_batch, to_record
+from sluicegate.streams.keys.identity import RECORD_ID, Signer, sign_record
+from sluicegate.streams.keys.logins import build_kafka_config
 
 if TYPE_CHECKING:
     from sluicegate.schemas.codec import Codec
@@ -36,40 +36,44 @@ PARTITIONER: Final = "murmur2_random"
 DELIVERY_TIMEOUT_SEC: Final = 30.0
 METADATA_TIMEOUT_SEC: Final = 10.0
 POLL_SEC: Final = 0.05
-TRY_SEC: Final = 1.0
+ATTEMPT_SEC: Final = 1.0
 """After so long without an answer, a client asks whether another broker has taken over."""
-AGAIN_SEC: Final = 0.2
+RETRY_SEC: Final = 0.2
 RECORDS_PER_POLL_MAX: Final = 500
 STALL_SEC_MAX: Final = 30.0
 """How long a reader waits for an open transaction, which Kafka aborts after 10 s."""
 
-_REFUSED: Final = {
+_AUTHORIZATION_ERRORS: Final = {
     KafkaError.TOPIC_AUTHORIZATION_FAILED,
     KafkaError.GROUP_AUTHORIZATION_FAILED,
     KafkaError.CLUSTER_AUTHORIZATION_FAILED,
     KafkaError.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
 }
-_NO_TOPIC: Final = {KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError._UNKNOWN_TOPIC, KafkaError._UNKNOWN_PARTITION}
-_TOO_LARGE: Final = {KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.INVALID_MSG_SIZE}
+_UNKNOWN_TOPIC_ERRORS: Final = {
+    KafkaError.UNKNOWN_TOPIC_OR_PART,
+    KafkaError._UNKNOWN_TOPIC,
+    KafkaError._UNKNOWN_PARTITION,
+}
+_SIZE_ERRORS: Final = {KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.INVALID_MSG_SIZE}
 
 
 class NotPermitted(SluicegateError):
     """The access rules of Kafka do not allow this to the login."""
 
 
-def error_for(error: KafkaError, user: str, what: str) -> SluicegateError:
-    """The exception that says what a Kafka error means for ``user`` doing ``what`` (``write `job.intents```)."""
+def translate_error(error: KafkaError, user: str, what: str) -> SluicegateError:
+    """Convert a Kafka error to our exception, for ``user`` doing ``what`` (such as "write `job.intents`")."""
     code = error.code()
-    if refuses_login(error):
+    if is_login_refused(error):
         return LoginRefused(f"Kafka refused the login `{user}`; check its password in the run folder")
-    if code in _REFUSED:
+    if code in _AUTHORIZATION_ERRORS:
         return NotPermitted(f"the Kafka login `{user}` may not {what}; use another login, or ask an operator")
-    if code in _NO_TOPIC:
+    if code in _UNKNOWN_TOPIC_ERRORS:
         return Unavailable(
             f"`{user}` cannot {what}: the topic does not exist or is hidden from this "
             "login; run `sluicegate up`, which creates it"
         )
-    if code in _TOO_LARGE:
+    if code in _SIZE_ERRORS:
         return RecordTooLarge(f"`{user}` cannot {what}: the record is larger than {MESSAGE_BYTES_MAX} bytes; send less")
     return Unavailable(f"`{user}` cannot {what}: {error.str()}; check that Kafka is running and try again")
 
@@ -82,8 +86,8 @@ class BrokerErrors:
         self.failure: SluicegateError | None = None
 
     def __call__(self, error: KafkaError) -> None:
-        if self.failure is None and (refuses_login(error) or error.fatal()):
-            self.failure = error_for(error, self.user, "reach the broker")
+        if self.failure is None and (is_login_refused(error) or error.fatal()):
+            self.failure = translate_error(error, self.user, "reach the broker")
 
     def check(self) -> None:
         """Raise the failure, if there is one."""
@@ -91,7 +95,7 @@ class BrokerErrors:
             raise self.failure
 
 
-def event_headers(event: Event | type[Event], source: str, record_id: str, extra: Headers = ()) -> Headers:
+def build_event_headers(event: Event | type[Event], source: str, record_id: str, extra: Headers = ()) -> Headers:
     """The CloudEvents headers (Kafka binding, binary mode) of an event, then ``extra`` such as ``traceparent``."""
     name = event.__name__ if isinstance(event, type) else type(event).__name__
     return (
@@ -104,7 +108,7 @@ def event_headers(event: Event | type[Event], source: str, record_id: str, extra
     )
 
 
-def signed_headers(
+def build_signed_headers(
     signer: Signer,
     topic: str,
     event: Event,
@@ -115,15 +119,15 @@ def signed_headers(
     extra: Headers = (),
     source: str = "",
 ) -> Headers:
-    """`event_headers` with a signature. ``source`` is by default the signer, ``topic`` the Kafka name."""
-    signature = sign(signer, topic, record_id, issued_at_ms, key, value)
-    return event_headers(event, source or signer.key_id, record_id, extra) + tuple(
+    """`build_event_headers` with a signature. ``source`` is by default the signer, ``topic`` the Kafka name."""
+    signature = sign_record(signer, topic, record_id, issued_at_ms, key, value)
+    return build_event_headers(event, source or signer.key_id, record_id, extra) + tuple(
         pair for pair in signature if pair[0] != RECORD_ID
     )
 
 
-class Published(NamedTuple):
-    """The place of a record in the log, and its append time."""
+class RecordMetadata(NamedTuple):
+    """The partition, offset and append time of a published record."""
 
     partition: int
     offset: int
@@ -136,65 +140,65 @@ class Publisher:
     def __init__(self, settings: Settings, user: str) -> None:
         self._tenant = settings.tenant
         self._errors = BrokerErrors(user)
-        connection = kafka_config(settings, user)
+        connection = build_kafka_config(settings, user)
         await_broker(connection)
         self._producer = Producer(
             {
                 **connection,
                 "partitioner": PARTITIONER,
                 "enable.idempotence": True,
-                "linger.ms": 0,  # who publishes waits for each record
+                "linger.ms": 0,  # callers wait for each record
                 "message.max.bytes": MESSAGE_BYTES_MAX,
                 "message.timeout.ms": int(DELIVERY_TIMEOUT_SEC * 1000),
                 "error_cb": self._errors,
             },
             logger=LOGGER,
         )
-        self._one_polls = threading.Lock()
-        self._looked_at = 0.0
+        self._poll_lock = threading.Lock()
+        self._leaders_refreshed_at = 0.0
         with suppress(KafkaException):  # `publish` says what is wrong
             # The answer makes librdkafka ask for its producer id now. By itself it waits half a second.
             self._producer.list_topics(timeout=1.0)
 
-    def publish(self, topic: str, key: bytes, value: bytes, headers: Headers) -> Published:
+    def publish(self, topic: str, key: bytes, value: bytes, headers: Headers) -> RecordMetadata:
         """Write one record and wait for the delivery report. ``topic`` is the logical name.
 
         Raises NotPermitted, LoginRefused, RecordTooLarge or Unavailable; after Unavailable the record may still arrive.
         """
-        topic, errors = physical(self._tenant, topic), self._errors
-        what = f"write `{topic}`"
+        topic, errors = to_kafka_name(self._tenant, topic), self._errors
+        action = f"write `{topic}`"
         reported = threading.Event()
-        answer: list[tuple[KafkaError | None, Message]] = []
+        reports: list[tuple[KafkaError | None, Message]] = []
 
         def report(error: KafkaError | None, message: Message) -> None:
-            answer.append((error, message))
+            reports.append((error, message))
             reported.set()
 
         try:
             self._producer.produce(topic, value, key, on_delivery=report, headers=list(headers))
         except KafkaException as error:
-            raise error_for(error.args[0], errors.user, what) from None
+            raise translate_error(error.args[0], errors.user, action) from None
         except BufferError:
             raise Unavailable(
-                f"`{errors.user}` cannot {what}: too many records are waiting for Kafka; try again"
+                f"`{errors.user}` cannot {action}: too many records are waiting for Kafka; try again"
             ) from None
         began = time.monotonic()
         while not reported.is_set():
-            with self._one_polls:  # else a thread sleeps on after another one has taken its report
+            with self._poll_lock:  # else a thread keeps polling after another one took its report
                 self._producer.poll(0 if reported.is_set() else POLL_SEC)
-                if not reported.is_set() and time.monotonic() > max(began, self._looked_at) + TRY_SEC:
-                    find_leaders(self._producer, topic)  # it would wait for a broker that hangs until the deadline
-                    self._looked_at = time.monotonic()
+                if not reported.is_set() and time.monotonic() > max(began, self._leaders_refreshed_at) + ATTEMPT_SEC:
+                    refresh_leaders(self._producer, topic)  # it would wait for a broker that hangs until the deadline
+                    self._leaders_refreshed_at = time.monotonic()
             errors.check()
             if time.monotonic() > began + DELIVERY_TIMEOUT_SEC:
                 raise Unavailable(
-                    f"`{errors.user}` cannot {what}: Kafka did not answer within {DELIVERY_TIMEOUT_SEC:g} "
+                    f"`{errors.user}` cannot {action}: Kafka did not answer within {DELIVERY_TIMEOUT_SEC:g} "
                     "s; check that `sluicegate up` is running"
                 )
-        failed, message = answer[0]
-        if failed is not None:
-            raise error_for(failed, errors.user, what)
-        return Published(message.partition() or 0, message.offset() or 0, message.timestamp()[1])
+        delivery_error, message = reports[0]
+        if delivery_error is not None:
+            raise translate_error(delivery_error, errors.user, action)
+        return RecordMetadata(message.partition() or 0, message.offset() or 0, message.timestamp()[1])
 
     def check(self) -> None:
         """Raises LoginRefused or Unavailable after an error from which this producer never recovers."""
@@ -209,11 +213,13 @@ class Publisher:
         event: Event,
         record_id: str,
         issued_at_ms: int | None = None,
-    ) -> Published:
+    ) -> RecordMetadata:
         """As `publish`, for a signed event. Its issue time is now unless another one is given, in ms."""
         value = codec.encode(event)
         issued_at_ms = wall_clock.now_ms() if issued_at_ms is None else issued_at_ms
-        headers = signed_headers(signer, physical(self._tenant, topic), event, record_id, issued_at_ms, key, value)
+        headers = build_signed_headers(
+            signer, to_kafka_name(self._tenant, topic), event, record_id, issued_at_ms, key, value
+        )
         return self.publish(topic, key, value, headers)
 
     def close(self) -> None:
@@ -223,21 +229,21 @@ class Publisher:
 
 Offsets = Mapping[tuple[str, int], int]
 """An offset by logical topic and partition."""
-Start = Literal["beginning", "end"] | Offsets
+StartPosition = Literal["beginning", "end"] | Offsets
 """Where a tail starts: at the beginning or end of all partitions, or at offsets of the given ones only."""
 
 
-def plain_consumer(settings: Settings, user: str, errors: BrokerErrors, **extra: Any) -> Consumer:
+def create_consumer(settings: Settings, user: str, errors: BrokerErrors, **extra: Any) -> Consumer:
     """A consumer in the user's own group that commits nothing by itself. Keyword ``a_b`` sets librdkafka's ``a.b``.
 
     librdkafka looks for the group's coordinator even if it joins none, and for ever if it may not know it.
     """
-    connection = kafka_config(settings, user)
+    connection = build_kafka_config(settings, user)
     await_broker(connection)
     return Consumer(
         {
             **connection,
-            "group.id": physical(settings.tenant, user),
+            "group.id": to_kafka_name(settings.tenant, user),
             "enable.auto.commit": False,
             "enable.auto.offset.store": False,
             "auto.offset.reset": "earliest",
@@ -248,44 +254,48 @@ def plain_consumer(settings: Settings, user: str, errors: BrokerErrors, **extra:
     )
 
 
-def find_leaders(client: Consumer | Producer, topic: str) -> None:
-    """Ask who leads a topic (Kafka name) now. By itself librdkafka goes on asking a broker that is gone."""
+def refresh_leaders(client: Consumer | Producer, topic: str) -> None:
+    """Refresh the partition leaders of a topic (Kafka name). Otherwise librdkafka keeps trying a dead broker."""
     with suppress(KafkaException):
-        client.list_topics(topic, timeout=TRY_SEC)
+        client.list_topics(topic, timeout=ATTEMPT_SEC)
 
 
-def patiently(consumer: Consumer, topics: Iterable[str], user: str, ask: Callable[[float], T]) -> T:
-    """The answer to a question about topics (Kafka names), also if their leaders change; ``ask`` gets a timeout in s.
+def retry_metadata_call(consumer: Consumer, topics: Iterable[str], user: str, call: Callable[[float], T]) -> T:
+    """Call the broker about topics (Kafka names), retrying while leaders move. ``call`` gets a timeout in seconds.
 
-    Raises LoginRefused or NotPermitted at once, and Unavailable after `AWAY_SEC_MAX` or if a topic does not exist.
+    Raises LoginRefused or NotPermitted at once, and Unavailable after `OUTAGE_SEC_MAX` or if a topic does not exist.
     """
     began, names = time.monotonic(), sorted(set(topics))
     while True:
         try:
-            return ask(TRY_SEC + (time.monotonic() - began) / 5)  # a broker that is only slow gets more time
+            return call(ATTEMPT_SEC + (time.monotonic() - began) / 5)  # a broker that is only slow gets more time
         except KafkaException as exc:
-            error = error_for(exc.args[0], user, f"read `{'`, `'.join(names)}`")
-            passing = isinstance(error, Unavailable) and exc.args[0].code() not in _NO_TOPIC
-            if not passing or time.monotonic() - began > AWAY_SEC_MAX:
+            error = translate_error(exc.args[0], user, f"read `{'`, `'.join(names)}`")
+            is_transient = isinstance(error, Unavailable) and exc.args[0].code() not in _UNKNOWN_TOPIC_ERRORS
+            if not is_transient or time.monotonic() - began > OUTAGE_SEC_MAX:
                 raise error from None
-        time.sleep(AGAIN_SEC)
+        time.sleep(RETRY_SEC)
         for name in names:
-            find_leaders(consumer, name)
+            refresh_leaders(consumer, name)
 
 
-def span_of(consumer: Consumer, topic: str, partition: int, user: str) -> tuple[int, int]:
-    """The first available offset and the end of a partition (Kafka name), as Kafka says now. Raises as `patiently`."""
-    where = TopicPartition(topic, partition)
-    low, high = patiently(consumer, [topic], user, lambda sec: consumer.get_watermark_offsets(where, timeout=sec))
+def fetch_watermarks(consumer: Consumer, topic: str, partition: int, user: str) -> tuple[int, int]:
+    """Fetch the first available offset and the end of a partition (Kafka name). Raises as `retry_metadata_call`."""
+    tp = TopicPartition(topic, partition)
+    low, high = retry_metadata_call(
+        consumer, [topic], user, lambda sec: consumer.get_watermark_offsets(tp, timeout=sec)
+    )
     return int(low), int(high)
 
 
-def partition_count(consumer: Consumer, topic: str, user: str) -> int:
+def count_partitions(consumer: Consumer, topic: str, user: str) -> int:
     """How many partitions a topic has (Kafka name). Raises NotPermitted or Unavailable."""
-    found = patiently(consumer, [topic], user, lambda sec: consumer.list_topics(topic, timeout=sec)).topics[topic]
-    if found.error is not None:
-        raise error_for(found.error, user, f"read `{topic}`")
-    return len(found.partitions)
+    metadata = retry_metadata_call(
+        consumer, [topic], user, lambda sec: consumer.list_topics(topic, timeout=sec)
+    ).topics[topic]
+    if metadata.error is not None:
+        raise translate_error(metadata.error, user, f"read `{topic}`")
+    return len(metadata.partitions)
 
 
 class Tail:
@@ -297,14 +307,14 @@ class Tail:
         user: str,
         topics: Iterable[str],
         *,
-        start: Start,
+        start: StartPosition,
         key: bytes | None = None,
         once: bool = False,
         batched: bool = False,
     ) -> None:
         """``topics`` are logical names; with ``key`` only the partition of that key is read.
 
-        Say ``once`` if you stop at the end: Kafka then tells of the end at once, instead of waiting for more.
+        Set ``once`` if you stop at the end: Kafka then reports the end at once, instead of waiting for more.
         With ``batched`` Kafka collects records for up to half a second, which costs it less.
         Raises LoginRefused, NotPermitted or Unavailable.
         """
@@ -312,98 +322,108 @@ class Tail:
         self._errors = BrokerErrors(user)
         self._settings = settings
         self._options = {"enable_partition_eof": True, "fetch_wait_max_ms": 10 if once else 500}
-        if once:  # by default librdkafka keeps 100,000 records of a backlog in memory, and then rests for a second
+        if once:  # by default librdkafka keeps 100,000 records of a backlog in memory, and then pauses for a second
             self._options.update(queued_min_messages=10_000, queued_max_messages_kbytes=4_096, fetch_queue_backoff_ms=5)
         if batched:
             self._options.update(fetch_min_bytes=500_000, queued_max_messages_kbytes=8_192, fetch_queue_backoff_ms=50)
-        self.consumer = self._open()
-        self._asking: Consumer | None = None
-        self._next: dict[tuple[str, int], int] = dict(start) if not isinstance(start, str) else {}
+        self.consumer = self._open_consumer()
+        self._metadata_consumer: Consumer | None = None
+        self._next_offsets: dict[tuple[str, int], int] = dict(start) if not isinstance(start, str) else {}
         self._at_end: set[tuple[str, int]] = set()
         try:
             for place in self.partitions_of(topics if isinstance(start, str) else (), key):
-                low, high = self.span(*place)
-                self._next[place] = low if start == "beginning" else high
+                low, high = self.fetch_offset_range(*place)
+                self._next_offsets[place] = low if start == "beginning" else high
         except SluicegateError:
             self.consumer.close()
             raise
         self._assign()
 
-    def _open(self) -> Consumer:
-        return plain_consumer(self._settings, self._errors.user, self._errors, **self._options)
+    def _open_consumer(self) -> Consumer:
+        return create_consumer(self._settings, self._errors.user, self._errors, **self._options)
 
     def _assign(self) -> None:
         self._at_end.clear()
-        self.consumer.assign([TopicPartition(self._kafka(topic), part, at) for (topic, part), at in self._next.items()])
+        self.consumer.assign(
+            [
+                TopicPartition(self._to_kafka_name(topic), partition, offset)
+                for (topic, partition), offset in self._next_offsets.items()
+            ]
+        )
 
-    def _free(self) -> Consumer:
-        """Whom to ask a question. A connection answers in order: one that reads answers only after its idle fetch."""
+    def _get_metadata_consumer(self) -> Consumer:
+        """Return a consumer for metadata calls. One that is fetching would respond only after its long poll."""
         if not self.consumer.assignment():
             return self.consumer
-        if self._asking is None:
-            self._asking = self._open()
-        return self._asking
+        if self._metadata_consumer is None:
+            self._metadata_consumer = self._open_consumer()
+        return self._metadata_consumer
 
-    def _kafka(self, topic: str) -> str:
-        return physical(self._tenant, topic)
+    def _to_kafka_name(self, topic: str) -> str:
+        return to_kafka_name(self._tenant, topic)
 
-    def partition_count(self, topic: str) -> int:
+    def fetch_partition_count(self, topic: str) -> int:
         """Partitions of a logical topic."""
-        return partition_count(self.consumer, self._kafka(topic), self._errors.user)
+        return count_partitions(self.consumer, self._to_kafka_name(topic), self._errors.user)
 
     def partitions_of(self, topics: Iterable[str], key: bytes | None = None) -> list[tuple[str, int]]:
         """All partitions of logical topics, or in each only the one of ``key``."""
         places: list[tuple[str, int]] = []
         for topic in topics:
-            count = self.partition_count(topic)
-            places += [(topic, number) for number in (range(count) if key is None else (partition_for(key, count),))]
+            count = self.fetch_partition_count(topic)
+            places += [(topic, number) for number in (range(count) if key is None else (choose_partition(key, count),))]
         return places
 
     def cluster_id(self, topic: str) -> str:
         """The id of the cluster. Name a logical topic that the login may read."""
-        asking, name = self._free(), self._kafka(topic)
-        metadata = patiently(asking, [name], self._errors.user, lambda sec: asking.list_topics(name, timeout=sec))
+        asking, name = self._get_metadata_consumer(), self._to_kafka_name(topic)
+        metadata = retry_metadata_call(
+            asking, [name], self._errors.user, lambda sec: asking.list_topics(name, timeout=sec)
+        )
         return str(metadata.cluster_id)
 
-    def span(self, topic: str, partition: int) -> tuple[int, int]:
-        """The first available offset and the end of the partition, as Kafka says now."""
-        return span_of(self._free(), self._kafka(topic), partition, self._errors.user)
+    def fetch_offset_range(self, topic: str, partition: int) -> tuple[int, int]:
+        """Fetch the first available offset and the end of a partition."""
+        return fetch_watermarks(self._get_metadata_consumer(), self._to_kafka_name(topic), partition, self._errors.user)
 
     def poll(self, timeout_sec: float) -> list[Record]:
         """The next records, perhaps none after ``timeout_sec``. Raises NotPermitted or Unavailable."""
         records: list[Record] = []
-        for message in arrived(self.consumer, RECORDS_PER_POLL_MAX, timeout_sec):
+        for message in poll_batch(self.consumer, RECORDS_PER_POLL_MAX, timeout_sec):
             error = message.error()
             if error is None:
-                record = record_of(logical(self._tenant, message.topic() or ""), message)
+                record = to_record(to_logical_name(self._tenant, message.topic() or ""), message)
                 records.append(record)
-                self._next[record.topic, record.partition] = record.offset + 1
+                self._next_offsets[record.topic, record.partition] = record.offset + 1
                 self._at_end.discard((record.topic, record.partition))
             elif error.code() == KafkaError._PARTITION_EOF:
-                place = (logical(self._tenant, message.topic() or ""), message.partition() or 0)
-                self._next[place] = max(self._next[place], message.offset() or 0)
-                self._at_end.add(place)
-            elif error.code() in _REFUSED - {KafkaError.GROUP_AUTHORIZATION_FAILED} or error.code() in _NO_TOPIC:
+                tp = (to_logical_name(self._tenant, message.topic() or ""), message.partition() or 0)
+                self._next_offsets[tp] = max(self._next_offsets[tp], message.offset() or 0)
+                self._at_end.add(tp)
+            elif (
+                error.code() in _AUTHORIZATION_ERRORS - {KafkaError.GROUP_AUTHORIZATION_FAILED}
+                or error.code() in _UNKNOWN_TOPIC_ERRORS
+            ):
                 # A tail joins no group, so missing rights on groups do not matter.
-                raise error_for(error, self._errors.user, f"read `{message.topic()}`")
+                raise translate_error(error, self._errors.user, f"read `{message.topic()}`")
         self._errors.check()
         return records
 
-    def at_end(self) -> bool:
+    def is_at_end(self) -> bool:
         """Whether all partitions were read to their end."""
-        return len(self._at_end) == len(self._next)
+        return len(self._at_end) == len(self._next_offsets)
 
     def positions(self) -> dict[tuple[str, int], int]:
         """The next offset to be read, by logical topic and partition."""
-        return dict(self._next)
+        return dict(self._next_offsets)
 
     def ends(self) -> dict[tuple[str, int], int]:
         """Where the partitions that are read end now."""
-        return {place: self.span(*place)[1] for place in self._next}
+        return {place: self.fetch_offset_range(*place)[1] for place in self._next_offsets}
 
     def has_reached(self, ends: Offsets) -> bool:
         """Whether everything before these offsets was read."""
-        return all(offset >= ends[place] for place, offset in self._next.items())
+        return all(offset >= ends[place] for place, offset in self._next_offsets.items())
 
     def read_to(self, ends: Offsets | None = None, stall_sec: float = STALL_SEC_MAX) -> Iterator[list[Record]]:
         """Read until the tail is current.
@@ -422,7 +442,7 @@ class Tail:
         positions, moved_at = self.positions(), time.monotonic()
         while not self.has_reached(ends):
             yield self.poll(POLL_SEC)
-            if self._next != positions:
+            if self._next_offsets != positions:
                 positions, moved_at = self.positions(), time.monotonic()
             elif time.monotonic() - moved_at > stall_sec:
                 raise Unavailable(
@@ -432,33 +452,39 @@ class Tail:
 
     def assign(self, offsets: Offsets) -> None:
         """Read these partitions from these offsets, and no others."""
-        if self._next:
+        if self._next_offsets:
             # A seek fails while a partition is still being opened, and assigning it again at that moment triggers an
             # assertion in librdkafka that aborts the process. So this uses a new consumer.
-            old, self.consumer = self.consumer, self._open()
+            old, self.consumer = self.consumer, self._open_consumer()
             old.close()
-        self._next = dict(offsets)
+        self._next_offsets = dict(offsets)
         self._assign()
 
     def rewind(self, topic: str, partition: int, offset: int) -> None:
         """Read this partition again from ``offset`` if that is before the current position."""
-        if offset < self._next[topic, partition]:
-            self.assign({**self._next, (topic, partition): offset})
+        if offset < self._next_offsets[topic, partition]:
+            self.assign({**self._next_offsets, (topic, partition): offset})
 
     def offsets_at(self, places: Iterable[tuple[str, int]], at_ms: int) -> dict[tuple[str, int], int]:
         """The first record that was appended at or after a time, in the partitions with one. Raises Unavailable."""
-        wanted = [TopicPartition(self._kafka(topic), partition, at_ms) for topic, partition in places]
-        asking, topics = self._free(), [each.topic for each in wanted]
-        found = patiently(asking, topics, self._errors.user, lambda sec: asking.offsets_for_times(wanted, timeout=sec))
-        return {(logical(self._tenant, each.topic), each.partition): each.offset for each in found if each.offset >= 0}
+        wanted = [TopicPartition(self._to_kafka_name(topic), partition, at_ms) for topic, partition in places]
+        asking, topics = self._get_metadata_consumer(), [each.topic for each in wanted]
+        found = retry_metadata_call(
+            asking, topics, self._errors.user, lambda sec: asking.offsets_for_times(wanted, timeout=sec)
+        )
+        return {
+            (to_logical_name(self._tenant, each.topic), each.partition): each.offset
+            for each in found
+            if each.offset >= 0
+        }
 
     def rewind_to(self, at_ms: int) -> None:
         """Read every partition again from the first record that was appended at or after a time. Raises Unavailable."""
-        for place, offset in self.offsets_at(self._next, at_ms).items():
+        for place, offset in self.offsets_at(self._next_offsets, at_ms).items():
             self.rewind(*place, offset)
 
     def close(self) -> None:
         """Close the connections."""
         self.consumer.close()
-        if self._asking is not None:
-            self._asking.close()
+        if self._metadata_consumer is not None:
+            self._metadata_consumer.close()

@@ -23,83 +23,85 @@ LOGGER: Final = logging.getLogger("sluicegate.kafka")
 LOGGER.addHandler(logging.NullHandler())  # log lines of librdkafka, shown only if this logger is enabled
 
 BROKER_WAIT_SEC_MAX: Final = 30.0
-ANSWERED_SEC: Final = 5.0
-"""How long an answer to a login counts for further clients of this process. Each login costs 20 ms of computing."""
-_TRY_SEC: Final = 0.5
-_answered_at: Final[dict[tuple[str, ...], float]] = {}
+LOGIN_CACHE_SEC: Final = 5.0
+"""How long a successful login check is reused by other clients of this process. Each login costs 20 ms of CPU."""
+_ATTEMPT_SEC: Final = 0.5
+_accepted_at: Final[dict[tuple[str, ...], float]] = {}
 """The address, name and password of each login that Kafka accepted, and when."""
 _clusters: Final[set[str]] = set()
 """The addresses at which several brokers were seen."""
 _LOGIN_ERRORS: Final = frozenset((KafkaError._AUTHENTICATION, KafkaError.SASL_AUTHENTICATION_FAILED))
-_LOST: Final = re.compile(r"failed: Local: (?!Authentication)")
+_CONNECTION_LOST: Final = re.compile(r"failed: Local: (?!Authentication)")
 """How librdkafka reports a connection that was lost, or timed out, during the login."""
-_NEVER_UP: Final = re.compile(r"ms in state (INIT|DOWN|TRY_CONNECT|CONNECT|SSL_HANDSHAKE|APIVERSION_QUERY)\b")
+_NEVER_CONNECTED: Final = re.compile(r"ms in state (INIT|DOWN|TRY_CONNECT|CONNECT|SSL_HANDSHAKE|APIVERSION_QUERY)\b")
 """How it reports a connection that failed before it could carry a request of ours."""
 
 
-def refuses_login(error: KafkaError) -> bool:
+def is_login_refused(error: KafkaError) -> bool:
     """Whether Kafka refused a login. A connection lost during the login has the same code, but is tried again."""
-    return error.code() in _LOGIN_ERRORS and _LOST.search(error.str()) is None
+    return error.code() in _LOGIN_ERRORS and _CONNECTION_LOST.search(error.str()) is None
 
 
 def await_broker(connection: Mapping[str, str], wait_sec: float = BROKER_WAIT_SEC_MAX) -> None:
     """Wait until Kafka answers this login.
 
-    An answer of the last `ANSWERED_SEC` is enough. Raises LoginRefused if it refuses the login, Unavailable if it does
+    A success within `LOGIN_CACHE_SEC` is enough. Raises LoginRefused if it refuses the login, Unavailable if it does
     not answer within ``wait_sec``.
     """
     login = tuple(connection.get(name, "") for name in ("bootstrap.servers", "sasl.username", "sasl.password"))
-    if time.monotonic() - _answered_at.get(login, -math.inf) < ANSWERED_SEC:
+    if time.monotonic() - _accepted_at.get(login, -math.inf) < LOGIN_CACHE_SEC:
         return
-    seen: list[KafkaError] = []
-    client = AdminClient({**connection, "error_cb": seen.append}, logger=LOGGER)
+    errors: list[KafkaError] = []
+    client = AdminClient({**connection, "error_cb": errors.append}, logger=LOGGER)
     deadline = time.monotonic() + wait_sec
     while True:
         try:
-            if len(client.list_topics(timeout=_TRY_SEC).brokers) > 1:
+            if len(client.list_topics(timeout=_ATTEMPT_SEC).brokers) > 1:
                 _clusters.add(login[0])
-            _answered_at[login] = time.monotonic()
+            _accepted_at[login] = time.monotonic()
             return
         except KafkaException as exc:
-            last = exc.args[0].str()
+            last_error = exc.args[0].str()
         client.poll(0)
-        for error in seen:
-            if refuses_login(error):
-                raise LoginRefused(login_message(connection))
+        for error in errors:
+            if is_login_refused(error):
+                raise LoginRefused(describe_refused_login(connection))
         if time.monotonic() > deadline:
             raise Unavailable(
-                f"Kafka does not answer at `{connection.get('bootstrap.servers')}` ({last}); is it running?"
+                f"Kafka does not answer at `{connection.get('bootstrap.servers')}` ({last_error}); is it running?"
             )
 
 
-def pinging(connection: Mapping[str, str]) -> Callable[[], None]:
-    """A function that asks Kafka something on a connection that stays open. It raises Unavailable without an answer."""
+def make_ping(connection: Mapping[str, str]) -> Callable[[], None]:
+    """Return a function that pings Kafka over a persistent connection, and raises Unavailable without a response."""
     client = AdminClient(dict(connection), logger=LOGGER)
 
     def ping() -> None:
         client.poll(0)  # its log lines pile up otherwise
         try:
-            client.list_topics(timeout=ANSWERED_SEC)
+            client.list_topics(timeout=LOGIN_CACHE_SEC)
         except KafkaException:
             raise Unavailable(f"Kafka does not answer at `{connection['bootstrap.servers']}`; is it running?") from None
 
     return ping
 
 
-def session_timeout_ms(connection: Mapping[str, str]) -> int:
-    """How long a member of a group may be silent on this Kafka. Raises as `await_broker`."""
+def choose_session_timeout_ms(connection: Mapping[str, str]) -> int:
+    """Return the consumer session timeout, which is longer with several brokers. Raises as `await_broker`."""
     await_broker(connection)
     return CLUSTER_SESSION_TIMEOUT_MS if connection["bootstrap.servers"] in _clusters else SESSION_TIMEOUT_MS
 
 
-def login_message(connection: Mapping[str, str]) -> str:
+def describe_refused_login(connection: Mapping[str, str]) -> str:
     """The message for a refused login, without the password."""
     login = connection.get("sasl.username", "")
-    enrolled = "it was revoked, or is not created yet; ask an operator"
-    return f"Kafka refused the login `{login}`; {enrolled if '@' in login else 'check its password in the run folder'}"
+    member_hint = "it was revoked, or is not created yet; ask an operator"
+    return (
+        f"Kafka refused the login `{login}`; {member_hint if '@' in login else 'check its password in the run folder'}"
+    )
 
 
-class LossLog:
+class ConnectionLossLogger:
     """Passes on the log lines of one librdkafka client, and notices when it lost a connection.
 
     After a loss librdkafka may repeat a request although the first one is still on its way. It says so only in its log,
@@ -112,6 +114,6 @@ class LossLog:
 
     def log(self, level: int, form: str, facility: str, client: str, text: str) -> None:
         """Called by librdkafka, which marks the end of a connection with `FAIL` and a timeout with `REQTMOUT`."""
-        if facility == "REQTMOUT" or (facility == "FAIL" and _NEVER_UP.search(text) is None):
+        if facility == "REQTMOUT" or (facility == "FAIL" and _NEVER_CONNECTED.search(text) is None):
             self.lost = True
         LOGGER.log(level, form, facility, client, text)

@@ -17,27 +17,27 @@ _headers: Final = methodcaller("headers")
 call Python may use the tuple and crash; called like this it raises SystemError."""
 
 
-def arrived(consumer: Consumer, count_max: int, timeout_sec: float) -> list[Message]:
-    """Wait for a message, and return it with all others there are; `consume` would wait for ``count_max``."""
+def poll_batch(consumer: Consumer, count_max: int, timeout_sec: float) -> list[Message]:
+    """Wait for one message and return it with any others already fetched; `consume` would wait for ``count_max``."""
     first = consumer.poll(timeout_sec)
     return [] if first is None else [first, *consumer.consume(count_max - 1, 0)]
 
 
-def record_of(name: str, message: Message) -> Record:
-    """The record in a message; ``name`` is the logical topic name. Raises nothing, whatever the writer sent."""
+def to_record(name: str, message: Message) -> Record:
+    """Convert a message to a record; ``name`` is the logical topic name. Never raises, whatever the writer sent."""
     try:
         headers = _headers(message)
     except SystemError:
-        found = UNREADABLE_HEADERS
+        record_headers = UNREADABLE_HEADERS
     else:
-        found = tuple((key, value or b"") for key, value in headers) if headers else ()
+        record_headers = tuple((key, value or b"") for key, value in headers) if headers else ()
     return Record(
         name,
         message.partition() or 0,
         message.offset() or 0,
         message.key() or b"",
         message.value() or b"",
-        found,
+        record_headers,
         message.timestamp()[1],
     )
 

@@ -1,10 +1,10 @@
-"""Kafka transactions over records and consumed offsets that outlive the failure of a broker; for engines and workers.
+"""Kafka transactions over records and consumed offsets that survive a broker failure; for engines and workers.
 
 A transaction ends in one of three ways:
 
 - Kafka confirms the commit.
 - It fails before a commit was asked for. Then it can never be committed: `NothingWritten`, and the caller tries again.
-- The commit has no clear answer: `IndeterminateCommit`, and the caller must find out from the log where it stands.
+- The commit has no clear answer: `IndeterminateCommit`, and the caller must read the outcome from the log.
 
 librdkafka does not implement its part of KIP-890, so Kafka cannot tell which transaction a request belongs to. If a
 connection breaks, librdkafka repeats the request, succeeds, and reports nothing. The first one may still arrive during
@@ -29,19 +29,24 @@ from confluent_kafka import KafkaError, KafkaException, Message, Producer, Topic
 
 from sluicegate.schemas.errors import IndeterminateCommit, LoginRefused, SluicegateError, Unavailable
 from sluicegate.streams.contract.engine import TRANSACTION_TIMEOUT_MS, Out, check_out
-from sluicegate.streams.contract.topics import DEFAULT_TENANT, MESSAGE_BYTES_MAX, physical
-from sluicegate.streams.kafka.client import NotPermitted, error_for
-from sluicegate.streams.kafka.connection import LossLog, await_broker, login_message, refuses_login
+from sluicegate.streams.contract.topics import DEFAULT_TENANT, MESSAGE_BYTES_MAX, to_kafka_name
+from sluicegate.streams.kafka.client import NotPermitted, translate_error
+from sluicegate.streams.kafka.connection import (
+    ConnectionLossLogger,
+    await_broker,
+    describe_refused_login,
+    is_login_refused,
+)
 
 log = logging.getLogger(__name__)
 
 START_SEC_MAX: Final = 30.0
 RESTART_SEC_MAX: Final = 1.0
 """How long a transaction waits for a new producer, or for an abort. The producer goes on connecting afterwards."""
-OFFSETS_SEC: Final = 3.0
+OFFSETS_TIMEOUT_SEC: Final = 3.0
 """How long offsets may take before a new producer tries. It doubles while they fail, in case Kafka is only slow."""
-COMMIT_TIMEOUTS: Final = 1.5
-"""A commit waits for so many transaction timeouts, so that the next coordinator can answer for one that died."""
+COMMIT_TIMEOUT_FACTOR: Final = 1.5
+"""A commit waits this many transaction timeouts, so that the next coordinator can answer for one that died."""
 _FENCED: Final = {KafkaError._FENCED, KafkaError.PRODUCER_FENCED, KafkaError.INVALID_PRODUCER_EPOCH}
 
 
@@ -49,12 +54,12 @@ class NothingWritten(SluicegateError):
     """The transaction was aborted and wrote nothing. The same `Transactor` may try again."""
 
 
-class Replaced(IndeterminateCommit):
+class ProducerFenced(IndeterminateCommit):
     """Another process uses the same transactional id now. This one must not take it back."""
 
 
-class Written(msgspec.Struct, frozen=True):
-    """The place of one output in the log; ``timestamp_ms`` is its append time."""
+class WrittenRecord(msgspec.Struct, frozen=True):
+    """The position of one output in the log; ``timestamp_ms`` is its append time."""
 
     topic: str
     partition: int
@@ -93,44 +98,44 @@ class Transactor:
             "partitioner": "murmur2_random",
             "retry.backoff.ms": 5,
             "message.max.bytes": MESSAGE_BYTES_MAX,
-            "debug": "broker",  # for `LossLog`
+            "debug": "broker",  # for `ConnectionLossLogger`
             **(options or {}),
         }
         self._deadline = 0.0
-        self._offsets_sec = OFFSETS_SEC
-        self._undelivered: KafkaError | None = None
-        self._ended: SluicegateError | None = None
-        self._begin_anew()
-        if not self._starts(START_SEC_MAX):
+        self._offsets_sec = OFFSETS_TIMEOUT_SEC
+        self._delivery_error: KafkaError | None = None
+        self._fatal_error: SluicegateError | None = None
+        self._recreate_producer()
+        if not self._try_init_transactions(START_SEC_MAX):
             raise Unavailable(f"`{self._id}` cannot start a transaction within {START_SEC_MAX:g} s; check Kafka")
 
-    def _begin_anew(self) -> None:
-        """Replace the producer. The new one begins at once to end the open transaction, for which readers wait."""
-        self._losses = LossLog()
+    def _recreate_producer(self) -> None:
+        """Replace the producer. The new one at once starts to end the open transaction, which blocks readers."""
+        self._loss_logger = ConnectionLossLogger()
         self._started = False
-        self._producer = Producer({**self._options, "error_cb": self._observe}, logger=self._losses)
+        self._producer = Producer({**self._options, "error_cb": self._on_error}, logger=self._loss_logger)
         for _ in range(5):  # each call tries a broker; by itself it tries one a second, and asks for its id late
             with suppress(KafkaException):
                 self._producer.list_topics(timeout=RESTART_SEC_MAX / 5)
                 break
         with suppress(SluicegateError):  # the next transaction raises it; the last one may have been committed
-            self._starts(0.05)
+            self._try_init_transactions(0.05)
 
-    def _starts(self, wait_sec: float) -> bool:
-        """Whether the producer has its epoch by then. Raises what has ended this transactor."""
-        if self._ended is None and not self._started:
+    def _try_init_transactions(self, wait_sec: float) -> bool:
+        """Wait for the producer to get its epoch, and return whether it did. Raises any fatal error."""
+        if self._fatal_error is None and not self._started:
             try:
                 self._producer.init_transactions(wait_sec)
                 self._started = True
             except KafkaException as exc:
                 if not exc.args[0].retriable():
-                    self._ended = self._unknown("no transaction can be started", exc.args[0])
-        if self._ended is not None:
-            raise self._ended
+                    self._fatal_error = self._make_fatal_error("no transaction can be started", exc.args[0])
+        if self._fatal_error is not None:
+            raise self._fatal_error
         return self._started
 
     def poll(self) -> None:
-        """Take librdkafka's log lines, which pile up otherwise. Call it now and then while nothing is committed."""
+        """Drain librdkafka's log queue, which grows otherwise. Call it now and then while nothing is committed."""
         with suppress(KafkaException):  # a fatal error stays, and the next transaction meets it
             self._producer.poll(0)
 
@@ -139,7 +144,7 @@ class Transactor:
         del self._producer
 
     @property
-    def _left_sec(self) -> float:
+    def _remaining_sec(self) -> float:
         """How long the open transaction may still take."""
         return max(self._deadline - time.monotonic(), 0.0)
 
@@ -148,7 +153,7 @@ class Transactor:
         outs: Sequence[Out],
         offsets: Sequence[TopicPartition] = (),
         group: Any = None,
-    ) -> list[Written]:
+    ) -> list[WrittenRecord]:
         """Write all outputs and commit the group's offsets (the next to read), or do neither.
 
         With offsets ``group`` is needed: the consumer's ``consumer_group_metadata()``. Kafka then refuses the commit of
@@ -157,37 +162,37 @@ class Transactor:
 
         Raises RecordTooLarge before anything is written. Raises NothingWritten if the transaction was aborted, or
         NotPermitted if access rules were the reason and trying again is useless. Raises IndeterminateCommit if the
-        outcome is unknown, and Replaced if a newer process has the same id; then nothing more can be committed here.
+        outcome is unknown, and `ProducerFenced` if a newer process has the same id; then no further commit is possible.
         """
         for out in outs:
             check_out(out)
-        written: list[Written | None] = [None] * len(outs)
+        written: list[WrittenRecord | None] = [None] * len(outs)
 
         def write(producer: Producer) -> None:
-            for at, out in enumerate(outs):
-                self._produce(out, at, written)
+            for index, out in enumerate(outs):
+                self._produce(out, index, written)
             if offsets:
                 self.add_offsets(offsets, group)
 
         self.transact(write)
-        found = [at for at in written if at is not None]
-        if len(found) != len(outs):
-            self._ended = IndeterminateCommit(
+        delivered = [record for record in written if record is not None]
+        if len(delivered) != len(outs):
+            self._fatal_error = IndeterminateCommit(
                 f"a commit of `{self._id}` was not reported as delivered; restart the process"
             )
-            raise self._ended
-        return found
+            raise self._fatal_error
+        return delivered
 
-    def _produce(self, out: Out, at: int, written: list[Written | None]) -> None:
+    def _produce(self, out: Out, index: int, written: list[WrittenRecord | None]) -> None:
         def report(error: KafkaError | None, message: Message) -> None:
             if error is not None:
-                self._undelivered = self._undelivered or error
+                self._delivery_error = self._delivery_error or error
             else:
-                written[at] = Written(
+                written[index] = WrittenRecord(
                     out.topic, message.partition() or 0, message.offset() or 0, message.timestamp()[1]
                 )
 
-        name = physical(self._tenant, out.topic)
+        name = to_kafka_name(self._tenant, out.topic)
         while True:
             try:
                 self._producer.produce(name, out.value, out.key, headers=list(out.headers), on_delivery=report)
@@ -198,10 +203,10 @@ class Transactor:
     def transact(self, write: Callable[[Producer], None]) -> None:
         """Commit what ``write`` gives to the producer and to `add_offsets`. Raises as `commit`."""
         self.poll()
-        if not self._starts(RESTART_SEC_MAX):
+        if not self._try_init_transactions(RESTART_SEC_MAX):
             raise NothingWritten(f"`{self._id}` is still connecting to Kafka; try again")
         self.poll()
-        self._losses.lost, self._undelivered = False, None
+        self._loss_logger.lost, self._delivery_error = False, None
         self._deadline = time.monotonic() + self._timeout_sec
         try:
             self._producer.begin_transaction()
@@ -210,22 +215,22 @@ class Transactor:
         except KafkaException as exc:
             self._abort(exc.args[0])
         try:
-            self._producer.commit_transaction(self._timeout_sec * COMMIT_TIMEOUTS)
+            self._producer.commit_transaction(self._timeout_sec * COMMIT_TIMEOUT_FACTOR)
         except KafkaException as exc:
-            self._ended = self._unknown("a commit was not confirmed", exc.args[0])
-            raise self._ended from exc
-        if self._lost():
+            self._fatal_error = self._make_fatal_error("a commit was not confirmed", exc.args[0])
+            raise self._fatal_error from exc
+        if self._has_lost_connection():
             log.info("`%s` lost a connection during a transaction that is committed; it connects anew", self._id)
-            self._begin_anew()
+            self._recreate_producer()
 
     def flush(self) -> None:
         """Wait until Kafka has the records of the open transaction. Only for the ``write`` of `transact`."""
-        waiting = self._producer.flush(self._left_sec)
-        while waiting and self._left_sec:  # a log line that has just arrived counts, too
-            waiting = self._producer.flush(self._left_sec)
-        if self._undelivered is not None:
-            raise KafkaException(self._undelivered)
-        if not self._left_sec:  # Kafka may abort it at any moment now, and a commit would have no clear answer
+        waiting = self._producer.flush(self._remaining_sec)
+        while waiting and self._remaining_sec:  # a log line that has just arrived counts, too
+            waiting = self._producer.flush(self._remaining_sec)
+        if self._delivery_error is not None:
+            raise KafkaException(self._delivery_error)
+        if not self._remaining_sec:  # Kafka may abort it at any moment now, and a commit would have no clear answer
             raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
 
     def add_offsets(self, offsets: Sequence[TopicPartition], group: Any) -> None:
@@ -234,7 +239,7 @@ class Transactor:
         librdkafka ignores the timeout while it waits for a coordinator that is gone. So another thread calls it, and
         may be left behind with its producer. That one is never asked to commit.
         """
-        producer, wait_sec, sent = self._producer, min(self._offsets_sec, self._left_sec), Future[None]()
+        producer, wait_sec, sent = self._producer, min(self._offsets_sec, self._remaining_sec), Future[None]()
 
         def send() -> None:
             try:
@@ -246,44 +251,44 @@ class Transactor:
         try:
             sent.result(wait_sec)
         except TimeoutError:
-            self._losses.lost = True
+            self._loss_logger.lost = True
             self._offsets_sec = min(2 * self._offsets_sec, self._timeout_sec)
             raise KafkaException(KafkaError(KafkaError._TIMED_OUT, "its offsets got no answer")) from None
-        self._offsets_sec = OFFSETS_SEC
+        self._offsets_sec = OFFSETS_TIMEOUT_SEC
 
-    def _lost(self) -> bool:
+    def _has_lost_connection(self) -> bool:
         self.poll()
-        return self._losses.lost
+        return self._loss_logger.lost
 
-    def _replaced(self, error: KafkaError) -> bool:
-        """Whether another process took the id. Kafka says the same of a transaction that took too long."""
-        return error.code() in _FENCED and self._left_sec > 0 and not self._lost()
+    def _is_fenced(self, error: KafkaError) -> bool:
+        """Check whether another process took the id. Kafka gives the same error for a transaction that timed out."""
+        return error.code() in _FENCED and self._remaining_sec > 0 and not self._has_lost_connection()
 
     def _abort(self, error: KafkaError) -> NoReturn:
-        """End a transaction for which no commit was asked. Raises NothingWritten, NotPermitted or Replaced."""
-        usable = self._left_sec > 0 and not self._lost()
+        """Abort before any commit was requested. Raises NothingWritten, NotPermitted or `ProducerFenced`."""
+        usable = self._remaining_sec > 0 and not self._has_lost_connection()
         try:
             if usable:
                 self._producer.abort_transaction(RESTART_SEC_MAX)
         except KafkaException as exc:
-            if self._replaced(exc.args[0]):
-                self._ended = self._unknown("a transaction was not aborted", exc.args[0])
-                raise self._ended from exc
+            if self._is_fenced(exc.args[0]):
+                self._fatal_error = self._make_fatal_error("a transaction was not aborted", exc.args[0])
+                raise self._fatal_error from exc
             usable = False
-        if not usable or self._lost():
-            self._begin_anew()
-        # Kafka says it of the record, or at once of the call; then the record may only say that it was thrown away.
-        for each in (error, self._undelivered):
-            refused = None if each is None else error_for(each, self._id, "write what it was told to")
-            if isinstance(refused, NotPermitted):
-                raise refused
+        if not usable or self._has_lost_connection():
+            self._recreate_producer()
+        # A denial comes in the delivery report or from the call; in that case the report may only say "purged".
+        for cause in (error, self._delivery_error):
+            translated = None if cause is None else translate_error(cause, self._id, "write what it was told to")
+            if isinstance(translated, NotPermitted):
+                raise translated
         raise NothingWritten(f"the transaction of `{self._id}` was aborted: {error.str()}; try again")
 
-    def _unknown(self, what: str, error: KafkaError) -> IndeterminateCommit:
-        if self._replaced(error):
-            return Replaced(f"another process uses the name `{self._id}` now; give each instance its own")
+    def _make_fatal_error(self, what: str, error: KafkaError) -> IndeterminateCommit:
+        if self._is_fenced(error):
+            return ProducerFenced(f"another process uses the name `{self._id}` now; give each instance its own")
         return IndeterminateCommit(f"`{self._id}`: {what}: {error.str()}")
 
-    def _observe(self, error: KafkaError) -> None:
-        if refuses_login(error):
-            self._ended = LoginRefused(login_message(self._connection))
+    def _on_error(self, error: KafkaError) -> None:
+        if is_login_refused(error):
+            self._fatal_error = LoginRefused(describe_refused_login(self._connection))

@@ -1,4 +1,4 @@
-"""Asks the key service, on this machine or on another host."""
+"""The client of the key service, which runs on this machine or on another host."""
 
 from __future__ import annotations
 
@@ -20,44 +20,44 @@ from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.request import (
     ENDPOINT_FILE,
     PATH,
-    KeyQuestion,
     KeyRefused,
+    KeyRequest,
     StoreStatus,
-    asked_by,
-    new_nonce,
+    generate_nonce,
+    sign_request,
 )
-from sluicegate.streams.keys.tls import client_context, connection_to
+from sluicegate.streams.keys.tls import create_client_context, create_connection
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 T = TypeVar("T", bound=msgspec.Struct)
-ANSWER_SEC_MAX: Final = 15.0
-ANSWER_BYTES_MAX: Final = 1_000_000
-PASSING: Final = ("unavailable", "too_many", "stale")
+TIMEOUT_SEC: Final = 15.0
+RESPONSE_BYTES_MAX: Final = 1_000_000
+TRANSIENT_CODES: Final = ("unavailable", "too_many", "stale")
 """Temporary errors of the key service: asking again may help."""
-_START: Final = "start `sluicegate up`, or `sluicegate run keys`"
+_START_HINT: Final = "start `sluicegate up`, or `sluicegate run keys`"
 
 
-def endpoint_of(run_dir: Path) -> str:
+def read_endpoint(run_dir: Path) -> str:
     """The address of the key service, from the run folder. Raises Unavailable if it does not run on this machine."""
     try:
         return (run_dir / ENDPOINT_FILE).read_text("utf-8").strip()
     except OSError:
         raise Unavailable(
-            f"the key service does not run here (no `{ENDPOINT_FILE}` in `{run_dir}`); {_START}, or set `keys_url`"
+            f"the key service does not run here (no `{ENDPOINT_FILE}` in `{run_dir}`); {_START_HINT}, or set `keys_url`"
         ) from None
 
 
-def key_client(settings: Settings, signer: Signer, answer_sec_max: float = ANSWER_SEC_MAX) -> KeyClient:
+def create_key_client(settings: Settings, signer: Signer, answer_sec_max: float = TIMEOUT_SEC) -> KeyClient:
     """A client of the key service that the settings name. Raises BadInput for `keys_url` without the certificate."""
     url, run_dir = settings.keys_url, Path(settings.run_dir)
-    tls = client_context(settings, "keys") if url else None
-    return KeyClient(lambda: url or endpoint_of(run_dir), signer, settings.tenant, tls, answer_sec_max)
+    tls = create_client_context(settings, "keys") if url else None
+    return KeyClient(lambda: url or read_endpoint(run_dir), signer, settings.tenant, tls, answer_sec_max)
 
 
 class KeyClient:
-    """Sends the signed questions of one principal, over connections that stay open. Thread-safe; survives a fork."""
+    """Sends one principal's signed requests over persistent connections. Thread-safe; survives a fork."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class KeyClient:
         signer: Signer,
         tenant: str,
         tls: ssl.SSLContext | None = None,
-        answer_sec_max: float = ANSWER_SEC_MAX,
+        answer_sec_max: float = TIMEOUT_SEC,
     ) -> None:
         """``endpoint`` returns the address; it is called each time, because a restarted service has another port."""
         self._endpoint, self._signer, self._tenant = endpoint, signer, tenant
@@ -75,27 +75,27 @@ class KeyClient:
         """Open connections that nobody uses at the moment, with the process that opened each and its address."""
 
     def status(self) -> StoreStatus:
-        """Which keys the store lacks. Everybody may ask, but only operators get figures. Raises as `ask`."""
+        """Report which keys the store lacks. Anyone may call it, but only operators get numbers. Raises as `ask`."""
         return self.ask(StoreStatus, verb="status")
 
-    def ask(self, answer: type[T], bytes_max: int = ANSWER_BYTES_MAX, **fields: Any) -> T:
-        """The answer to a `KeyQuestion` with these fields.
+    def ask(self, response_type: type[T], bytes_max: int = RESPONSE_BYTES_MAX, **fields: Any) -> T:
+        """Send a `KeyRequest` with these fields and return the decoded response.
 
         Raises KeyRefused, KeyErased, NoSuchKey, BadInput, and Unavailable if asking again may help.
         """
-        endpoint = self._endpoint()  # first, because a service does not answer questions from before its start
+        endpoint = self._endpoint()  # first, because a service refuses requests issued before its start
         now_ms = wall_clock.now_ms()
-        question = KeyQuestion(tenant=self._tenant, issued_at_ms=now_ms, nonce=new_nonce(), **fields)
-        kept = self._kept(endpoint)
-        connection = kept or connection_to(endpoint, self._tls, self._answer_sec_max)
+        request = KeyRequest(tenant=self._tenant, issued_at_ms=now_ms, nonce=generate_nonce(), **fields)
+        reused = self._take_idle_connection(endpoint)
+        connection = reused or create_connection(endpoint, self._tls, self._answer_sec_max)
         try:
-            connection.request("POST", PATH, asked_by(self._signer, question), {"Content-Type": "application/json"})
+            connection.request("POST", PATH, sign_request(self._signer, request), {"Content-Type": "application/json"})
             response = connection.getresponse()
             content = response.read(bytes_max)
-            found: T | SluicegateError = (
-                from_json(content, answer)
+            result: T | SluicegateError = (
+                from_json(content, response_type)
                 if response.status == http.HTTPStatus.OK
-                else _error(response.status, content)
+                else _parse_error(response.status, content)
             )
         except ssl.SSLCertVerificationError as error:
             raise Unavailable(
@@ -104,16 +104,16 @@ class KeyClient:
             ) from None
         except (OSError, ValueError, msgspec.MsgspecError, http.client.HTTPException) as error:
             connection.close()
-            if kept is not None and not isinstance(error, TimeoutError):
-                return self.ask(answer, bytes_max, **fields)  # the service closes what was idle
-            raise Unavailable(f"the key service does not answer at `{endpoint}` ({error}); {_START}") from None
+            if reused is not None and not isinstance(error, TimeoutError):
+                return self.ask(response_type, bytes_max, **fields)  # the service closes what was idle
+            raise Unavailable(f"the key service does not answer at `{endpoint}` ({error}); {_START_HINT}") from None
         with self._lock:
             self._idle.append((os.getpid(), endpoint, connection))
-        if isinstance(found, SluicegateError):
-            raise found
-        return found
+        if isinstance(result, SluicegateError):
+            raise result
+        return result
 
-    def _kept(self, endpoint: str) -> http.client.HTTPConnection | None:
+    def _take_idle_connection(self, endpoint: str) -> http.client.HTTPConnection | None:
         with self._lock:
             while self._idle:
                 pid, address, connection = self._idle.pop()
@@ -123,10 +123,10 @@ class KeyClient:
         return None
 
 
-def _error(status: int, content: bytes) -> SluicegateError:
+def _parse_error(status: int, content: bytes) -> SluicegateError:
     try:
-        found = json.loads(content)
-        code, text = str(found["code"]), str(found["error"])
+        body = json.loads(content)
+        code, text = str(body["code"]), str(body["error"])
     except (ValueError, KeyError, TypeError):
         return Unavailable(f"the key service failed with HTTP status {status}; see its log")
     if code == "erased":
@@ -135,4 +135,4 @@ def _error(status: int, content: bytes) -> SluicegateError:
         return NoSuchKey(text)
     if code == "bad_input":
         return BadInput(text)
-    return Unavailable(text) if code in PASSING else KeyRefused(code, text)
+    return Unavailable(text) if code in TRANSIENT_CODES else KeyRefused(code, text)

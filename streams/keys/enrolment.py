@@ -8,31 +8,31 @@ from typing import Final
 
 from pydantic import Base64Bytes, BaseModel, ConfigDict, Field
 
-MOUNTED: Final = 0o440
+MOUNTED_SECRET_MODE: Final = 0o440
 """The mode of a secret that Kubernetes mounts for a process that is not root."""
-OWN_KEY: Final = "member.key"
+MEMBER_KEY: Final = "member.key"
 KAFKA_CA: Final = "kafka-ca.pem"
 SALTS: Final = "salts.key"
 
 
-def is_private(mode: int) -> bool:
+def is_private_mode(mode: int) -> bool:
     """Whether a file of this mode may hold a secret: only its owner has access, or it is read-only with its group."""
-    return not mode & 0o077 or stat.S_IMODE(mode) == MOUNTED
+    return not mode & 0o077 or stat.S_IMODE(mode) == MOUNTED_SECRET_MODE
 
 
-def member_login(role: str, subject: str, member_id: str) -> str:
+def build_member_login(role: str, subject: str, member_id: str) -> str:
     """A member's Kafka login, without the tenant: the login whose work it does, `@`, and its id."""
     return f"{role}.{subject}@{member_id}" if role in ("agent", "worker") else f"{role}@{member_id}"
 
 
-def users_of(login: str) -> tuple[str, ...]:
-    """The logins whose rights a member's login has. An operator reads the log to see that a command was obeyed."""
+def list_role_logins(login: str) -> tuple[str, ...]:
+    """Return the logins whose rights a member's login has. Operators also read the log, to see a command's result."""
     user = login.partition("@")[0]
     return (user, "auditor") if user == "operator" else (user,)
 
 
 class Enrolment(BaseModel):
-    """``files`` stand in for those of the same names in the run folder's `keys`. ``path`` is where it was read."""
+    """A host's enrolment. ``files`` replace those in the run folder's `keys`; ``path`` is the file it was read from."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 

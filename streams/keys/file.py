@@ -22,10 +22,10 @@ from typing import Final
 from sluicegate.schemas.errors import BadInput, InvariantBroken, Unavailable
 
 BUSY_SEC_MAX: Final = 10
-SOUGHT_MAX: Final = 200
+SEARCHED_SEEDS_MAX: Final = 200
 """Maximum number of erased seeds to search for in the file."""
 VERSION: Final = 1
-WRAPPED: Final = 2
+WRAPPED_VERSION: Final = 2
 """The format of a store whose seeds are encrypted. Versions that cannot decrypt them refuse to open it."""
 _PRAGMAS: Final = ("secure_delete = ON", "journal_mode = PERSIST", "synchronous = EXTRA", "temp_store = MEMORY")
 _SCHEMA: Final = (
@@ -50,27 +50,29 @@ class KeyFile:
     def __init__(self, path: Path, *, make: bool) -> None:
         self.path, self._make = path, make
         self._journal = path.with_name(f"{path.name}-journal")
-        self._open: tuple[int, sqlite3.Connection] | None = None
+        self._pid_and_connection: tuple[int, sqlite3.Connection] | None = None
         self._inherited: list[sqlite3.Connection] = []
 
     def close(self) -> None:
         """Close the file; the next use opens it again."""
-        if self._open is not None and self._open[0] == os.getpid():
-            self._open[1].close()
-        self._open = None
+        if self._pid_and_connection is not None and self._pid_and_connection[0] == os.getpid():
+            self._pid_and_connection[1].close()
+        self._pid_and_connection = None
 
-    def connection(self) -> sqlite3.Connection:
-        """The connection of this process. If it is a new object, forget everything read before."""
-        if self._open is not None and self._open[0] != os.getpid():
-            self._inherited.append(self._open[1])  # never closed here, because SQLite does not allow that after a fork
-            self._open = None
-        if self._open is None:
-            self._open = os.getpid(), self._connected()
-        return self._open[1]
+    def get_connection(self) -> sqlite3.Connection:
+        """Return this process's connection. If it is a new object, the caller must drop everything it has cached."""
+        if self._pid_and_connection is not None and self._pid_and_connection[0] != os.getpid():
+            self._inherited.append(
+                self._pid_and_connection[1]
+            )  # never closed here, because SQLite does not allow that after a fork
+            self._pid_and_connection = None
+        if self._pid_and_connection is None:
+            self._pid_and_connection = os.getpid(), self._connect()
+        return self._pid_and_connection[1]
 
     @contextlib.contextmanager
-    def writing(self, connection: sqlite3.Connection) -> Iterator[None]:
-        """One transaction. At its end everything is on the disk and the journal is empty."""
+    def transaction(self, connection: sqlite3.Connection) -> Iterator[None]:
+        """Run one write transaction. At its end everything is on disk and the journal is wiped."""
         connection.execute("BEGIN IMMEDIATE")
         try:
             yield
@@ -82,19 +84,19 @@ class KeyFile:
         finally:
             self.wipe_journal(connection)
 
-    def look_for(self, connection: sqlite3.Connection, gone: Sequence[bytes]) -> None:
+    def purge(self, connection: sqlite3.Connection, erased_seeds: Sequence[bytes]) -> None:
         """Search the file for erased bytes, and rebuild it if they are found. Raises InvariantBroken if they remain."""
-        if not _held(connection, gone):
+        if not _contains_any(connection, erased_seeds):
             return
         try:
             connection.execute("VACUUM")
         finally:
             self.wipe_journal(connection)
-        if _held(connection, gone):
+        if _contains_any(connection, erased_seeds):
             raise InvariantBroken(f"`{self.path}` still contains bytes of an erased key; keep the file private")
 
     @contextlib.contextmanager
-    def told(self) -> Iterator[None]:
+    def translate_errors(self) -> Iterator[None]:
         """Turn errors of SQLite and of the file into Unavailable, so that a step does not blame the envelope."""
         try:
             yield
@@ -103,18 +105,16 @@ class KeyFile:
         except sqlite3.DatabaseError as error:
             raise Unavailable(f"key store `{self.path}` is damaged ({error}); restore it from a backup") from None
 
-    def _connected(self) -> sqlite3.Connection:
+    def _connect(self) -> sqlite3.Connection:
         _check_file(self.path, self._make)
-        where = f"{self.path.absolute().as_uri()}?mode=rw"
-        connection = sqlite3.connect(
-            where, uri=True, timeout=BUSY_SEC_MAX, isolation_level=None, check_same_thread=False
-        )
+        uri = f"{self.path.absolute().as_uri()}?mode=rw"
+        connection = sqlite3.connect(uri, uri=True, timeout=BUSY_SEC_MAX, isolation_level=None, check_same_thread=False)
         try:
             for pragma in _PRAGMAS:
                 connection.execute(f"PRAGMA {pragma}").fetchall()
-            if format_of(connection) == 0:
-                with self.writing(connection):
-                    if format_of(connection) == 0:  # no other process was faster
+            if read_format(connection) == 0:
+                with self.transaction(connection):
+                    if read_format(connection) == 0:  # no other process was faster
                         for statement in _SCHEMA:
                             connection.execute(statement)
             self._check_version(connection)
@@ -125,10 +125,11 @@ class KeyFile:
         return connection
 
     def _check_version(self, connection: sqlite3.Connection) -> None:
-        version = format_of(connection)
-        if version not in (VERSION, WRAPPED):
+        version = read_format(connection)
+        if version not in (VERSION, WRAPPED_VERSION):
             raise Unavailable(
-                f"`{self.path}` has format {version}, but this version reads {WRAPPED}; use the version that wrote it"
+                f"`{self.path}` has format {version}, but this version reads {WRAPPED_VERSION}; use the version "
+                "that wrote it"
             )
 
     def wipe_journal(self, connection: sqlite3.Connection) -> None:
@@ -146,17 +147,17 @@ class KeyFile:
             connection.execute("ROLLBACK")
 
 
-def format_of(connection: sqlite3.Connection) -> int:
+def read_format(connection: sqlite3.Connection) -> int:
     """The format of a store; 0 for an empty file."""
     return int(connection.execute("PRAGMA user_version").fetchone()[0])
 
 
-def _held(connection: sqlite3.Connection, gone: Sequence[bytes]) -> bool:
+def _contains_any(connection: sqlite3.Connection, erased_seeds: Sequence[bytes]) -> bool:
     pages = (
         connection.serialize()
     )  # through SQLite, because opening and closing the file here would drop the locks of this process
-    step = max(1, len(gone) // SOUGHT_MAX)
-    return any(seed in pages for seed in gone[::step])
+    step = max(1, len(erased_seeds) // SEARCHED_SEEDS_MAX)
+    return any(seed in pages for seed in erased_seeds[::step])
 
 
 def _check_file(path: Path, make: bool) -> None:

@@ -1,4 +1,4 @@
-"""Who wrote a record: signatures over its exact bytes, because Kafka does not record the login.
+"""Record signatures. They cover a record's exact bytes and prove who wrote it, which Kafka does not record.
 
 The signature covers topic, key id, record id, issue time, key and value, each with its length. The topic is the Kafka
 name, so a record cannot be moved to another tenant. Agents sign with HMAC-SHA256 and their own derived key, or with
@@ -18,9 +18,9 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.payload import framed
+from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.contract.engine import Headers
-from sluicegate.streams.contract.log_format import FORMAT_HEADER, format_stamp
+from sluicegate.streams.contract.log_format import FORMAT_HEADER, get_format_stamp
 
 KEY_ID: Final = "sg_key_id"
 ISSUED_AT: Final = "sg_issued_at_ms"
@@ -31,20 +31,20 @@ STALE_AFTER_MS: Final = 24 * 60 * 60 * 1000
 AHEAD_MAX_MS: Final = 5 * 60 * 1000
 """How far the signer's clock may be ahead of Kafka's clock."""
 
-MEMBER_MARK: Final = "#"
-"""In a key id it stands between the principal and the enrolled member that signs for it."""
+MEMBER_SEPARATOR: Final = "#"
+"""In a key id, separates the principal from the enrolled member that signs for it."""
 
 PrincipalKind = Literal["agent", "person", "operator", "oversight", "monitor", "gate", "desk", "pool", "web"]
 
 
-def without_member(key_id: str) -> str:
+def strip_member(key_id: str) -> str:
     """The key id of the principal itself, ``kind/name``."""
-    return key_id.partition(MEMBER_MARK)[0]
+    return key_id.partition(MEMBER_SEPARATOR)[0]
 
 
-def principal_of(key_id: str) -> tuple[str, str]:
+def parse_principal(key_id: str) -> tuple[str, str]:
     """Kind and name of the principal of a key id."""
-    kind, _, name = without_member(key_id).partition("/")
+    kind, _, name = strip_member(key_id).partition("/")
     return kind, name
 
 
@@ -88,7 +88,7 @@ class HmacKey:
 
     def salt(self, job_id: str) -> bytes:
         """The salt of a job: always the same, and unknown to anyone without the key."""
-        return hmac.digest(self._secret, framed(b"salt", job_id.encode()), "sha256")[:16]
+        return hmac.digest(self._secret, join_framed(b"salt", job_id.encode()), "sha256")[:16]
 
 
 class Ed25519Signer:
@@ -97,7 +97,7 @@ class Ed25519Signer:
     def __init__(self, key_id: str, private: bytes, salts: bytes = b"") -> None:
         self.key_id = key_id
         self._private = Ed25519PrivateKey.from_private_bytes(private)
-        self._salt_secret = hashlib.sha256(framed(b"salt", salts or private)).digest()
+        self._salt_secret = hashlib.sha256(join_framed(b"salt", salts or private)).digest()
 
     def sign(self, message: bytes) -> bytes:
         return self._private.sign(message)
@@ -108,7 +108,7 @@ class Ed25519Signer:
 
     def salt(self, job_id: str) -> bytes:
         """As `HmacKey.salt`."""
-        return hmac.digest(self._salt_secret, framed(b"salt", job_id.encode()), "sha256")[:16]
+        return hmac.digest(self._salt_secret, join_framed(b"salt", job_id.encode()), "sha256")[:16]
 
 
 class Ed25519Verifier:
@@ -133,7 +133,7 @@ class Ed25519Verifier:
         return True
 
 
-def public_key(text: str) -> Ed25519Verifier:
+def parse_public_key(text: str) -> Ed25519Verifier:
     """The verifier of a public key written in base64; raises BadInput."""
     try:
         return Ed25519Verifier(base64.b64decode(text, validate=True))
@@ -141,24 +141,24 @@ def public_key(text: str) -> Ed25519Verifier:
         raise BadInput(f"`{text}` is not base64; give the 32 bytes of an Ed25519 public key in base64") from None
 
 
-def agent_secret(master: bytes, agent_id: str) -> bytes:
+def derive_agent_secret(master: bytes, agent_id: str) -> bytes:
     """The HMAC key of one agent, derived from the tenant's master key."""
-    return hmac.digest(master, framed(b"sluicegate.agent.v1", agent_id.encode()), "sha256")
+    return hmac.digest(master, join_framed(b"sluicegate.agent.v1", agent_id.encode()), "sha256")
 
 
 def names_key_of(master: bytes) -> bytes:
     """The key that encrypts names and addresses in logins, derived from the tenant's master key."""
-    return hmac.digest(master, framed(b"sluicegate.names.v1"), "sha256")
+    return hmac.digest(master, join_framed(b"sluicegate.names.v1"), "sha256")
 
 
-def keyed_hash(master: bytes, text: str) -> str:
-    """32 hex digits for a text, under the tenant's master key."""
-    return hmac.digest(master, framed(b"sluicegate.action.v1", text.encode()), "sha256").hex()[:32]
+def compute_keyed_hash(master: bytes, text: str) -> str:
+    """Return the HMAC of a text under the tenant's master key, as 32 hex digits."""
+    return hmac.digest(master, join_framed(b"sluicegate.action.v1", text.encode()), "sha256").hex()[:32]
 
 
-def signed_message(topic: str, key_id: str, record_id: str, issued_at_ms: int, key: bytes, value: bytes) -> bytes:
+def build_signed_message(topic: str, key_id: str, record_id: str, issued_at_ms: int, key: bytes, value: bytes) -> bytes:
     """The exact bytes that are signed. ``topic`` is the Kafka name."""
-    return framed(
+    return join_framed(
         b"sluicegate.record.v1",
         topic.encode(),
         key_id.encode(),
@@ -169,19 +169,19 @@ def signed_message(topic: str, key_id: str, record_id: str, issued_at_ms: int, k
     )
 
 
-def sign(signer: Signer, topic: str, record_id: str, issued_at_ms: int, key: bytes, value: bytes) -> Headers:
-    """The headers that carry a signature, and on a snapshot the format of the log. ``topic`` is the Kafka name."""
-    signature = signer.sign(signed_message(topic, signer.key_id, record_id, issued_at_ms, key, value))
+def sign_record(signer: Signer, topic: str, record_id: str, issued_at_ms: int, key: bytes, value: bytes) -> Headers:
+    """Return a record's signature headers, plus the log format for a snapshot. ``topic`` is the Kafka name."""
+    signature = signer.sign(build_signed_message(topic, signer.key_id, record_id, issued_at_ms, key, value))
     return (
         (RECORD_ID, record_id.encode()),
         (KEY_ID, signer.key_id.encode()),
         (ISSUED_AT, str(issued_at_ms).encode()),
         (SIGNATURE, signature),
-        *([(FORMAT_HEADER, format_stamp())] if topic.endswith("policy.snapshots") else ()),
+        *([(FORMAT_HEADER, get_format_stamp())] if topic.endswith("policy.snapshots") else ()),
     )
 
 
-class Checked(msgspec.Struct, frozen=True):
+class SignatureCheck(msgspec.Struct, frozen=True):
     """The result of a signature check. ``code`` is None if it is valid; then ``principal`` is set."""
 
     principal: Principal | None
@@ -190,45 +190,51 @@ class Checked(msgspec.Struct, frozen=True):
 
 
 _KINDS: Final = get_args(PrincipalKind)
-Keys = Callable[[str], "Verifier | None"]
+VerifierLookup = Callable[[str], "Verifier | None"]
 """Finds the verifier of a key id; None for an unknown one."""
 
 
-def check(headers: Headers, topic: str, key: bytes, value: bytes, appended_at_ms: int, keys: Keys) -> Checked:
+def verify_record(
+    headers: Headers, topic: str, key: bytes, value: bytes, appended_at_ms: int, keys: VerifierLookup
+) -> SignatureCheck:
     """Check a record's signature and freshness. ``topic`` is the Kafka name; times in ms since the epoch.
 
     Codes: ``unsigned``, ``unknown_key``, ``bad_signature``, ``stale``, ``ahead``.
     """
-    checked = check_signature(headers, topic, key, value, keys)
-    if checked.code is not None:
-        return checked
+    result = check_signature(headers, topic, key, value, keys)
+    if result.code is not None:
+        return result
     issued_at_ms = int(dict(headers)[ISSUED_AT])
     if appended_at_ms - issued_at_ms > STALE_AFTER_MS:
-        return Checked(checked.principal, "stale", "issued more than 24 hours before it was appended; submit it again")
-    if issued_at_ms - appended_at_ms > AHEAD_MAX_MS:
-        return Checked(
-            checked.principal, "ahead", "issued more than 5 minutes in the future; correct the signer's clock"
+        return SignatureCheck(
+            result.principal, "stale", "issued more than 24 hours before it was appended; submit it again"
         )
-    return checked
+    if issued_at_ms - appended_at_ms > AHEAD_MAX_MS:
+        return SignatureCheck(
+            result.principal, "ahead", "issued more than 5 minutes in the future; correct the signer's clock"
+        )
+    return result
 
 
-def check_signature(headers: Headers, topic: str, key: bytes, value: bytes, keys: Keys) -> Checked:
+def check_signature(headers: Headers, topic: str, key: bytes, value: bytes, keys: VerifierLookup) -> SignatureCheck:
     """Check a record's signature, but not its age. For records that contain their own deadline.
 
     ``topic`` is the Kafka name. Codes: ``unsigned``, ``unknown_key``, ``bad_signature``.
     """
-    found = dict(headers)
-    if not {KEY_ID, ISSUED_AT, SIGNATURE, RECORD_ID} <= found.keys():
-        return Checked(None, "unsigned", "the record has no signature; sign it with your key")
+    header_values = dict(headers)
+    if not {KEY_ID, ISSUED_AT, SIGNATURE, RECORD_ID} <= header_values.keys():
+        return SignatureCheck(None, "unsigned", "the record has no signature; sign it with your key")
     try:
-        key_id, record_id = found[KEY_ID].decode(), found[RECORD_ID].decode()
-        issued_at_ms = int(found[ISSUED_AT])
+        key_id, record_id = header_values[KEY_ID].decode(), header_values[RECORD_ID].decode()
+        issued_at_ms = int(header_values[ISSUED_AT])
     except ValueError:
-        return Checked(None, "unsigned", "the headers of the signature cannot be read; sign the record again")
-    kind, name = principal_of(key_id)
+        return SignatureCheck(None, "unsigned", "the headers of the signature cannot be read; sign the record again")
+    kind, name = parse_principal(key_id)
     verifier = keys(key_id) if kind in _KINDS and name else None
     if verifier is None:
-        return Checked(None, "unknown_key", f"key `{key_id}` is unknown; add its owner first")
-    if not verifier.verify(signed_message(topic, key_id, record_id, issued_at_ms, key, value), found[SIGNATURE]):
-        return Checked(None, "bad_signature", f"the signature does not match this record and key `{key_id}`")
-    return Checked(Principal(kind, name), None)  # type: ignore[arg-type]  # checked against _KINDS above
+        return SignatureCheck(None, "unknown_key", f"key `{key_id}` is unknown; add its owner first")
+    if not verifier.verify(
+        build_signed_message(topic, key_id, record_id, issued_at_ms, key, value), header_values[SIGNATURE]
+    ):
+        return SignatureCheck(None, "bad_signature", f"the signature does not match this record and key `{key_id}`")
+    return SignatureCheck(Principal(kind, name), None)  # type: ignore[arg-type]  # checked against _KINDS above

@@ -14,7 +14,7 @@ from typing import Any, Final, Protocol
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.urls import mask_passwords
 
-ANSWER_SEC_MAX: Final = 5
+TIMEOUT_SEC: Final = 5
 _CONTEXT: Final = {"purpose": "sluicegate key store"}
 
 
@@ -30,13 +30,13 @@ class Kms(Protocol):
         ...
 
 
-def kms_of(name: str) -> Kms:
-    """The key that the setting `keys_kms` names."""
+def open_kms(name: str) -> Kms:
+    """Return the KMS key that the setting `keys_kms` names."""
     kind, _, key = name.partition(":")
-    return _Aws(key) if kind == "aws" else _Vault(key)
+    return _AwsKms(key) if kind == "aws" else _VaultKms(key)
 
 
-class _Aws:
+class _AwsKms:
     def __init__(self, key: str) -> None:
         self._key = key
 
@@ -50,41 +50,41 @@ class _Aws:
 
     @contextmanager
     def _client(self) -> Iterator[Any]:
-        with _explained(f"aws:{self._key}"):
+        with _translate_errors(f"aws:{self._key}"):
             import boto3
             from botocore.config import Config
 
-            limits = Config(connect_timeout=ANSWER_SEC_MAX, read_timeout=ANSWER_SEC_MAX, retries={"max_attempts": 0})
+            limits = Config(connect_timeout=TIMEOUT_SEC, read_timeout=TIMEOUT_SEC, retries={"max_attempts": 0})
             with closing(boto3.Session().client("kms", config=limits)) as client:
                 yield client
 
 
-class _Vault:
+class _VaultKms:
     def __init__(self, path: str) -> None:
         self._mount, _, self._key = path.rpartition("/")
 
     def encrypt(self, plain: bytes) -> bytes:
         with self._transit() as transit:
-            answer = transit.encrypt_data(self._key, base64.b64encode(plain).decode(), mount_point=self._mount)
-            return str(answer["data"]["ciphertext"]).encode()
+            response = transit.encrypt_data(self._key, base64.b64encode(plain).decode(), mount_point=self._mount)
+            return str(response["data"]["ciphertext"]).encode()
 
     def decrypt(self, encrypted: bytes) -> bytes:
         with self._transit() as transit:
-            answer = transit.decrypt_data(self._key, encrypted.decode(), mount_point=self._mount)
-            return base64.b64decode(answer["data"]["plaintext"])
+            response = transit.decrypt_data(self._key, encrypted.decode(), mount_point=self._mount)
+            return base64.b64decode(response["data"]["plaintext"])
 
     @contextmanager
     def _transit(self) -> Iterator[Any]:
-        with _explained(f"vault:{self._mount}/{self._key}"):
+        with _translate_errors(f"vault:{self._mount}/{self._key}"):
             import hvac
 
-            client = hvac.Client(timeout=ANSWER_SEC_MAX, namespace=os.environ.get("VAULT_NAMESPACE"))
+            client = hvac.Client(timeout=TIMEOUT_SEC, namespace=os.environ.get("VAULT_NAMESPACE"))
             with closing(client.adapter):
                 yield client.secrets.transit
 
 
 @contextmanager
-def _explained(name: str) -> Iterator[None]:
+def _translate_errors(name: str) -> Iterator[None]:
     try:
         yield
     except ImportError:

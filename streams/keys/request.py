@@ -1,7 +1,7 @@
 """How to ask the key service for a key: a signed HTTP request, with a time and a nonce.
 
 The body is JSON, ``{"question": base64, "by": key id, "signature": base64}``. The signature covers the exact bytes of
-the question and a fixed prefix, so that the signature of a record is never valid here. Agents and people sign with
+the request and a fixed prefix, so that the signature of a record is never valid here. Agents and people sign with
 their usual key, a pool of workers with ``keys/pool.<pool>.key``.
 """
 
@@ -17,7 +17,7 @@ from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import InvariantBroken, KeyErased, SealingError
 from sluicegate.schemas.key_ids import KeyId
 from sluicegate.schemas.key_tree import SEED_BYTES, leaf
-from sluicegate.schemas.payload import framed
+from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.keys.identity import Signer
 
 ENDPOINT_FILE: Final = "keys-endpoint"
@@ -26,7 +26,7 @@ BODY_BYTES_MAX: Final = 16_384
 NONCE_CHARS_MIN: Final = 16
 NONCE_CHARS_MAX: Final = 64
 WINDOW_MS: Final = 60_000
-"""Maximum difference between the time of a question and that of the service."""
+"""Maximum difference between the time of a request and that of the service."""
 
 
 class KeyRefused(SealingError):
@@ -49,10 +49,10 @@ class Erasure(msgspec.Struct, forbid_unknown_fields=True):
     reason: str
 
 
-class KeyQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
-    """What is needed. ``request_id`` is the approval request that a person is viewing.
+class KeyRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
+    """A request to the key service. ``request_id`` is the approval request that a person is viewing.
 
-    Defaults are not sent, so that an older service understands a question for a key.
+    Defaults are not sent, so that an older service understands a request for a key.
     """
 
     tenant: str
@@ -67,8 +67,8 @@ class KeyQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit
     nonce: str
 
 
-class Key(msgspec.Struct):
-    """The answer with one key."""
+class KeyResponse(msgspec.Struct):
+    """A response with one key."""
 
     key: Annotated[bytes, msgspec.Meta(min_length=SEED_BYTES, max_length=SEED_BYTES)]
 
@@ -94,17 +94,17 @@ class Seed(msgspec.Struct, frozen=True):
     erased: str = ""
     erased_at_ms: int | None = None
 
-    def key(self, key_id: KeyId) -> bytes:
+    def derive_key(self, key_id: KeyId) -> bytes:
         """A key below this node, 32 bytes. Raises KeyErased."""
         if self.seed is None:
             raise KeyErased(f"key `{key_id.text}` was erased {self.erased}", self.erased_at_ms)
-        found = leaf({self.prefix: self.seed}, key_id.job)
-        if found is None:
+        job_key = leaf({self.prefix: self.seed}, key_id.job)
+        if job_key is None:
             raise InvariantBroken(f"key `{key_id.text}` is not below node `{self.prefix}`")
         if not key_id.request:
-            return found
+            return job_key
         # The key of one quarantined output reveals nothing about other outputs.
-        return hmac.digest(found, framed(b"sluicegate.quarantine.v1", key_id.request.encode()), "sha256")
+        return hmac.digest(job_key, join_framed(b"sluicegate.quarantine.v1", key_id.request.encode()), "sha256")
 
 
 class StoreStatus(msgspec.Struct):
@@ -123,7 +123,7 @@ class ErasedUnit(msgspec.Struct, frozen=True):
     before: bool
 
 
-class Erased(msgspec.Struct):
+class ErasureResult(msgspec.Struct):
     """The answer to an `Erasure`."""
 
     units: tuple[ErasedUnit, ...]
@@ -135,40 +135,40 @@ class StoreCopy(msgspec.Struct):
     content: bytes
 
 
-class Asked(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """A question as sent; ``signature`` covers `question_message` of its exact bytes."""
+class SignedRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """A request as sent; ``signature`` covers `build_request_message` of its exact bytes."""
 
     question: bytes
     by: str
     signature: bytes
 
 
-def question_message(by: str, question: bytes) -> bytes:
+def build_request_message(by: str, question: bytes) -> bytes:
     """The exact bytes that are signed."""
-    return framed(b"sluicegate.key_question.v1", by.encode("utf-8", "surrogatepass"), question)
+    return join_framed(b"sluicegate.key_question.v1", by.encode("utf-8", "surrogatepass"), question)
 
 
-def new_nonce() -> str:
+def generate_nonce() -> str:
     """A new nonce."""
     return secrets.token_hex(16)
 
 
-def asked_by(signer: Signer, question: KeyQuestion) -> bytes:
-    """The signed body of a question."""
-    content = msgspec.json.encode(question)
-    signature = signer.sign(question_message(signer.key_id, content))
-    return msgspec.json.encode(Asked(question=content, by=signer.key_id, signature=signature))
+def sign_request(signer: Signer, request: KeyRequest) -> bytes:
+    """Encode and sign a request, and return the HTTP body."""
+    content = msgspec.json.encode(request)
+    signature = signer.sign(build_request_message(signer.key_id, content))
+    return msgspec.json.encode(SignedRequest(question=content, by=signer.key_id, signature=signature))
 
 
-def parse_asked(body: bytes) -> tuple[Asked, KeyQuestion]:
-    """Parse a body. Raises KeyRefused (`malformed`) if it is not a question."""
+def parse_request(body: bytes) -> tuple[SignedRequest, KeyRequest]:
+    """Parse an HTTP body. Raises KeyRefused (`malformed`) if it is not a key request."""
     try:
-        asked = from_json(body, Asked)
-        question = from_json(asked.question, KeyQuestion)
+        signed = from_json(body, SignedRequest)
+        request = from_json(signed.question, KeyRequest)
     except (msgspec.MsgspecError, UnicodeDecodeError):
         raise KeyRefused(
             "malformed", "the request for a key has no valid signature; use the Sluicegate client"
         ) from None
-    if not NONCE_CHARS_MIN <= len(question.nonce) <= NONCE_CHARS_MAX:
+    if not NONCE_CHARS_MIN <= len(request.nonce) <= NONCE_CHARS_MAX:
         raise KeyRefused("malformed", f"the nonce must have {NONCE_CHARS_MIN} to {NONCE_CHARS_MAX} characters")
-    return asked, question
+    return signed, request

@@ -1,6 +1,6 @@
 """The keyring of the steps and of `verify`, which need the key of every job.
 
-A question for each job would cost more than judging it. So they ask for the node of the key tree above the job, and
+A request for each job would cost more than judging it. So they ask for the node of the key tree above the job, and
 derive the keys below it themselves.
 """
 
@@ -18,31 +18,31 @@ from sluicegate.schemas.key_tree import SEED_BYTES, prefixes
 from sluicegate.schemas.payload import NONE
 from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import Keyring, LeafKeyring, NoKeyring, open_with
-from sluicegate.streams.keys.client import KeyClient, key_client
-from sluicegate.streams.keys.folder import service_signer
-from sluicegate.streams.keys.logins import READER
+from sluicegate.streams.keys.client import KeyClient, create_key_client
+from sluicegate.streams.keys.folder import load_service_signer
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 from sluicegate.streams.keys.request import Seed
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 
-KEPT_SEC_MAX: Final = 60.0
-KEPT_MAX: Final = 20_000
+CACHE_SEC_MAX: Final = 60.0
+CACHE_SIZE_MAX: Final = 20_000
 """The most seeds that a keyring keeps in memory, and the most keys."""
-STEP_ANSWER_SEC_MAX: Final = 2.0
+STEP_TIMEOUT_SEC: Final = 2.0
 """How long a step waits for an answer. Short, because its transaction is open meanwhile."""
-Seeds = Callable[[KeyId, bool], Seed]
-"""Finds the seed above a key; the second argument allows making it. Raises NoSuchKey, or why it cannot say."""
+SeedSource = Callable[[KeyId, bool], Seed]
+"""Finds the seed above a key; the second argument allows making it. Raises NoSuchKey or another error."""
 
 
 class SeedKeyring(LeafKeyring):
-    """Keys from seeds. For one thread at a time.
+    """Derives keys from cached seeds. For one thread at a time.
 
     Raises KeyErased or NoSuchKey if that is known. Anything else, a refusal too, is KeysUnavailable.
     """
 
-    def __init__(self, seeds: Seeds, tenant: str, *, creates: bool = False) -> None:
+    def __init__(self, seeds: SeedSource, tenant: str, *, creates: bool = False) -> None:
         """With ``creates`` encryption makes the keys of a new month for a workflow."""
         self._source, self._tenant, self._creates = seeds, tenant, creates
         self.forget()
@@ -51,17 +51,19 @@ class SeedKeyring(LeafKeyring):
         """Drop all keys from memory, so that an erasure takes effect."""
         self._seeds: dict[tuple[str, str, str, str], Seed] = {}
         self._leaves: dict[str, bytes] = {}
-        self._kept_until = time.monotonic() + KEPT_SEC_MAX
+        self._cache_expires_at = time.monotonic() + CACHE_SEC_MAX
 
     def leaf(self, key_id: str, create: bool = False) -> bytes:
         """As `Keyring.leaf`."""
-        if time.monotonic() >= self._kept_until or len(self._seeds) >= KEPT_MAX:
+        if time.monotonic() >= self._cache_expires_at or len(self._seeds) >= CACHE_SIZE_MAX:
             self.forget()
         if key_id not in self._leaves:
-            if len(self._leaves) >= KEPT_MAX:
+            if len(self._leaves) >= CACHE_SIZE_MAX:
                 self._leaves.clear()
             parsed = parse_key_id(key_id)
-            self._leaves[key_id] = self._seed(parsed, create and parsed.agent_id.startswith(WORKFLOW)).key(parsed)
+            self._leaves[key_id] = self._get_seed(parsed, create and parsed.agent_id.startswith(WORKFLOW)).derive_key(
+                parsed
+            )
         return self._leaves[key_id]
 
     def leaf_to_seal(self, key_id: str) -> bytes:
@@ -78,30 +80,32 @@ class SeedKeyring(LeafKeyring):
         except NoSuchKey:
             return open_with(secrets.token_bytes(SEED_BYTES), sealed)
 
-    def _seed(self, key_id: KeyId, create: bool) -> Seed:
+    def _get_seed(self, key_id: KeyId, create: bool) -> Seed:
         if key_id.tenant != self._tenant:
             raise NoSuchKey(f"`{key_id.text}` is not a key of tenant `{self._tenant}`")
         tree = (key_id.agent_id, key_id.month, key_id.key_class)
         for prefix in prefixes(key_id.job):
-            if known := self._seeds.get((*tree, prefix)):
-                return known
+            if cached := self._seeds.get((*tree, prefix)):
+                return cached
         try:
-            found = self._source(key_id, create)
+            seed = self._source(key_id, create)
         except NoSuchKey:
             raise
         except SluicegateError as error:
             raise KeysUnavailable(str(error)) from None
-        self._seeds[*tree, found.prefix] = found
-        return found
+        self._seeds[*tree, seed.prefix] = seed
+        return seed
 
 
-def seeds_from(client: KeyClient) -> Seeds:
+def make_seed_source(client: KeyClient) -> SeedSource:
     """Seeds from the key service."""
     return lambda key_id, create: client.ask(Seed, verb="seed", key_id=key_id.text, create=create)
 
 
-def auditor_keyring(settings: Settings) -> Keyring:
-    """Opens everything, and can neither make nor erase a key. Raises BadInput without the auditor's key file."""
+def create_auditor_keyring(settings: Settings) -> Keyring:
+    """Return a keyring that decrypts all but cannot create or erase keys. Raises BadInput without its key file."""
     if settings.sealing == NONE:
         return NoKeyring()
-    return SeedKeyring(seeds_from(key_client(settings, service_signer(settings, READER))), settings.tenant)
+    return SeedKeyring(
+        make_seed_source(create_key_client(settings, load_service_signer(settings, AUDITOR_LOGIN))), settings.tenant
+    )

@@ -20,13 +20,13 @@ import msgspec
 
 from sluicegate.schemas.errors import BadInput, InvariantBroken, NoSuchKey
 from sluicegate.schemas.events import KeysErased
-from sluicegate.schemas.key_ids import CLASSES, QUARANTINE, KeyId, checked_month, job_digits, parse_key_id
+from sluicegate.schemas.key_ids import CLASSES, QUARANTINE, KeyId, job_digits, parse_key_id, validate_month
 from sluicegate.schemas.key_tree import ROOT, SEED_BYTES, prefixes, puncture
 from sluicegate.schemas.sealing import LeafKeyring
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys.file import KeyFile
 from sluicegate.streams.keys.request import ErasedUnit, Seed
-from sluicegate.streams.keys.wrapping import Wrapping
+from sluicegate.streams.keys.wrapping import SeedWrapper
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -41,10 +41,10 @@ NODES_MAX: Final = 10_000
 REASON_CHARS_MAX: Final = 1_000
 _NODES: Final = "SELECT prefix, seed FROM seeds WHERE unit = ? AND class = ? AND prefix IN (?,?,?,?,?,?,?,?,?,?,?)"
 _ADD_UNIT: Final = "INSERT INTO units(tenant, agent, month, created_at_ms) VALUES(?,?,?,?) ON CONFLICT DO NOTHING"
-_RECORD: Final = "INSERT INTO erased(unit, class, job, reason, by_whom, at_ms) VALUES(?,?,?,?,?,?)"
+_ADD_ERASURE: Final = "INSERT INTO erased(unit, class, job, reason, by_whom, at_ms) VALUES(?,?,?,?,?,?)"
 _ERASURES: Final = """SELECT agent, month, class, job, reason, by_whom, at_ms FROM erased JOIN units ON id = unit
 WHERE tenant = ? ORDER BY at_ms"""
-_WHY: Final = """SELECT at_ms, by_whom, reason, job FROM erased WHERE unit = ? AND (job IS NULL OR job = ?)
+_FIRST_ERASURE: Final = """SELECT at_ms, by_whom, reason, job FROM erased WHERE unit = ? AND (job IS NULL OR job = ?)
 AND (class IS NULL OR class = ?) ORDER BY at_ms LIMIT 1"""
 
 
@@ -54,7 +54,7 @@ class _Unit(msgspec.Struct, frozen=True):
     month: str
 
 
-def key_store_path(settings: Settings) -> Path:
+def get_key_store_path(settings: Settings) -> Path:
     """Path of the key store in this run folder."""
     return Path(settings.run_dir) / FILE
 
@@ -69,9 +69,9 @@ class KeyStore:
     def __init__(self, path: Path, *, make: bool = False) -> None:
         self._file = KeyFile(path, make=make)
         self._lock = threading.Lock()
-        self._known: tuple[sqlite3.Connection, int] | None = None
+        self._cached_version: tuple[sqlite3.Connection, int] | None = None
         self._changes = 0
-        self._wrapping = Wrapping()
+        self._wrapping = SeedWrapper()
         self._nodes: dict[tuple[int, str, str], Seed] = {}
         self._units: dict[tuple[str, str, str], int] = {}
 
@@ -79,12 +79,12 @@ class KeyStore:
         """Close the file; the next call opens it again."""
         with self._lock:
             self._file.close()
-            self._forget()
+            self._clear_cache()
 
     def check(self) -> None:
         """Check that the store can be used. Raises the same errors as any other call."""
-        with self._lock, self._file.told():
-            self._file.connection()
+        with self._lock, self._file.translate_errors():
+            self._file.get_connection()
 
     def leaf(self, key_id: str, create: bool = False) -> bytes:
         """The key with this id, 32 bytes; with ``create`` a missing unit is made.
@@ -92,28 +92,28 @@ class KeyStore:
         Raises KeyErased, which says when, by whom and why; NoSuchKey for a missing unit.
         """
         parsed = parse_key_id(key_id)
-        return self.seed(parsed, create).key(parsed)
+        return self.seed(parsed, create).derive_key(parsed)
 
     def seed(self, key_id: KeyId, create: bool = False) -> Seed:
         """The node of the key tree above a key. Raises NoSuchKey for a missing unit, unless ``create`` makes it."""
         with self._open() as connection:
-            unit = self._unit(connection, key_id)
+            unit = self._find_unit_id(connection, key_id)
             if unit is None and create:
                 self._make_unit(connection, key_id)
-                unit = self._unit(connection, key_id)
+                unit = self._find_unit_id(connection, key_id)
             if unit is None:
-                raise never_made(key_id)
+                raise make_missing_key_error(key_id)
             for prefix in prefixes(key_id.job):
-                if known := self._nodes.get((unit, key_id.key_class, prefix)):
-                    return known
+                if cached := self._nodes.get((unit, key_id.key_class, prefix)):
+                    return cached
             nodes = self._read_nodes(connection, unit, key_id.key_class, key_id.job)
             if not nodes:
-                return self._erased(connection, unit, key_id)
+                return self._read_erased_seed(connection, unit, key_id)
             if len(self._nodes) >= NODES_MAX:
-                self._forget()
-            found = Seed(*nodes.popitem())
-            self._nodes[unit, key_id.key_class, found.prefix] = found
-            return found
+                self._clear_cache()
+            node = Seed(*nodes.popitem())
+            self._nodes[unit, key_id.key_class, node.prefix] = node
+            return node
 
     def changes(self) -> int:
         """A number that grows when somebody else has changed the file."""
@@ -140,33 +140,33 @@ class KeyStore:
             return connection.serialize()
 
     def wrap(self, kms: str) -> None:
-        """Encrypt the seeds under the newest version of this KMS key; if empty, under the store's own, if it has one.
+        """Re-encrypt the seeds under the newest version of this KMS key; if empty, of the store's current key, if any.
 
         Raises Unavailable if the KMS does not answer or refuses; then nothing has changed.
         """
         with self._open() as connection:
-            with self._file.writing(connection):
-                gone = self._wrapping.renew(connection, kms)
-            if gone:
-                self._file.look_for(connection, gone)
+            with self._file.transaction(connection):
+                erased_seeds = self._wrapping.rotate(connection, kms)
+            if erased_seeds:
+                self._file.purge(connection, erased_seeds)
 
-    def erase_again(self, tenant: str, erasures: Sequence[KeysErased]) -> None:
-        """Repeat erasures from the log. One of a whole month also counts for a unit that this store never had."""
-        gone: list[bytes] = []
+    def replay_erasures(self, tenant: str, erasures: Sequence[KeysErased]) -> None:
+        """Replay erasures from the log. Erasing a whole month also applies to a unit that this store never had."""
+        erased_seeds: list[bytes] = []
         with self._open() as connection:
-            with self._file.writing(connection):
-                for each in erasures:
-                    connection.execute(_ADD_UNIT, (tenant, each.agent_id, each.month, 0))
-                    (unit,) = self._meant(connection, tenant, each.agent_id, [each.month])
-                    if each.job_digits is None:
-                        _emptied(connection, unit.id, gone)
+            with self._file.transaction(connection):
+                for erasure in erasures:
+                    connection.execute(_ADD_UNIT, (tenant, erasure.agent_id, erasure.month, 0))
+                    (unit,) = self._select_units(connection, tenant, erasure.agent_id, [erasure.month])
+                    if erasure.job_digits is None:
+                        _erase_unit(connection, unit.id, erased_seeds)
                     else:
-                        classes = CLASSES if each.key_class is None else (each.key_class,)
-                        self._punctured(connection, unit, classes, each.job_digits, gone)
-                    said = (each.reason, each.by, each.erased_at_ms)
-                    connection.execute(_RECORD, (unit.id, each.key_class, each.job_digits, *said))
-            self._forget()
-            self._file.look_for(connection, gone)
+                        classes = CLASSES if erasure.key_class is None else (erasure.key_class,)
+                        self._puncture_job(connection, unit, classes, erasure.job_digits, erased_seeds)
+                    details = (erasure.reason, erasure.by, erasure.erased_at_ms)
+                    connection.execute(_ADD_ERASURE, (unit.id, erasure.key_class, erasure.job_digits, *details))
+            self._clear_cache()
+            self._file.purge(connection, erased_seeds)
 
     def erase_job(
         self,
@@ -186,11 +186,15 @@ class KeyStore:
         or if `PUNCTURES_MAX` jobs of a unit were already erased.
         """
         digits, classes = job_digits(job_id), (QUARANTINE,) if output_only else CLASSES
-        with self._erasure(tenant, agent_id, months, reason) as (connection, units, gone):
-            before = {unit.id: not self._punctured(connection, unit, classes, digits, gone) for unit in units}
+        with self._erasure(tenant, agent_id, months, reason) as (connection, units, erased_seeds):
+            was_erased = {
+                unit.id: not self._puncture_job(connection, unit, classes, digits, erased_seeds) for unit in units
+            }
             key_class = QUARANTINE if output_only else None
-            self._record(connection, [unit for unit in units if not before[unit.id]], key_class, digits, reason, by)
-        return _met(units, before)
+            self._record_erasure(
+                connection, [unit for unit in units if not was_erased[unit.id]], key_class, digits, reason, by
+            )
+        return _to_erased_units(units, was_erased)
 
     def erase_agent(
         self, tenant: str, agent_id: str, reason: str, by: str, months: Collection[str] = ()
@@ -200,61 +204,63 @@ class KeyStore:
         The agent cannot submit anything in an erased month; the next month has new keys. Raises BadInput if the agent
         has no keys there.
         """
-        with self._erasure(tenant, agent_id, months, reason) as (connection, units, gone):
-            before = {unit.id: not _emptied(connection, unit.id, gone) for unit in units}
-            self._record(connection, [unit for unit in units if not before[unit.id]], None, None, reason, by)
-        return _met(units, before)
+        with self._erasure(tenant, agent_id, months, reason) as (connection, units, erased_seeds):
+            was_erased = {unit.id: not _erase_unit(connection, unit.id, erased_seeds) for unit in units}
+            self._record_erasure(
+                connection, [unit for unit in units if not was_erased[unit.id]], None, None, reason, by
+            )
+        return _to_erased_units(units, was_erased)
 
     # --- reading
 
     @contextlib.contextmanager
     def _open(self) -> Iterator[sqlite3.Connection]:
-        """The connection, for this thread alone. What is in memory agrees with the file."""
-        with self._lock, self._file.told():
-            connection = self._file.connection()
-            known = connection, connection.execute("PRAGMA data_version").fetchone()[0]
-            if known != self._known:
-                self._forget()
-                self._known, self._changes = known, self._changes + 1
-                self._file.wipe_journal(connection)  # who changed it may have been killed before doing this
+        """Lock and yield the connection, after dropping the cache if the file has changed."""
+        with self._lock, self._file.translate_errors():
+            connection = self._file.get_connection()
+            version = connection, connection.execute("PRAGMA data_version").fetchone()[0]
+            if version != self._cached_version:
+                self._clear_cache()
+                self._cached_version, self._changes = version, self._changes + 1
+                self._file.wipe_journal(connection)  # the writer may have been killed before doing this
             yield connection
 
-    def _forget(self) -> None:
+    def _clear_cache(self) -> None:
         """Forget all keys in memory, because the file may have changed."""
         self._nodes.clear()
         self._units.clear()
 
     def _read_nodes(self, connection: sqlite3.Connection, unit: int, key_class: str, digits: str) -> dict[str, bytes]:
         rows = connection.execute(_NODES, (unit, key_class, *prefixes(digits))).fetchall()
-        return {prefix: self._wrapping.opened(connection, (unit, key_class, prefix), seed) for prefix, seed in rows}
+        return {prefix: self._wrapping.unwrap(connection, (unit, key_class, prefix), seed) for prefix, seed in rows}
 
-    def _unit(self, connection: sqlite3.Connection, key_id: KeyId) -> int | None:
+    def _find_unit_id(self, connection: sqlite3.Connection, key_id: KeyId) -> int | None:
         names = (key_id.tenant, key_id.agent_id, key_id.month)
-        found = self._units.get(names)
-        if found is None:
-            asked = "SELECT id FROM units WHERE tenant = ? AND agent = ? AND month = ?"
-            row = connection.execute(asked, names).fetchone()
+        unit_id = self._units.get(names)
+        if unit_id is None:
+            sql = "SELECT id FROM units WHERE tenant = ? AND agent = ? AND month = ?"
+            row = connection.execute(sql, names).fetchone()
             if row is not None:
-                found = self._units[names] = int(row[0])
-        return found
+                unit_id = self._units[names] = int(row[0])
+        return unit_id
 
-    def _erased(self, connection: sqlite3.Connection, unit: int, key_id: KeyId) -> Seed:
-        row = connection.execute(_WHY, (unit, key_id.job, key_id.key_class)).fetchone()
+    def _read_erased_seed(self, connection: sqlite3.Connection, unit: int, key_id: KeyId) -> Seed:
+        row = connection.execute(_FIRST_ERASURE, (unit, key_id.job, key_id.key_class)).fetchone()
         if row is None:
             raise InvariantBroken(
                 f"the key store `{self._file.path}` no longer has key `{key_id.text}`; restore it from a backup"
             )
-        at = datetime.datetime.fromtimestamp(row[0] / 1000, datetime.UTC).isoformat(timespec="seconds")
-        return Seed(row[3] or ROOT, None, f"at {at} by `{row[1]}`: {row[2]}", row[0])
+        erased_at = datetime.datetime.fromtimestamp(row[0] / 1000, datetime.UTC).isoformat(timespec="seconds")
+        return Seed(row[3] or ROOT, None, f"at {erased_at} by `{row[1]}`: {row[2]}", row[0])
 
     # --- writing
 
     def _make_unit(self, connection: sqlite3.Connection, key_id: KeyId) -> None:
-        with self._file.writing(connection):
+        with self._file.transaction(connection):
             names = (key_id.tenant, key_id.agent_id, key_id.month)
             added = connection.execute(_ADD_UNIT, (*names, wall_clock.now_ms()))
             if added.rowcount == 1 and added.lastrowid:  # else another process was faster
-                seeds = {(added.lastrowid, each, ROOT): secrets.token_bytes(SEED_BYTES) for each in CLASSES}
+                seeds = {(added.lastrowid, key_class, ROOT): secrets.token_bytes(SEED_BYTES) for key_class in CLASSES}
                 self._wrapping.insert(connection, seeds)
 
     @contextlib.contextmanager
@@ -263,16 +269,16 @@ class KeyStore:
     ) -> Iterator[tuple[sqlite3.Connection, list[_Unit], list[bytes]]]:
         """A transaction over the chosen units. The body lists erased seeds; the file is then searched for them."""
         check_erasure(reason, months)
-        gone: list[bytes] = []
-        with self._lock, self._file.told():
-            connection = self._file.connection()
-            with self._file.writing(connection):
-                units = self._meant(connection, tenant, agent_id, months)
-                yield connection, units, gone
-            self._forget()
-            self._file.look_for(connection, gone)
+        erased_seeds: list[bytes] = []
+        with self._lock, self._file.translate_errors():
+            connection = self._file.get_connection()
+            with self._file.transaction(connection):
+                units = self._select_units(connection, tenant, agent_id, months)
+                yield connection, units, erased_seeds
+            self._clear_cache()
+            self._file.purge(connection, erased_seeds)
 
-    def _meant(
+    def _select_units(
         self, connection: sqlite3.Connection, tenant: str, agent_id: str | None, months: Collection[str]
     ) -> list[_Unit]:
         rows = connection.execute(
@@ -281,9 +287,11 @@ class KeyStore:
         ).fetchall()
         units = [unit for unit in [_Unit(*row) for row in rows] if not months or unit.month in months]
         if not units:
-            whose = "any agent" if agent_id is None else f"agent `{agent_id}`"
-            when = f" in {', '.join(sorted(months))}" if months else ""
-            raise BadInput(f"the key store has no keys of {whose}{when} in tenant `{tenant}`; nothing was erased")
+            agent_text = "any agent" if agent_id is None else f"agent `{agent_id}`"
+            months_text = f" in {', '.join(sorted(months))}" if months else ""
+            raise BadInput(
+                f"the key store has no keys of {agent_text}{months_text} in tenant `{tenant}`; nothing was erased"
+            )
         if len(units) > UNITS_MAX:
             raise BadInput(
                 f"this would erase keys of {len(units)} agents and months, more than "
@@ -291,30 +299,35 @@ class KeyStore:
             )
         return units
 
-    def _punctured(
-        self, connection: sqlite3.Connection, unit: _Unit, classes: Sequence[str], digits: str, gone: list[bytes]
+    def _puncture_job(
+        self,
+        connection: sqlite3.Connection,
+        unit: _Unit,
+        classes: Sequence[str],
+        digits: str,
+        erased_seeds: list[bytes],
     ) -> bool:
         """Erase one job in the key trees of a unit; returns whether its key existed."""
-        found = False
+        existed = False
         for key_class in classes:
             nodes = self._read_nodes(connection, unit.id, key_class, digits)
             cut = puncture(nodes, digits)
             if cut is not None:
-                found = True
-                at = (unit.id, key_class)
-                gone += [stored for _, stored in connection.execute(_NODES, (*at, *prefixes(digits)))]
-                connection.execute("DELETE FROM seeds WHERE unit = ? AND class = ? AND prefix = ?", (*at, cut.gone))
-                self._wrapping.insert(connection, {(*at, prefix): seed for prefix, seed in cut.stay.items()})
-        if found:
-            count = "SELECT count(*) FROM erased WHERE unit = ? AND job IS NOT NULL"
-            if connection.execute(count, (unit.id,)).fetchone()[0] >= PUNCTURES_MAX:
+                existed = True
+                tree = (unit.id, key_class)
+                erased_seeds += [stored for _, stored in connection.execute(_NODES, (*tree, *prefixes(digits)))]
+                connection.execute("DELETE FROM seeds WHERE unit = ? AND class = ? AND prefix = ?", (*tree, cut.gone))
+                self._wrapping.insert(connection, {(*tree, prefix): seed for prefix, seed in cut.stay.items()})
+        if existed:
+            count_sql = "SELECT count(*) FROM erased WHERE unit = ? AND job IS NOT NULL"
+            if connection.execute(count_sql, (unit.id,)).fetchone()[0] >= PUNCTURES_MAX:
                 raise BadInput(
                     f"{PUNCTURES_MAX} jobs of agent `{unit.agent_id}` in {unit.month} were erased one by one, which is "
                     "the maximum; nothing was erased now; erase the whole month of this agent instead"
                 )
-        return found
+        return existed
 
-    def _record(
+    def _record_erasure(
         self,
         connection: sqlite3.Connection,
         units: Sequence[_Unit],
@@ -325,7 +338,7 @@ class KeyStore:
     ) -> None:
         at_ms = wall_clock.now_ms()
         rows = [(unit.id, key_class, job, reason, by, at_ms) for unit in units]
-        connection.executemany(_RECORD, rows)
+        connection.executemany(_ADD_ERASURE, rows)
 
 
 def check_erasure(reason: str, months: Collection[str]) -> None:
@@ -333,10 +346,10 @@ def check_erasure(reason: str, months: Collection[str]) -> None:
     if not reason.strip() or len(reason) > REASON_CHARS_MAX:
         raise BadInput(f"give a reason of 1 to {REASON_CHARS_MAX} characters")
     for month in months:
-        checked_month(month)
+        validate_month(month)
 
 
-def never_made(key_id: KeyId) -> NoSuchKey:
+def make_missing_key_error(key_id: KeyId) -> NoSuchKey:
     """The error for a key whose unit does not exist."""
     return NoSuchKey(
         f"the key store has no keys of agent `{key_id.agent_id}` for {key_id.month}; they are made when the agent "
@@ -344,14 +357,14 @@ def never_made(key_id: KeyId) -> NoSuchKey:
     )
 
 
-def _emptied(connection: sqlite3.Connection, unit: int, gone: list[bytes]) -> bool:
+def _erase_unit(connection: sqlite3.Connection, unit: int, erased_seeds: list[bytes]) -> bool:
     """Erase all keys of a unit; returns whether it had any."""
-    gone += [seed for (seed,) in connection.execute("SELECT seed FROM seeds WHERE unit = ?", (unit,))]
+    erased_seeds += [seed for (seed,) in connection.execute("SELECT seed FROM seeds WHERE unit = ?", (unit,))]
     return connection.execute("DELETE FROM seeds WHERE unit = ?", (unit,)).rowcount > 0
 
 
-def _met(units: Sequence[_Unit], before: Mapping[int, bool]) -> tuple[ErasedUnit, ...]:
-    return tuple([ErasedUnit(unit.agent_id, unit.month, before[unit.id]) for unit in units])
+def _to_erased_units(units: Sequence[_Unit], was_erased: Mapping[int, bool]) -> tuple[ErasedUnit, ...]:
+    return tuple([ErasedUnit(unit.agent_id, unit.month, was_erased[unit.id]) for unit in units])
 
 
 class StoreKeyring(LeafKeyring):

@@ -13,8 +13,8 @@ from sluicegate.schemas.key_ids import KEY_ID_CHARS_MAX
 from sluicegate.schemas.payload import NONE
 from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.schemas.titles import KeyringTitles, Title, TitleReader, open_title
-from sluicegate.streams.keys.client import KeyClient, key_client
+from sluicegate.schemas.titles import KeyringTitleReader, Title, TitleReader, open_title
+from sluicegate.streams.keys.client import KeyClient, create_key_client
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.request import BODY_BYTES_MAX, TitleKeys
 
@@ -24,14 +24,14 @@ if TYPE_CHECKING:
 TITLE_SEC_MAX: Final = 2.0
 """How long the key service may take. Short, because everything works without titles."""
 BATCH_BYTES_MAX: Final = BODY_BYTES_MAX // 2
-"""The key ids of one question; the rest is room for base64 and the signature."""
+"""Maximum size of the key ids in one request; the rest is room for base64 and the signature."""
 
 
-def title_reader(settings: Settings, signer: Callable[[], Signer]) -> TitleReader:
-    """The reader of a person, the page, notify or the auditor. ``signer`` is called when the first key is needed."""
+def create_title_reader(settings: Settings, signer: Callable[[], Signer]) -> TitleReader:
+    """Create a title reader for a person, the web UI, notify or the auditor. ``signer`` is called on first use."""
     if settings.sealing == NONE:
-        return KeyringTitles(NoKeyring())
-    return ServiceTitles(lambda: key_client(settings, signer(), TITLE_SEC_MAX))
+        return KeyringTitleReader(NoKeyring())
+    return ServiceTitles(lambda: create_key_client(settings, signer(), TITLE_SEC_MAX))
 
 
 class ServiceTitles:
@@ -43,22 +43,24 @@ class ServiceTitles:
     def open(self, sealed: Sequence[Sealed]) -> list[Title | None]:
         """As `TitleReader.open`."""
         keys: dict[str, bytes] = {}
-        for batch in _batches({each.key_id for each in sealed if 0 < len(each.key_id) <= KEY_ID_CHARS_MAX}):
-            keys |= self._ask(batch).keys
-        return [open_title(each, keys.get(each.key_id)) for each in sealed]
+        for batch in _split_batches(
+            {envelope.key_id for envelope in sealed if 0 < len(envelope.key_id) <= KEY_ID_CHARS_MAX}
+        ):
+            keys |= self._fetch_keys(batch).keys
+        return [open_title(envelope, keys.get(envelope.key_id)) for envelope in sealed]
 
     def generation(self) -> str:
         """As `TitleReader.generation`."""
-        return self._ask([]).generation
+        return self._fetch_keys([]).generation
 
-    def _ask(self, key_ids: list[str]) -> TitleKeys:
+    def _fetch_keys(self, key_ids: list[str]) -> TitleKeys:
         try:
             return self._client().ask(TitleKeys, verb="titles", key_ids=key_ids)
-        except SluicegateError as error:  # a refusal may pass, too: the service may be of an older version
+        except SluicegateError as error:  # a refusal may be temporary, too: the service may be of an older version
             raise Unavailable(f"titles cannot be shown: {error}") from None
 
 
-def _batches(key_ids: Iterable[str]) -> Iterator[list[str]]:
+def _split_batches(key_ids: Iterable[str]) -> Iterator[list[str]]:
     batch: list[str] = []
     used = 0
     for key_id in key_ids:

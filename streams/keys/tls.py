@@ -18,7 +18,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final, Literal
 
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.streams.keys.folder import keys_dir, secret, write_private
+from sluicegate.streams.keys.folder import get_keys_dir, read_secret, write_private
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -35,35 +35,35 @@ _LOCAL: Final = "http://127.0.0.1:"
 
 def make_service_secrets(settings: Settings) -> None:
     """Make the certificates of both services and the audit token, where they are missing."""
-    write_private(keys_dir(settings) / AUDIT_TOKEN, secrets.token_urlsafe(32).encode(), replace=False)
+    write_private(get_keys_dir(settings) / AUDIT_TOKEN, secrets.token_urlsafe(32).encode(), replace=False)
     for service in SERVICES:
-        write_private(keys_dir(settings) / f"{service}.tls", _new_certificate(service), replace=False)
-        _accept(settings, service)
+        write_private(get_keys_dir(settings) / f"{service}.tls", _generate_certificate(service), replace=False)
+        _write_accepted_certificates(settings, service)
 
 
 def add_certificate(settings: Settings, service: Service) -> None:
     """Make the next certificate of a service. Clients accept it beside the one in use. Raises BadInput without one."""
-    secret(settings, f"{service}.tls", _REMEDY)
-    write_private(keys_dir(settings) / f"{service}.next.tls", _new_certificate(service), replace=False)
-    _accept(settings, service)
+    read_secret(settings, f"{service}.tls", _REMEDY)
+    write_private(get_keys_dir(settings) / f"{service}.next.tls", _generate_certificate(service), replace=False)
+    _write_accepted_certificates(settings, service)
 
 
 def switch_certificate(settings: Settings, service: Service) -> None:
     """Put the next certificate in use, and accept only that. Raises BadInput if there is none."""
     try:
-        (keys_dir(settings) / f"{service}.next.tls").replace(keys_dir(settings) / f"{service}.tls")
+        (get_keys_dir(settings) / f"{service}.next.tls").replace(get_keys_dir(settings) / f"{service}.tls")
     except FileNotFoundError:
         raise BadInput(f"`{service}` has no next certificate; run this without --switch first") from None
-    _accept(settings, service)
+    _write_accepted_certificates(settings, service)
 
 
-def _accept(settings: Settings, service: Service) -> None:
-    held = [path.read_bytes() for path in sorted(keys_dir(settings).glob(f"{service}.*tls"))]
-    public = [_CERTIFICATE + each.partition(_CERTIFICATE)[2] for each in held]
-    write_private(keys_dir(settings) / f"{service}.crt", b"".join(public))
+def _write_accepted_certificates(settings: Settings, service: Service) -> None:
+    pem_files = [path.read_bytes() for path in sorted(get_keys_dir(settings).glob(f"{service}.*tls"))]
+    certificates = [_CERTIFICATE + pem.partition(_CERTIFICATE)[2] for pem in pem_files]
+    write_private(get_keys_dir(settings) / f"{service}.crt", b"".join(certificates))
 
 
-def _new_certificate(service: Service) -> bytes:
+def _generate_certificate(service: Service) -> bytes:
     """A private key and then its certificate, as PEM."""
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes
@@ -82,19 +82,19 @@ def _new_certificate(service: Service) -> bytes:
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()) + certificate.public_bytes(Encoding.PEM)
 
 
-def audit_token(settings: Settings) -> str:
+def read_audit_token(settings: Settings) -> str:
     """The token for the audit service on another host. Raises BadInput if it is missing or short."""
-    token = secret(settings, AUDIT_TOKEN, _REMEDY).decode("ascii", "ignore").strip()
+    token = read_secret(settings, AUDIT_TOKEN, _REMEDY).decode("ascii", "ignore").strip()
     if len(token) < 32:
         raise BadInput(f"`{AUDIT_TOKEN}` has fewer than 32 characters; delete it, and {_REMEDY}")
     return token
 
 
-def server_context(settings: Settings, service: Service) -> ssl.SSLContext:
+def create_server_context(settings: Settings, service: Service) -> ssl.SSLContext:
     """TLS for a service. Raises BadInput if its file is missing or damaged."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    pem = secret(settings, f"{service}.tls", _REMEDY)
+    pem = read_secret(settings, f"{service}.tls", _REMEDY)
     with _as_path(pem) as certificate_path, _as_path(pem) as key_path:
         try:
             context.load_cert_chain(certificate_path, key_path)
@@ -114,16 +114,16 @@ def _as_path(pem: bytes) -> Iterator[str]:
         yield f"/dev/fd/{readable}"
 
 
-def client_context(settings: Settings, service: Service) -> ssl.SSLContext:
+def create_client_context(settings: Settings, service: Service) -> ssl.SSLContext:
     """TLS that accepts only this service of this tenant. Raises BadInput if its file is missing or damaged."""
     try:
-        return _pinned(secret(settings, f"{service}.crt", _REMEDY))
+        return _create_pinned_context(read_secret(settings, f"{service}.crt", _REMEDY))
     except (ssl.SSLError, ValueError):
         raise BadInput(f"`{service}.crt` holds no certificate; {_REMEDY}") from None
 
 
 @lru_cache(maxsize=8)
-def _pinned(certificates: bytes) -> ssl.SSLContext:
+def _create_pinned_context(certificates: bytes) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False
@@ -131,7 +131,7 @@ def _pinned(certificates: bytes) -> ssl.SSLContext:
     return context
 
 
-def connection_to(url: str, tls: ssl.SSLContext | None, timeout_sec: float) -> http.client.HTTPConnection:
+def create_connection(url: str, tls: ssl.SSLContext | None, timeout_sec: float) -> http.client.HTTPConnection:
     """A connection that is not open yet and uses no proxy. Raises Unavailable for another host without TLS."""
     if tls is not None:
         return http.client.HTTPSConnection(url.removeprefix("https://"), timeout=timeout_sec, context=tls)

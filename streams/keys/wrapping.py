@@ -15,14 +15,17 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.sealing import NONCE_BYTES
-from sluicegate.streams.keys.file import WRAPPED, format_of
-from sluicegate.streams.keys.kms import kms_of
+from sluicegate.streams.keys.file import WRAPPED_VERSION, read_format
+from sluicegate.streams.keys.kms import open_kms
 
-Place = tuple[int, str, str]
-"""Where a seed belongs: unit, class of keys, and prefix. It decrypts nowhere else."""
+SeedLocation = tuple[int, str, str]
+"""Where a seed belongs: unit, class of keys, and prefix.
+
+It is the associated data, so a moved seed does not decrypt.
+"""
 
 
-class Wrapping:
+class SeedWrapper:
     """Reads and writes the seeds of one store, encrypted or not. For one thread at a time.
 
     Raises Unavailable if the KMS is needed and does not give the data key.
@@ -31,51 +34,55 @@ class Wrapping:
     def __init__(self) -> None:
         self._decrypted: dict[bytes, bytes] = {}
 
-    def opened(self, connection: sqlite3.Connection, place: Place, stored: bytes) -> bytes:
-        """A seed, from the bytes in the store."""
-        _, key = self._data_key(connection)
+    def unwrap(self, connection: sqlite3.Connection, location: SeedLocation, stored: bytes) -> bytes:
+        """Return a seed from its stored bytes, decrypting them if the store is encrypted."""
+        _, key = self._get_data_key(connection)
         try:
-            return AESGCM(key).decrypt(stored[:NONCE_BYTES], stored[NONCE_BYTES:], _bound(place)) if key else stored
+            return (
+                AESGCM(key).decrypt(stored[:NONCE_BYTES], stored[NONCE_BYTES:], _build_associated_data(location))
+                if key
+                else stored
+            )
         except (InvalidTag, ValueError):
             raise sqlite3.DatabaseError("a seed cannot be decrypted") from None
 
-    def insert(self, connection: sqlite3.Connection, seeds: Mapping[Place, bytes]) -> None:
+    def insert(self, connection: sqlite3.Connection, seeds: Mapping[SeedLocation, bytes]) -> None:
         """Add seeds, in the caller's transaction."""
-        _, key = self._data_key(connection)
-        for place, seed in seeds.items():
+        _, key = self._get_data_key(connection)
+        for location, seed in seeds.items():
             nonce = secrets.token_bytes(NONCE_BYTES)
-            stored = nonce + AESGCM(key).encrypt(nonce, seed, _bound(place)) if key else seed
-            connection.execute("INSERT INTO seeds(unit, class, prefix, seed) VALUES(?,?,?,?)", (*place, stored))
+            stored = nonce + AESGCM(key).encrypt(nonce, seed, _build_associated_data(location)) if key else seed
+            connection.execute("INSERT INTO seeds(unit, class, prefix, seed) VALUES(?,?,?,?)", (*location, stored))
 
-    def renew(self, connection: sqlite3.Connection, kms: str) -> list[bytes]:
-        """Encrypt all seeds with a new data key, in the caller's transaction; the bytes that must leave the file.
+    def rotate(self, connection: sqlite3.Connection, kms: str) -> list[bytes]:
+        """Re-encrypt all seeds with a new data key, in the caller's transaction. Returns the old bytes to purge.
 
         An empty ``kms`` means the KMS key that the store names. Without one, nothing changes.
         """
-        kms = kms or self._data_key(connection)[0]
+        kms = kms or self._get_data_key(connection)[0]
         if not kms:
             return []
         stored = {row[:3]: row[3] for row in connection.execute("SELECT unit, class, prefix, seed FROM seeds")}
-        seeds = {place: self.opened(connection, place, each) for place, each in stored.items()}
+        seeds = {location: self.unwrap(connection, location, stored_seed) for location, stored_seed in stored.items()}
         key = AESGCM.generate_key(256)
         connection.execute("CREATE TABLE IF NOT EXISTS data_key(id INTEGER PRIMARY KEY, kms TEXT, encrypted BLOB)")
-        connection.execute("REPLACE INTO data_key VALUES(1,?,?)", (kms, kms_of(kms).encrypt(key)))
-        connection.execute(f"PRAGMA user_version = {WRAPPED}")
-        if self._data_key(connection)[1] != key:  # a login that may only encrypt would lock the store for ever
+        connection.execute("REPLACE INTO data_key VALUES(1,?,?)", (kms, open_kms(kms).encrypt(key)))
+        connection.execute(f"PRAGMA user_version = {WRAPPED_VERSION}")
+        if self._get_data_key(connection)[1] != key:  # a login that may only encrypt would lock the store for ever
             raise Unavailable(f"KMS key `{kms}` does not decrypt what it has encrypted; use another key")
         connection.execute("DELETE FROM seeds")
         self.insert(connection, seeds)
         return list(stored.values())
 
-    def _data_key(self, connection: sqlite3.Connection) -> tuple[str, bytes]:
+    def _get_data_key(self, connection: sqlite3.Connection) -> tuple[str, bytes]:
         """The name of the KMS key, and the data key; both empty for a store that is not encrypted."""
-        if format_of(connection) != WRAPPED:
+        if read_format(connection) != WRAPPED_VERSION:
             return "", b""
         kms, encrypted = connection.execute("SELECT kms, encrypted FROM data_key").fetchone()
         if encrypted not in self._decrypted:
-            self._decrypted = {encrypted: kms_of(kms).decrypt(encrypted)}
+            self._decrypted = {encrypted: open_kms(kms).decrypt(encrypted)}
         return kms, self._decrypted[encrypted]
 
 
-def _bound(place: Place) -> bytes:
-    return "/".join(map(str, place)).encode()
+def _build_associated_data(location: SeedLocation) -> bytes:
+    return "/".join(map(str, location)).encode()

@@ -8,21 +8,21 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.contract.topics import FOR_EVER, spec_of
-from sluicegate.streams.keys.logins import READER
-from sluicegate.streams.log.reading import Place, log_topics, read_from, spans
+from sluicegate.streams.contract.topics import FOREVER, get_topic_spec
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN
+from sluicegate.streams.log.reading import PartitionId, fetch_offset_ranges, list_log_topics, read_from
 
 if TYPE_CHECKING:
     from sluicegate.streams.contract.engine import Record
-    from sluicegate.streams.log.segments import Segments
+    from sluicegate.streams.log.segments import SegmentArchive
     from sluicegate.streams.settings import Settings
 
 SEGMENT_BYTES_MAX: Final = 32 * 1024 * 1024
 """How much of one partition is collected in memory before it is written."""
 
 
-class Sealed(msgspec.Struct):
-    """What one run did.
+class ArchiveResult(msgspec.Struct):
+    """The result of one archive run.
 
     ``lost`` are ranges that Kafka deleted before they were archived; log and archive disagree at the
     ``differing`` places.
@@ -35,69 +35,74 @@ class Sealed(msgspec.Struct):
     head: str = ""
 
 
-def seal(
-    found: Settings, segments: Segments, check: bool = False, *, user: str = READER, only_expiring: bool = False
-) -> Sealed:
+def archive_log(
+    settings: Settings,
+    segments: SegmentArchive,
+    check: bool = False,
+    *,
+    user: str = AUDITOR_LOGIN,
+    only_expiring: bool = False,
+) -> ArchiveResult:
     """Archive what is committed now and is new; with ``only_expiring``, of the topics that Kafka deletes by age.
 
     ``user`` is the Kafka login. Raises BadInput when the archive belongs to another log.
     """
-    places = [
+    partitions = [
         (topic, partition)
-        for topic, count in log_topics(found, user).items()
-        if not only_expiring or spec_of(topic).retention_ms != FOR_EVER
+        for topic, count in list_log_topics(settings, user).items()
+        if not only_expiring or get_topic_spec(topic).retention_ms != FOREVER
         for partition in range(count)
     ]
-    lows, ends = spans(found, places, user)
-    done = Sealed()
-    starts: dict[Place, int] = {}
-    for place in places:
-        sealed = segments.end(place)
-        if sealed > ends[place]:
-            name = f"{place[0]}/{place[1]}"
+    lows, ends = fetch_offset_ranges(settings, partitions, user)
+    result = ArchiveResult()
+    starts: dict[PartitionId, int] = {}
+    for tp in partitions:
+        archived_end = segments.get_end_offset(tp)
+        if archived_end > ends[tp]:
+            name = f"{tp[0]}/{tp[1]}"
             raise BadInput(
-                f"`{name}` is archived up to {sealed} but ends at {ends[place]}: this archive belongs to another log"
+                f"`{name}` is archived up to {archived_end} but ends at {ends[tp]}: this archive belongs to another log"
             )
-        if sealed < lows[place]:
-            done.lost.append(f"{place[0]}/{place[1]} from {sealed} to before {lows[place]}")
-        starts[place] = max(sealed, lows[place])
+        if archived_end < lows[tp]:
+            result.lost.append(f"{tp[0]}/{tp[1]} from {archived_end} to before {lows[tp]}")
+        starts[tp] = max(archived_end, lows[tp])
     if check:
-        done.differing = _differing(found, segments, lows)
-    starts = {place: start for place, start in starts.items() if start < ends[place]}
-    waiting: dict[Place, list[Record]] = defaultdict(list)
-    sizes: dict[Place, int] = defaultdict(int)
+        result.differing = _find_differences(settings, segments, lows)
+    starts = {tp: start for tp, start in starts.items() if start < ends[tp]}
+    buffers: dict[PartitionId, list[Record]] = defaultdict(list)
+    sizes: dict[PartitionId, int] = defaultdict(int)
 
-    def add(place: Place, end: int) -> None:
-        segments.add(place, starts[place], end, waiting[place])
-        done.records += len(waiting.pop(place, ()))
-        done.segments += 1
-        starts[place], sizes[place] = end, 0
+    def add(tp: PartitionId, end: int) -> None:
+        segments.add(tp, starts[tp], end, buffers[tp])
+        result.records += len(buffers.pop(tp, ()))
+        result.segments += 1
+        starts[tp], sizes[tp] = end, 0
 
-    for record in read_from(found, starts, {place: ends[place] for place in starts}, user=user):
-        place = (record.topic, record.partition)
-        waiting[place].append(record)
-        sizes[place] += len(record.value)
-        if sizes[place] >= SEGMENT_BYTES_MAX:
-            add(place, record.offset + 1)
-    for place, start in list(starts.items()):
-        if start < ends[place]:
-            add(place, ends[place])
-    done.head = segments.head()
-    return done
+    for record in read_from(settings, starts, {tp: ends[tp] for tp in starts}, user=user):
+        tp = (record.topic, record.partition)
+        buffers[tp].append(record)
+        sizes[tp] += len(record.value)
+        if sizes[tp] >= SEGMENT_BYTES_MAX:
+            add(tp, record.offset + 1)
+    for tp, start in list(starts.items()):
+        if start < ends[tp]:
+            add(tp, ends[tp])
+    result.head = segments.record_head()
+    return result
 
 
-def _differing(found: Settings, segments: Segments, lows: dict[Place, int]) -> list[str]:
-    """The places at which log and archive differ."""
-    ends = {place: segments.end(place) for place in lows if segments.end(place) > lows[place]}
+def _find_differences(settings: Settings, segments: SegmentArchive, lows: dict[PartitionId, int]) -> list[str]:
+    """List the positions at which log and archive differ."""
+    ends = {tp: segments.get_end_offset(tp) for tp in lows if segments.get_end_offset(tp) > lows[tp]}
     live: dict[Any, Record] = {
         (record.topic, record.partition, record.offset): record
-        for record in read_from(found, {place: lows[place] for place in ends}, ends)
+        for record in read_from(settings, {tp: lows[tp] for tp in ends}, ends)
     }
-    for place, end in ends.items():
-        for record in segments.records(place, lows[place], end):
-            at = (*place, record.offset)
-            if live.get(at) == record:
-                del live[at]
+    for tp, end in ends.items():
+        for record in segments.records(tp, lows[tp], end):
+            position = (*tp, record.offset)
+            if live.get(position) == record:
+                del live[position]
             else:
-                live.setdefault(at, record)
-    return ["/".join(map(str, at)) for at in sorted(live)]
+                live.setdefault(position, record)
+    return ["/".join(map(str, position)) for position in sorted(live)]

@@ -1,4 +1,4 @@
-"""The SQL that gives a tenant its place on a ClickHouse server: database, user, roles, limits and row policies."""
+"""The SQL that sets up a tenant on a ClickHouse server: database, user, roles, limits and row policies."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.log.clickhouse import READER_MEMORY_BYTES_MAX, READERS, database_name
+from sluicegate.streams.log.clickhouse import READER_MEMORY_BYTES_MAX, READERS, get_database_name
 from sluicegate.streams.settings import Settings
 
 PROJECTOR_RIGHTS: Final = (
@@ -32,41 +32,47 @@ AUDITOR_LIMITS: Final = {
 AUDITOR_QUOTA: Final = "FOR INTERVAL 1 hour MAX queries = 10000, execution_time = 1800"
 
 
-def server_plan(settings: Settings, salt: str) -> list[str]:
+def plan_server(settings: Settings, salt: str) -> list[str]:
     """The statements, in order; each can be repeated. ``salt`` is random hex, for the hash of the password.
 
     Raises BadInput if `clickhouse_dsn` has no user of its own with a password.
     """
-    user, password = _login(settings.clickhouse_dsn)
-    name = database_name(settings.tenant)
+    user, password = _parse_login(settings.clickhouse_dsn)
+    name = get_database_name(settings.tenant)
     projector, auditor = f"`{name}_projectors`", f"`{name}_auditors`"
-    both = f"{projector}, {auditor}"
-    on = engine = kind = ""
+    both_roles = f"{projector}, {auditor}"
+    on_cluster = engine = engine_prefix = ""
     if settings.clickhouse_cluster:
-        on, kind = f" ON CLUSTER `{settings.clickhouse_cluster}`", "Replicated"
+        on_cluster, engine_prefix = f" ON CLUSTER `{settings.clickhouse_cluster}`", "Replicated"
         engine = f" ENGINE = Replicated('/clickhouse/databases/{name}', '{{shard}}', '{{replica}}')"
     digest = hashlib.sha256((password + salt).encode()).hexdigest()
     return [
-        f"CREATE DATABASE IF NOT EXISTS `{name}`{on}{engine}",
-        f"CREATE ROLE IF NOT EXISTS {projector}{on} SETTINGS {_constants(PROJECTOR_LIMITS)}",
-        f"GRANT{on} {PROJECTOR_RIGHTS} ON `{name}`.* TO {projector}",
-        *[f"GRANT{on} TABLE ENGINE ON {kind}{each} TO {projector}" for each in ENGINES],
-        f"CREATE USER IF NOT EXISTS `{user}`{on} IDENTIFIED WITH sha256_hash BY '{digest}' SALT '{salt}'",
-        f"GRANT{on} {projector} TO `{user}`",
-        f"CREATE ROLE IF NOT EXISTS {auditor}{on} SETTINGS {_constants(AUDITOR_LIMITS)}",
-        f"GRANT{on} SELECT ON `{name}`.* TO {auditor}",
-        f"CREATE QUOTA IF NOT EXISTS {auditor}{on} KEYED BY user_name {AUDITOR_QUOTA} TO {auditor}",
-        f"CREATE ROW POLICY IF NOT EXISTS members{on} ON `{name}`.* USING 1 TO {both}",
-        # Grants keep tenants apart. This one also keeps out who may read every database of the server.
-        f"CREATE ROW POLICY IF NOT EXISTS others{on} ON `{name}`.* USING 0 AS RESTRICTIVE TO ALL EXCEPT {both}",
+        f"CREATE DATABASE IF NOT EXISTS `{name}`{on_cluster}{engine}",
+        f"CREATE ROLE IF NOT EXISTS {projector}{on_cluster} SETTINGS {_format_constants(PROJECTOR_LIMITS)}",
+        f"GRANT{on_cluster} {PROJECTOR_RIGHTS} ON `{name}`.* TO {projector}",
+        *[
+            f"GRANT{on_cluster} TABLE ENGINE ON {engine_prefix}{table_engine} TO {projector}"
+            for table_engine in ENGINES
+        ],
+        f"CREATE USER IF NOT EXISTS `{user}`{on_cluster} IDENTIFIED WITH sha256_hash BY '{digest}' SALT '{salt}'",
+        f"GRANT{on_cluster} {projector} TO `{user}`",
+        f"CREATE ROLE IF NOT EXISTS {auditor}{on_cluster} SETTINGS {_format_constants(AUDITOR_LIMITS)}",
+        f"GRANT{on_cluster} SELECT ON `{name}`.* TO {auditor}",
+        f"CREATE QUOTA IF NOT EXISTS {auditor}{on_cluster} KEYED BY user_name {AUDITOR_QUOTA} TO {auditor}",
+        f"CREATE ROW POLICY IF NOT EXISTS members{on_cluster} ON `{name}`.* USING 1 TO {both_roles}",
+        # Grants keep tenants apart. This policy also blocks users who may read every database of the server.
+        (
+            f"CREATE ROW POLICY IF NOT EXISTS others{on_cluster} ON `{name}`.* USING 0 AS RESTRICTIVE TO ALL EXCEPT "
+            f"{both_roles}"
+        ),
     ]
 
 
-def _constants(limits: Mapping[str, int]) -> str:
+def _format_constants(limits: Mapping[str, int]) -> str:
     return ", ".join([f"{name} = {value} CONST" for name, value in limits.items()])
 
 
-def _login(dsn: str) -> tuple[str, str]:
+def _parse_login(dsn: str) -> tuple[str, str]:
     try:
         parts = urlsplit(dsn)
         user, password = unquote(parts.username or ""), unquote(parts.password or "")

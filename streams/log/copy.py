@@ -26,15 +26,15 @@ def write_copy(
     """Write a copy and return how many records it holds."""
     count = 0
     with path.open("w", encoding="utf-8") as file:
-        named = {f"{topic}/{partition}": start for (topic, partition), start in starts.items()}
-        file.write(json.dumps({"tenant": tenant, "partitions": partitions, "starts": named}) + "\n")
+        starts_by_name = {f"{topic}/{partition}": start for (topic, partition), start in starts.items()}
+        file.write(json.dumps({"tenant": tenant, "partitions": partitions, "starts": starts_by_name}) + "\n")
         for record in records:
-            file.write(line_of(record))
+            file.write(to_json_line(record))
             count += 1
     return count
 
 
-def line_of(record: Record) -> str:
+def to_json_line(record: Record) -> str:
     """The line of one record, with its line end."""
     line = {
         "topic": record.topic,
@@ -48,7 +48,7 @@ def line_of(record: Record) -> str:
     return json.dumps(line) + "\n"
 
 
-def record_of(line: Any) -> Record:
+def parse_record(line: Any) -> Record:
     """The record of a parsed line. Raises KeyError, TypeError or ValueError if it is not one."""
     return Record(
         topic=line["topic"],
@@ -61,18 +61,18 @@ def record_of(line: Any) -> Record:
     )
 
 
-def read_head(path: Path) -> tuple[str, int, dict[tuple[str, int], int]]:
+def read_header(path: Path) -> tuple[str, int, dict[tuple[str, int], int]]:
     """The (tenant, partitions, starts) of a copy. Raises BadInput for any other file."""
-    head = next(_lines(path), None)
+    head = next(_read_json_lines(path), None)
     if not isinstance(head, dict) or not {"tenant", "partitions", "starts"} <= head.keys():
         raise BadInput(f"`{path}` is not a copy of a log; make one with `sluicegate verify --copy FILE`")
     starts = {}
     for name, start in head["starts"].items():
-        starts[place_named(name)] = int(start)
+        starts[parse_partition_name(name)] = int(start)
     return str(head["tenant"]), int(head["partitions"]), starts
 
 
-def place_named(name: str) -> tuple[str, int]:
+def parse_partition_name(name: str) -> tuple[str, int]:
     """Parse ``topic/partition``."""
     topic, _, partition = name.rpartition("/")
     return topic, int(partition)
@@ -80,16 +80,16 @@ def place_named(name: str) -> tuple[str, int]:
 
 def read_records(path: Path) -> Iterator[Record]:
     """The records of a copy. Raises BadInput with the line number for an invalid line."""
-    lines = _lines(path)
+    lines = _read_json_lines(path)
     next(lines, None)
     for number, line in enumerate(lines, 2):
         try:
-            yield record_of(line)
+            yield parse_record(line)
         except (KeyError, TypeError, ValueError) as error:
             raise BadInput(f"line {number} of `{path}` is not a record ({error}); make the copy again") from None
 
 
-def _lines(path: Path) -> Iterator[Any]:
+def _read_json_lines(path: Path) -> Iterator[Any]:
     try:
         with path.open(encoding="utf-8") as file:
             for number, line in enumerate(file, 1):

@@ -12,25 +12,25 @@ import msgspec
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import check_tenant_format
-from sluicegate.streams.contract.topics import BY_NAME, DECISIONS, logical, physical, spec_of
+from sluicegate.streams.contract.topics import DECISIONS, TOPICS_BY_NAME, get_topic_spec, to_kafka_name, to_logical_name
 from sluicegate.streams.kafka.client import (
     METADATA_TIMEOUT_SEC,
     BrokerErrors,
     Tail,
-    error_for,
-    patiently,
-    plain_consumer,
+    create_consumer,
+    retry_metadata_call,
+    translate_error,
 )
 from sluicegate.streams.kafka.connection import LOGGER
-from sluicegate.streams.keys.logins import READER
-from sluicegate.streams.log.segments import Segments
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN
+from sluicegate.streams.log.segments import SegmentArchive
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 POLL_SEC: Final = 0.2
-KEYED: Final = DECISIONS
-Place = tuple[str, int]
+REFERENCE_TOPIC: Final = DECISIONS
+PartitionId = tuple[str, int]
 R_co = TypeVar("R_co", bound=Iterable[Record], covariant=True)
 
 
@@ -39,12 +39,12 @@ class Log(msgspec.Struct, Generic[R_co], frozen=True):
 
     tenant: str
     partitions: int
-    starts: dict[Place, int]
-    ends: dict[Place, int]
+    starts: dict[PartitionId, int]
+    ends: dict[PartitionId, int]
     records: R_co
 
 
-def log_topics(settings: Settings, user: str = READER) -> dict[str, int]:
+def list_log_topics(settings: Settings, user: str = AUDITOR_LOGIN) -> dict[str, int]:
     """Each topic of the tenant on the broker, by its logical name, and its number of partitions.
 
     Raises Unavailable when there is none, before the first `up`.
@@ -52,19 +52,19 @@ def log_topics(settings: Settings, user: str = READER) -> dict[str, int]:
     from confluent_kafka import KafkaException
 
     errors = BrokerErrors(user)
-    consumer = plain_consumer(settings, user, errors)
+    consumer = create_consumer(settings, user, errors)
     try:
-        found = consumer.list_topics(timeout=METADATA_TIMEOUT_SEC).topics
+        cluster_topics = consumer.list_topics(timeout=METADATA_TIMEOUT_SEC).topics
     except KafkaException as error:
-        raise error_for(error.args[0], user, "list the topics") from None
+        raise translate_error(error.args[0], user, "list the topics") from None
     finally:
         consumer.close()
     topics: dict[str, int] = {}
-    for kafka, metadata in found.items():
-        name = _ours(settings.tenant, kafka)
+    for kafka_name, metadata in cluster_topics.items():
+        name = _match_tenant_topic(settings.tenant, kafka_name)
         if name is not None:
             topics[name] = len(metadata.partitions)
-    if KEYED not in topics:
+    if REFERENCE_TOPIC not in topics:
         raise Unavailable(
             f"`{user}` sees no topic of tenant `{settings.tenant}`; start `sluicegate up` once to create them"
         )
@@ -74,33 +74,36 @@ def log_topics(settings: Settings, user: str = READER) -> dict[str, int]:
 def check_log_format(settings: Settings, user: str) -> None:
     """Raises BadInput if the tenant has a log that this version cannot read; other errors as `read_log`.
 
-    No signature is checked, since a new run folder lacks the old keys. Kafka lets no agent write the record that tells.
+    No signature is checked, since a new run folder lacks the old keys. No agent may write the record with the stamp.
     """
     settings.check_format()
     if settings.embedded:
         return
-    place = ("policy.snapshots", 0)
-    topic = physical(settings.tenant, place[0])
-    with closing(plain_consumer(settings, user, BrokerErrors(user))) as consumer:
-        if topic not in patiently(consumer, [topic], user, lambda sec: consumer.list_topics(timeout=sec)).topics:
+    tp = ("policy.snapshots", 0)
+    topic = to_kafka_name(settings.tenant, tp[0])
+    with closing(create_consumer(settings, user, BrokerErrors(user))) as consumer:
+        if (
+            topic
+            not in retry_metadata_call(consumer, [topic], user, lambda sec: consumer.list_topics(timeout=sec)).topics
+        ):
             return
-    with closing(Tail(settings, user, (), start={place: 0}, once=True)) as tail:
-        for record in _to_ends(tail, {place: min(1, tail.span(*place)[1])}, int):
+    with closing(Tail(settings, user, (), start={tp: 0}, once=True)) as tail:
+        for record in _read_to_ends(tail, {tp: min(1, tail.fetch_offset_range(*tp)[1])}, int):
             check_tenant_format(settings.tenant, record)
 
 
-def by_time(record: Record) -> tuple[int, int, int]:
+def get_time_order(record: Record) -> tuple[int, int, int]:
     """A sort key: time, then the order in which topics cause each other."""
-    return record.timestamp_ms, list(BY_NAME).index(spec_of(record.topic).name), record.offset
+    return record.timestamp_ms, list(TOPICS_BY_NAME).index(get_topic_spec(record.topic).name), record.offset
 
 
-def _ours(tenant: str, kafka: str) -> str | None:
+def _match_tenant_topic(tenant: str, kafka_name: str) -> str | None:
     try:
-        name = logical(tenant, kafka)
-        spec = spec_of(name)
+        name = to_logical_name(tenant, kafka_name)
+        spec = get_topic_spec(name)
     except (ValueError, KeyError):
         return None
-    return None if spec.per and name in BY_NAME else name
+    return None if spec.per and name in TOPICS_BY_NAME else name
 
 
 def read_log(
@@ -116,59 +119,64 @@ def read_log(
 
 
 def read_into(
-    keep: Callable[[Iterable[Record]], R_co],
+    collect: Callable[[Iterable[Record]], R_co],
     settings: Settings,
     progress: Callable[[int], Any] = int,
     only: Collection[str] | None = None,
 ) -> Log[R_co]:
-    """As `read_log`, but ``keep`` collects the records, for example in a file."""
-    topics = log_topics(settings)
+    """As `read_log`, but ``collect`` collects the records, for example in a file."""
+    topics = list_log_topics(settings)
     wanted = {topic: count for topic, count in topics.items() if only is None or topic in only}
-    places = [(topic, partition) for topic, count in wanted.items() for partition in range(count)]
-    starts, ends = spans(settings, places)
-    reached, records = read_joined(settings, {}, starts, ends, progress)
-    return Log(settings.tenant, topics[KEYED], reached, ends, keep(records))
+    partitions = [(topic, partition) for topic, count in wanted.items() for partition in range(count)]
+    starts, ends = fetch_offset_ranges(settings, partitions)
+    first_offsets, records = read_with_archive(settings, {}, starts, ends, progress)
+    return Log(settings.tenant, topics[REFERENCE_TOPIC], first_offsets, ends, collect(records))
 
 
-def read_joined(
+def read_with_archive(
     settings: Settings,
-    since: Mapping[Place, int],
-    starts: Mapping[Place, int],
-    ends: Mapping[Place, int],
+    since: Mapping[PartitionId, int],
+    starts: Mapping[PartitionId, int],
+    ends: Mapping[PartitionId, int],
     progress: Callable[[int], Any] = int,
-) -> tuple[dict[Place, int], Iterator[Record]]:
-    """The first offset that archive and log together hold of each place, and the records from ``since`` on.
+) -> tuple[dict[PartitionId, int], Iterator[Record]]:
+    """Return each partition's first offset in archive and log together, and the records from ``since`` on.
 
     ``starts`` is where Kafka's log begins, ``ends`` how far it is read. Reading the records raises as `read_log`.
     """
-    reached, archived = dict(starts), list[Iterator[Record]]()
-    segments = Segments(settings.archive_path)
-    for place, start in starts.items():
-        reached[place] = segments.reach(place, start)
-        archived.append(segments.records(place, max(reached[place], since.get(place, 0)), start))
-    live = {place: max(start, since.get(place, 0)) for place, start in starts.items()}
-    return reached, chain(*archived, read_from(settings, live, ends, progress))
+    first_offsets, archived = dict(starts), list[Iterator[Record]]()
+    segments = SegmentArchive(settings.archive_path)
+    for tp, start in starts.items():
+        first_offsets[tp] = segments.find_contiguous_start(tp, start)
+        archived.append(segments.records(tp, max(first_offsets[tp], since.get(tp, 0)), start))
+    live = {tp: max(start, since.get(tp, 0)) for tp, start in starts.items()}
+    return first_offsets, chain(*archived, read_from(settings, live, ends, progress))
 
 
 def read_from(
     settings: Settings,
-    starts: Mapping[Place, int],
-    ends: Mapping[Place, int],
+    starts: Mapping[PartitionId, int],
+    ends: Mapping[PartitionId, int],
     progress: Callable[[int], Any] = int,
-    user: str = READER,
+    user: str = AUDITOR_LOGIN,
 ) -> Iterator[Record]:
     """The committed records from ``starts`` to before ``ends``; raises as `read_log`."""
     tail = Tail(settings, user, (), start=starts, once=True)
     try:
-        yield from _to_ends(tail, ends, progress)
+        yield from _read_to_ends(tail, ends, progress)
     finally:
         tail.close()
 
 
-def spans(
-    settings: Settings, places: Iterable[Place], user: str = READER, *, committed: bool = False, since_ms: int = 0
-) -> tuple[dict[Place, int], dict[Place, int]]:
-    """The first offset and the end of each place, in two requests.
+def fetch_offset_ranges(
+    settings: Settings,
+    partitions: Iterable[PartitionId],
+    user: str = AUDITOR_LOGIN,
+    *,
+    committed: bool = False,
+    since_ms: int = 0,
+) -> tuple[dict[PartitionId, int], dict[PartitionId, int]]:
+    """Fetch the first offset and the end of each partition, in two requests.
 
     With ``committed`` the end is where the first open transaction begins. With ``since_ms`` the first offset is that of
     the first record from this time on, or the end.
@@ -176,25 +184,31 @@ def spans(
     from confluent_kafka import IsolationLevel, KafkaException, TopicPartition
     from confluent_kafka.admin import AdminClient, OffsetSpec
 
-    from sluicegate.streams.keys.logins import kafka_config
+    from sluicegate.streams.keys.logins import build_kafka_config
 
     level = IsolationLevel.READ_COMMITTED if committed else IsolationLevel.READ_UNCOMMITTED
-    client = AdminClient(kafka_config(settings, user), logger=LOGGER)
-    wanted = {place: TopicPartition(physical(settings.tenant, place[0]), place[1]) for place in places}
-    found = []
+    client = AdminClient(build_kafka_config(settings, user), logger=LOGGER)
+    kafka_partitions = {tp: TopicPartition(to_kafka_name(settings.tenant, tp[0]), tp[1]) for tp in partitions}
+    offsets = []
     try:
         for spec in (OffsetSpec.for_timestamp(since_ms) if since_ms else OffsetSpec.earliest(), OffsetSpec.latest()):
-            asked = client.list_offsets(
-                dict.fromkeys(wanted.values(), spec), isolation_level=level, request_timeout=METADATA_TIMEOUT_SEC
+            futures = client.list_offsets(
+                dict.fromkeys(kafka_partitions.values(), spec),
+                isolation_level=level,
+                request_timeout=METADATA_TIMEOUT_SEC,
             )
-            answers = {(each.topic, each.partition): future.result().offset for each, future in asked.items()}
-            found.append({place: answers[each.topic, each.partition] for place, each in wanted.items()})
+            by_partition = {
+                (kafka_tp.topic, kafka_tp.partition): future.result().offset for kafka_tp, future in futures.items()
+            }
+            offsets.append(
+                {tp: by_partition[kafka_tp.topic, kafka_tp.partition] for tp, kafka_tp in kafka_partitions.items()}
+            )
     except KafkaException as error:
-        raise error_for(error.args[0], user, "ask where the log ends") from None
-    return {place: found[1][place] if at < 0 else at for place, at in found[0].items()}, found[1]
+        raise translate_error(error.args[0], user, "ask where the log ends") from None
+    return {tp: offsets[1][tp] if offset < 0 else offset for tp, offset in offsets[0].items()}, offsets[1]
 
 
-def _to_ends(tail: Tail, ends: Mapping[Place, int], progress: Callable[[int], Any]) -> Iterator[Record]:
+def _read_to_ends(tail: Tail, ends: Mapping[PartitionId, int], progress: Callable[[int], Any]) -> Iterator[Record]:
     count = 0
     for records in tail.read_to(ends):
         for record in records:

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Final
 from prometheus_client import Gauge
 
 from sluicegate.schemas.errors import SluicegateError
-from sluicegate.streams.log.archiving import seal
-from sluicegate.streams.log.segments import Segments
+from sluicegate.streams.log.archiving import archive_log
+from sluicegate.streams.log.segments import SegmentArchive
 from sluicegate.streams.process.metrics import METRICS
 
 if TYPE_CHECKING:
@@ -54,8 +54,8 @@ class ArchiveSchedule:
             return
         folder = self._settings.archive_path
         try:
-            with Segments.adding(folder) as segments:
-                run = seal(self._settings, segments, user=self._user, only_expiring=True)
+            with SegmentArchive.open_for_append(folder) as segments:
+                run = archive_log(self._settings, segments, user=self._user, only_expiring=True)
             self._stamp.touch()
         except (SluicegateError, OSError) as error:
             log.error("cannot archive to `%s`: %s", folder, error)  # noqa: TRY400  # its text says what to do

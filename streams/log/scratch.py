@@ -17,31 +17,31 @@ from typing import Any, Final, Generic, TypeVar
 
 import msgspec
 
-from sluicegate.schemas.codec import decoder_of
+from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.engine import Position, Record
 
 K = TypeVar("K")
 V = TypeVar("V")
-_packed: Final = msgspec.msgpack.Encoder().encode
+_pack: Final = msgspec.msgpack.Encoder().encode
 
 
 class ScratchFailed(Unavailable):
     """A temporary file cannot be written or read. This says nothing about the log."""
 
 
-def _failed(error: Exception) -> ScratchFailed:
+def _make_error(error: Exception) -> ScratchFailed:
     return ScratchFailed(f"a temporary file cannot be used ({error}); set `TMPDIR` to a folder with enough free space")
 
 
-class Folder:
+class TempFolder:
     """A temporary folder. It is removed with this object, or when the process that made it ends."""
 
     def __init__(self) -> None:
         try:
             self.path = Path(tempfile.mkdtemp(prefix="sluicegate-scratch-"))
         except OSError as error:
-            raise _failed(error) from None
+            raise _make_error(error) from None
         weakref.finalize(self, _remove, self.path, os.getpid())
 
 
@@ -68,29 +68,29 @@ class _Database:
         self._connection.executescript(f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; BEGIN; {self._schema}")
         return self._connection
 
-    def _one(self, sql: str, *values: Any) -> Any:
+    def _fetch_one(self, sql: str, *values: Any) -> Any:
         """Run a statement; returns its first row, or None."""
         try:
             return (self._connection or self._open()).execute(sql, values).fetchone()
         except sqlite3.Error as error:
-            raise _failed(error) from None
+            raise _make_error(error) from None
 
-    def _rows(self, sql: str, *values: Any) -> Iterator[Any]:
+    def _iter_rows(self, sql: str, *values: Any) -> Iterator[Any]:
         try:
             yield from iter((self._connection or self._open()).execute(sql, values).fetchone, None)
         except sqlite3.Error as error:
-            raise _failed(error) from None
+            raise _make_error(error) from None
 
     def _write(self, sql: str, rows: Iterable[Sequence[Any]]) -> None:
         try:
             (self._connection or self._open()).executemany(sql, rows)
         except sqlite3.Error as error:
-            raise _failed(error) from None
+            raise _make_error(error) from None
 
     def close(self) -> None:
         """Write everything to the file and close it. The next call opens it again."""
         if self._connection is not None:
-            self._one("COMMIT")
+            self._fetch_one("COMMIT")
             self._connection.close()
             self._connection = None
 
@@ -99,64 +99,67 @@ class _Database:
             self._connection.close()
 
 
-class Table(_Database, MutableMapping[K, V]):
+class DiskDict(_Database, MutableMapping[K, V]):
     """A dictionary for one process, in the order of insertion. ``keys`` and ``values`` are types that msgspec knows."""
 
     def __init__(self, keys: Any, values: Any) -> None:
         super().__init__("CREATE TABLE entries(key BLOB UNIQUE, value BLOB)")
-        self._key, self._value = decoder_of(keys).decode, decoder_of(values).decode
+        self._key, self._value = get_decoder(keys).decode, get_decoder(values).decode
 
     def get(self, key: K, default: Any = None) -> Any:
         if self._connection is None:
             return default
-        row = self._one("SELECT value FROM entries WHERE key = ?", _packed(key))
+        row = self._fetch_one("SELECT value FROM entries WHERE key = ?", _pack(key))
         return default if row is None else self._value(row[0])
 
     def __contains__(self, key: Any) -> bool:
         return self.get(key, self) is not self
 
     def __getitem__(self, key: K) -> V:
-        found: V = self.get(key, self)
-        if found is self:
+        value: V = self.get(key, self)
+        if value is self:
             raise KeyError(key)
-        return found
+        return value
 
     def __setitem__(self, key: K, value: V) -> None:
         sql = "INSERT INTO entries VALUES(?, ?) ON CONFLICT(key) DO UPDATE SET value = excluded.value"
-        self._one(sql, _packed(key), _packed(value))
+        self._fetch_one(sql, _pack(key), _pack(value))
 
     def __delitem__(self, key: K) -> None:
         """Remove a key, if it is there."""
-        self._one("DELETE FROM entries WHERE key = ?", _packed(key))
+        self._fetch_one("DELETE FROM entries WHERE key = ?", _pack(key))
 
     def __iter__(self) -> Iterator[K]:
         if self._connection is not None:
-            yield from (self._key(key) for (key,) in self._rows("SELECT key FROM entries ORDER BY rowid"))
+            yield from (self._key(key) for (key,) in self._iter_rows("SELECT key FROM entries ORDER BY rowid"))
 
     def __len__(self) -> int:
-        return int(self._one("SELECT count(*) FROM entries")[0])
+        return int(self._fetch_one("SELECT count(*) FROM entries")[0])
 
 
-class Lists(_Database, Generic[K, V]):
-    """A list of values for each key; types as in `Table`. With ``path``, other processes may read it after `close`."""
+class DiskLists(_Database, Generic[K, V]):
+    """A list of values for each key.
+
+    Types as in `DiskDict`. With ``path``, other processes may read it after `close`.
+    """
 
     def __init__(self, keys: Any, values: Any, path: Path | None = None) -> None:
         schema = "CREATE TABLE IF NOT EXISTS items(key BLOB, value BLOB); CREATE INDEX IF NOT EXISTS keys ON items(key)"
         super().__init__(schema, path)
-        self._key, self._value = decoder_of(keys).decode, decoder_of(values).decode
+        self._key, self._value = get_decoder(keys).decode, get_decoder(values).decode
 
     def append(self, key: K, value: V) -> None:
         """Add a value to the end of a key's list."""
-        self._one("INSERT INTO items VALUES(?, ?)", _packed(key), _packed(value))
+        self._fetch_one("INSERT INTO items VALUES(?, ?)", _pack(key), _pack(value))
 
-    def of(self, key: K) -> Iterator[V]:
+    def iter_values(self, key: K) -> Iterator[V]:
         """The values of a key, in order."""
-        for (value,) in self._rows("SELECT value FROM items WHERE key = ? ORDER BY rowid", _packed(key)):
+        for (value,) in self._iter_rows("SELECT value FROM items WHERE key = ? ORDER BY rowid", _pack(key)):
             yield self._value(value)
 
     def __iter__(self) -> Iterator[K]:
         """The keys, in the order of their first values."""
-        for (key,) in self._rows("SELECT key FROM items GROUP BY key ORDER BY min(rowid)"):
+        for (key,) in self._iter_rows("SELECT key FROM items GROUP BY key ORDER BY min(rowid)"):
             yield self._key(key)
 
 
@@ -164,45 +167,45 @@ class StoredRecords(_Database):
     """Records, ordered by position. Processes that are forked after `close` may read them."""
 
     def __init__(self, records: Iterable[Record]) -> None:
-        self._folder = Folder()
+        self._folder = TempFolder()
         schema = "CREATE TABLE IF NOT EXISTS records(topic, part, at, record BLOB, UNIQUE(topic, part, at))"
         super().__init__(schema, self._folder.path / "records")
-        self._record = decoder_of(Record).decode
+        self._record = get_decoder(Record).decode
         self.partitions: dict[str, list[int]] = {}
         """The partitions with records of each topic, both in order."""
         self.add(records)
 
     def add(self, records: Iterable[Record]) -> None:
         """Store more records. Each replaces an earlier one at its position."""
-        rows = ((record.topic, record.partition, record.offset, _packed(record)) for record in records)
+        rows = ((record.topic, record.partition, record.offset, _pack(record)) for record in records)
         self._write("INSERT OR REPLACE INTO records VALUES(?, ?, ?, ?)", rows)
         self.partitions = {}
-        for topic, partition in self._rows("SELECT DISTINCT topic, part FROM records ORDER BY topic, part"):
+        for topic, partition in self._iter_rows("SELECT DISTINCT topic, part FROM records ORDER BY topic, part"):
             self.partitions.setdefault(topic, []).append(partition)
 
-    def at(self, position: Position) -> Record | None:
+    def get_record(self, position: Position) -> Record | None:
         """The record at a position, or None."""
-        row = self._one("SELECT record FROM records WHERE topic = ? AND part = ? AND at = ?", *position)
+        row = self._fetch_one("SELECT record FROM records WHERE topic = ? AND part = ? AND at = ?", *position)
         return None if row is None else self._record(row[0])
 
-    def of(self, *topics: str, partition: int | None = None) -> Iterator[Record]:
+    def iter_records(self, *topics: str, partition: int | None = None) -> Iterator[Record]:
         """The records of these topics: of one partition, or of all."""
         sql = "SELECT record FROM records WHERE topic = ? AND part = ? ORDER BY at"
         for topic in sorted(set(topics)):
-            for each in self.partitions.get(topic, ()):
-                if partition in (None, each):
-                    for (record,) in self._rows(sql, topic, each):
+            for stored_partition in self.partitions.get(topic, ()):
+                if partition in (None, stored_partition):
+                    for (record,) in self._iter_rows(sql, topic, stored_partition):
                         yield self._record(record)
 
     def count(self, topic: str, partition: int, start: int = 0) -> int:
         """How many records a partition has from offset ``start`` on."""
         sql = "SELECT count(*) FROM records WHERE topic = ? AND part = ? AND at >= ?"
-        return int(self._one(sql, topic, partition, start)[0])
+        return int(self._fetch_one(sql, topic, partition, start)[0])
 
     def __iter__(self) -> Iterator[Record]:
-        return self.of(*self.partitions)
+        return self.iter_records(*self.partitions)
 
 
-def stored(records: Iterable[Record]) -> StoredRecords:
+def store_records(records: Iterable[Record]) -> StoredRecords:
     """These records in a temporary file, unless they are in one already."""
     return records if isinstance(records, StoredRecords) else StoredRecords(records)

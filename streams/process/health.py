@@ -14,13 +14,13 @@ import msgspec
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 
 from sluicegate.streams.process.loopback import LOOPBACK, Handler, LoopbackServer
-from sluicegate.streams.process.metrics import Scrape
+from sluicegate.streams.process.metrics import ScrapeCollector
 
 REQUEST_SEC_MAX: Final = 5
 
 
 class Health(msgspec.Struct, frozen=True):
-    """The report of a process: whether it is ready, and its figures (numbers, texts, mappings of numbers)."""
+    """A process's health report: whether it is ready, and its details (numbers, texts, mappings of numbers)."""
 
     ready: bool
     details: Mapping[str, Any] = {}
@@ -45,16 +45,20 @@ class HealthServer(LoopbackServer):
     """
 
     def __init__(self, report: Report, labels: Mapping[str, str], port: int = 0, host: str = LOOPBACK) -> None:
-        taken = "cannot serve health on `{host}`, port `{port}` ({reason}); change `metrics_port` or `metrics_host`"
-        super().__init__(_handler(report, labels), port, taken, host=host)
+        port_error = (
+            "cannot serve health on `{host}`, port `{port}` ({reason}); change `metrics_port` or `metrics_host`"
+        )
+        super().__init__(_make_handler(report, labels), port, port_error, host=host)
         self.start()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Log nothing if a client disconnects before the answer."""
 
 
-def _handler(report: Report, labels: Mapping[str, str]) -> type[Handler]:
-    common = {name: value for name, value in labels.items() if name != "instance"}  # that label is Prometheus's own
+def _make_handler(report: Report, labels: Mapping[str, str]) -> type[Handler]:
+    metric_labels = {
+        name: value for name, value in labels.items() if name != "instance"
+    }  # that label is Prometheus's own
 
     class HealthHandler(Handler):
         timeout = REQUEST_SEC_MAX
@@ -66,16 +70,18 @@ def _handler(report: Report, labels: Mapping[str, str]) -> type[Handler]:
             try:
                 if path == "/metrics":
                     health = report()
-                    scrape = Scrape({**health.details, "ready": health.working}, common)
+                    scrape = ScrapeCollector({**health.details, "ready": health.working}, metric_labels)
                     return HTTPStatus.OK, generate_latest(scrape), {"Content-Type": CONTENT_TYPE_LATEST}
                 if path not in ("/live", "/ready", "/health"):
-                    said = b"no such page; ask for /live, /ready, /health or /metrics\n"
-                    return HTTPStatus.NOT_FOUND, said, {"Content-Type": "text/plain"}
+                    message = b"no such page; ask for /live, /ready, /health or /metrics\n"
+                    return HTTPStatus.NOT_FOUND, message, {"Content-Type": "text/plain"}
                 health = report()
-                well = {"/live": health.live, "/ready": health.working, "/health": health.ready}[path]
-                status = HTTPStatus.OK if well else HTTPStatus.SERVICE_UNAVAILABLE
-                shown = {"ready": well, **labels, **health.details} if path == "/health" else {path[1:]: well}
-                text = json.dumps(shown, default=str)
+                is_healthy = {"/live": health.live, "/ready": health.working, "/health": health.ready}[path]
+                status = HTTPStatus.OK if is_healthy else HTTPStatus.SERVICE_UNAVAILABLE
+                body = (
+                    {"ready": is_healthy, **labels, **health.details} if path == "/health" else {path[1:]: is_healthy}
+                )
+                text = json.dumps(body, default=str)
             except Exception as error:  # noqa: BLE001  # if the report fails, the process is not healthy
                 status = HTTPStatus.SERVICE_UNAVAILABLE
                 text = json.dumps({"ready": False, **labels, "error": f"{type(error).__name__}: {error}"})

@@ -10,7 +10,7 @@ from typing import Any, Final
 import h11
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from sluicegate.streams.process.problems import MEDIA_TYPE, problem
+from sluicegate.streams.process.problems import MEDIA_TYPE, build_problem
 
 HEADER_BYTES_MAX: Final = 32_768
 SLOW_SEC_MAX: Final = 10
@@ -20,7 +20,7 @@ LINGER_SEC: Final = 2.0
 
 
 class Connection(H11Protocol):
-    """One connection to the door or the page."""
+    """One connection to the agent API or the web UI."""
 
     _timer: asyncio.TimerHandle | None = None
     _refused = False
@@ -32,7 +32,7 @@ class Connection(H11Protocol):
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SLOW_SEC_MAX * 1000)
         else:
             self._time_reader(0)
-        self._time_sender()
+        self._update_timer()
 
     def _time_reader(self, unsent_bytes_before: int) -> None:
         """Drop a client that reads nothing, where the kernel cannot (macOS)."""
@@ -50,17 +50,17 @@ class Connection(H11Protocol):
             data = data[HEADER_BYTES_MAX + 1 :]
         if data and not self._refused:
             super().data_received(data)
-        self._time_sender()
+        self._update_timer()
 
-    def _time_sender(self) -> None:
+    def _update_timer(self) -> None:
         """The application limits the time of a request. This limits what is sent before and after one."""
         if getattr(self.cycle, "response_complete", True):  # there is no cycle before the first request
-            self._timer = self._timer or self.loop.call_later(SLOW_SEC_MAX, self._too_slow)
+            self._timer = self._timer or self.loop.call_later(SLOW_SEC_MAX, self._on_slow_sender)
         elif self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _too_slow(self) -> None:
+    def _on_slow_sender(self) -> None:
         if self.conn.trailing_data[0]:
             self._refuse("too_slow", f"the headers took more than {SLOW_SEC_MAX} s; send the request again")
         else:
@@ -77,16 +77,16 @@ class Connection(H11Protocol):
     def _refuse(self, code: str, detail: str) -> None:
         if self._refused or self.transport.is_closing():
             return
-        self._refused, answer = True, problem(code, detail)
-        head = f"HTTP/1.1 {answer.status_code} {HTTPStatus(answer.status_code).phrase}\r\nconnection: close\r\n"
-        head += f"content-type: {MEDIA_TYPE}\r\ncontent-length: {len(answer.body)}\r\n\r\n"
-        self.transport.write(head.encode() + answer.body)
+        self._refused, response = True, build_problem(code, detail)
+        head = f"HTTP/1.1 {response.status_code} {HTTPStatus(response.status_code).phrase}\r\nconnection: close\r\n"
+        head += f"content-type: {MEDIA_TYPE}\r\ncontent-length: {len(response.body)}\r\n\r\n"
+        self.transport.write(head.encode() + response.body)
         self.loop.call_later(LINGER_SEC, self.transport.close)
 
 
-OPTIONS: Final[dict[str, Any]] = {
+UVICORN_OPTIONS: Final[dict[str, Any]] = {
     "http": Connection,
     "h11_max_incomplete_event_size": HEADER_BYTES_MAX,
     "timeout_keep_alive": 75,  # longer than load balancers keep an idle connection
 }
-"""The settings of uvicorn for both."""
+"""The uvicorn settings of the agent API and the web UI."""

@@ -1,6 +1,6 @@
 """A time limit for starting processes that does not depend on the speed of the machine.
 
-Only the time counts in which the processes have nothing to do. While one computes, or waits for a core or a disk, it is
+Only time in which the processes are idle counts. While one computes, or waits for a core or a disk, it is
 slow and not stuck. Linux tells this in `/proc`; elsewhere all time counts.
 """
 
@@ -21,14 +21,17 @@ _BUSY_STATES: Final = (b"R", b"D", b"T")
 
 
 class IdleTimeout:
-    """Expires once the watched processes were idle for ``idle_sec_max`` in all. Call `expired` often: it samples."""
+    """Expires once the watched processes were idle for ``idle_sec_max`` in all.
+
+    Call `has_expired` often: it samples.
+    """
 
     def __init__(self, idle_sec_max: float) -> None:
         self._idle_sec_max = idle_sec_max
         self._idle_sec = 0.0
         self._started_at = self._sampled_at = time.monotonic()
 
-    def expired(self, pids: Iterable[int]) -> bool:
+    def has_expired(self, pids: Iterable[int]) -> bool:
         """Whether to give up on the processes with these ids."""
         now = time.monotonic()
         if now - self._sampled_at >= SAMPLE_SEC:
@@ -38,12 +41,12 @@ class IdleTimeout:
         return self._idle_sec > self._idle_sec_max or now - self._started_at > SLOWDOWN_MAX * self._idle_sec_max
 
 
-def run_until_idle(command: Sequence[str], idle_sec_max: float, **options: Any) -> tuple[int, str]:
-    """Run a program; its exit code and standard error. It is killed when an `IdleTimeout` expires. Raises OSError."""
+def run_with_idle_timeout(command: Sequence[str], idle_sec_max: float, **options: Any) -> tuple[int, str]:
+    """Run a program and return its exit code and stderr. It is killed when an `IdleTimeout` expires. Raises OSError."""
     timeout = IdleTimeout(idle_sec_max)
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, **options) as process:
         try:
-            while not timeout.expired([process.pid]):
+            while not timeout.has_expired([process.pid]):
                 with suppress(subprocess.TimeoutExpired):
                     _, errors = process.communicate(timeout=SAMPLE_SEC)
                     return process.returncode, errors.decode(errors="replace")

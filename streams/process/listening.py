@@ -1,4 +1,4 @@
-"""What the page and the door share as servers: a port that stays the same, and uvicorn in a thread."""
+"""What the web UI and the agent API share as servers: a port that stays the same, and uvicorn in a thread."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 if TYPE_CHECKING:
     from starlette.types import ASGIApp
 
-END_SEC_MAX: Final = 3
-EVERYWHERE: Final = ("0.0.0.0", "::")  # noqa: S104  # only to recognise them
+SHUTDOWN_SEC_MAX: Final = 3
+WILDCARD_HOSTS: Final = ("0.0.0.0", "::")  # noqa: S104  # only to recognise them
 
 
-def last_address(endpoint: Path) -> str | None:
+def read_last_address(endpoint: Path) -> str | None:
     """The address in the file that `listen` writes, whether the server runs or not; None if there is none."""
     try:
         return endpoint.read_text("utf-8").strip() or None
@@ -45,28 +45,30 @@ def check_certificate(cert: Path, key: Path) -> None:
 
 
 def listen(endpoint: Path, setting: str, port: int, host: str = "127.0.0.1", scheme: str = "http") -> socket.socket:
-    """A socket on ``port``; for 0 on the last one, else on a free one. Its address is written to ``endpoint``.
+    """Listen on ``port``; for 0, on the port used last time, else a free one. Writes the address to ``endpoint``.
 
     Raises Unavailable, which names the ``setting`` of the port.
     """
-    last, why = (last_address(endpoint) or "").rpartition(":")[2], ""
-    for wanted in (port,) if port else (int(last) if last.isdigit() else 0, 0):
+    last_port, reason = (read_last_address(endpoint) or "").rpartition(":")[2], ""
+    for candidate in (port,) if port else (int(last_port) if last_port.isdigit() else 0, 0):
         try:
-            found = socket.create_server((host, wanted), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
+            listener = socket.create_server(
+                (host, candidate), family=socket.AF_INET6 if ":" in host else socket.AF_INET
+            )
         except OSError as error:
-            why = str(error.strerror).partition(" (")[0].lower()
+            reason = str(error.strerror).partition(" (")[0].lower()
             continue
         # Headers and body are two packets, and the second would wait 40 ms for an acknowledgement.
-        found.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        name = socket.gethostname() if host in EVERYWHERE else f"[{host}]" if ":" in host else host
-        endpoint.write_text(f"{scheme}://{name}:{found.getsockname()[1]}\n", "utf-8")
-        return found
-    raise Unavailable(f"cannot listen on `{host}:{port}` ({why}); set `{setting}` to another port, or to 0 for any")
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        name = socket.gethostname() if host in WILDCARD_HOSTS else f"[{host}]" if ":" in host else host
+        endpoint.write_text(f"{scheme}://{name}:{listener.getsockname()[1]}\n", "utf-8")
+        return listener
+    raise Unavailable(f"cannot listen on `{host}:{port}` ({reason}); set `{setting}` to another port, or to 0 for any")
 
 
 @contextmanager
-def serving(app: ASGIApp, listening: socket.socket, **options: Any) -> Iterator[Callable[[], None]]:
-    """Serve until the block ends; ``options`` are uvicorn's. Gives a check that raises Unavailable if it stopped."""
+def serve_in_thread(app: ASGIApp, listener: socket.socket, **options: Any) -> Iterator[Callable[[], None]]:
+    """Serve until the block ends; ``options`` go to uvicorn. Yields a check that raises Unavailable if it stopped."""
     import uvicorn
 
     config = uvicorn.Config(
@@ -77,11 +79,11 @@ def serving(app: ASGIApp, listening: socket.socket, **options: Any) -> Iterator[
         proxy_headers=False,
         lifespan="off",
         ws="none",
-        timeout_graceful_shutdown=END_SEC_MAX,
+        timeout_graceful_shutdown=SHUTDOWN_SEC_MAX,
         **options,
     )
     server = uvicorn.Server(config)
-    thread = threading.Thread(target=server.run, kwargs={"sockets": [listening]}, name="http", daemon=True)
+    thread = threading.Thread(target=server.run, kwargs={"sockets": [listener]}, name="http", daemon=True)
 
     def check() -> None:
         if not thread.is_alive():
@@ -92,5 +94,5 @@ def serving(app: ASGIApp, listening: socket.socket, **options: Any) -> Iterator[
         yield check
     finally:
         server.should_exit = True
-        thread.join(END_SEC_MAX * 2)
-        listening.close()
+        thread.join(SHUTDOWN_SEC_MAX * 2)
+        listener.close()

@@ -16,7 +16,7 @@ import structlog
 from sluicegate.schemas.errors import BadInput
 
 LEVELS: Final = ("debug", "info", "warning", "error")
-CHATTY: Final = (
+NOISY_LOGGERS: Final = (
     "httpx2",
     "aiokafka",
     "faust",
@@ -38,18 +38,18 @@ def set_up_logs(application: str, instance: str, level: str = "info", stream: Te
     if level.lower() not in LEVELS:
         raise BadInput(f"log level `{level}` is unknown; use one of {', '.join(LEVELS)}")
     out = sys.stderr if stream is None else stream
-    shared: list[Any] = [
+    common_processors: list[Any] = [
         structlog.stdlib.add_log_level,
         structlog.stdlib.add_logger_name,
         structlog.processors.TimeStamper(fmt="iso", utc=True, key="at"),
-        _named(application, instance),
+        _make_label_processor(application, instance),
         structlog.stdlib.ExtraAdder(),
     ]
-    ending: list[Any]
+    renderers: list[Any]
     if out.isatty():
-        ending = [structlog.dev.ConsoleRenderer(colors="NO_COLOR" not in os.environ)]
+        renderers = [structlog.dev.ConsoleRenderer(colors="NO_COLOR" not in os.environ)]
     else:
-        ending = [
+        renderers = [
             structlog.processors.format_exc_info,
             structlog.processors.EventRenamer("message"),
             structlog.processors.JSONRenderer(sort_keys=True, default=str),
@@ -57,19 +57,20 @@ def set_up_logs(application: str, instance: str, level: str = "info", stream: Te
     handler = logging.StreamHandler(out)
     handler.setFormatter(
         structlog.stdlib.ProcessorFormatter(
-            foreign_pre_chain=shared, processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, *ending]
+            foreign_pre_chain=common_processors,
+            processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, *renderers],
         )
     )
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(level.upper())
-    for name in CHATTY:
+    for name in NOISY_LOGGERS:
         logging.getLogger(name).setLevel(logging.NOTSET if level.lower() == "debug" else logging.WARNING)
     structlog.configure(
         processors=[
             structlog.stdlib.filter_by_level,
             structlog.contextvars.merge_contextvars,
-            *shared,
+            *common_processors,
             structlog.stdlib.ProcessorFormatter.wrap_for_formatter,
         ],
         logger_factory=structlog.stdlib.LoggerFactory(),
@@ -78,7 +79,7 @@ def set_up_logs(application: str, instance: str, level: str = "info", stream: Te
     )
 
 
-def _named(application: str, instance: str) -> Any:
+def _make_label_processor(application: str, instance: str) -> Any:
     def add(_logger: Any, _method: str, entry: dict[str, Any]) -> dict[str, Any]:
         entry.setdefault("application", application)
         entry.setdefault("instance", instance)

@@ -15,7 +15,7 @@ from sluicegate.schemas.errors import Unavailable
 LOOPBACK: Final = "127.0.0.1"
 
 
-def local_url(host: str, port: int) -> str:
+def build_local_url(host: str, port: int) -> str:
     """The URL at which this machine reaches a server that listens on ``host``."""
     host = {"0.0.0.0": LOOPBACK, "::": "::1"}.get(host, host)  # noqa: S104  # only to recognise it
     return f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
@@ -43,16 +43,16 @@ class Handler(BaseHTTPRequestHandler):
 
 
 class LoopbackServer(ThreadingHTTPServer):
-    """Answers from `start` to `stop`."""
+    """An HTTP server that runs in a thread from `start` to `stop`."""
 
     daemon_threads = True
     look_sec = 0.5
-    """How often it looks whether it was stopped."""
+    """How often it checks for a stop request."""
 
     def __init__(
         self, handler: type[Handler], port: int, taken: str, endpoint_file: Path | None = None, host: str = LOOPBACK
     ) -> None:
-        """``port`` 0 picks a free one. Raises Unavailable with the text ``taken``, a template, if it is not free.
+        """``port`` 0 picks a free one. Raises Unavailable with the template ``taken`` if the port is in use.
 
         ``endpoint_file`` is where the caller publishes `endpoint`. It is deleted at the end, if it is still ours.
         """
@@ -62,16 +62,16 @@ class LoopbackServer(ThreadingHTTPServer):
         except OSError as error:
             raise Unavailable(taken.format(host=host, port=port, reason=error.strerror)) from None
         self.port = int(self.server_address[1])
-        self.endpoint = local_url(host, self.port)
+        self.endpoint = build_local_url(host, self.port)
         self._endpoint_file = endpoint_file
         self._thread = threading.Thread(target=self.serve_forever, args=(self.look_sec,), name="http", daemon=True)
 
     def start(self) -> None:
-        """Begin to answer."""
+        """Start serving."""
         self._thread.start()
 
     def stop(self) -> None:
-        """Answer no more, and free the port."""
+        """Stop serving and free the port."""
         if self._thread.is_alive():
             self.shutdown()
             self._thread.join()

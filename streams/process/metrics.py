@@ -1,4 +1,4 @@
-"""The metrics of a process for Prometheus: figures of its health report, and whatever is registered in `METRICS`."""
+"""The Prometheus metrics of a process: values from its health report, and whatever is registered in `METRICS`."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ OTHER: Final = "other"
 M = TypeVar("M", Counter, Histogram)
 
 
-class Figure(NamedTuple):
-    """A figure of a health report as a metric. The keys of a mapping are the ``labels``, joined by `/`."""
+class MetricSpec(NamedTuple):
+    """How a value of a health report becomes a metric. The keys of a mapping are the ``labels``, joined by `/`."""
 
     name: str
     text: str
@@ -26,30 +26,30 @@ class Figure(NamedTuple):
     scale: float = 1.0
 
 
-_LAG: Final = Figure("lag_records", "Records that this process has still to read.")
-FIGURES: Final = {
-    "ready": Figure("ready", "1 while the process does its work."),
-    "lag_records": Figure(_LAG.name, _LAG.text, ("topic", "partition")),
+_LAG: Final = MetricSpec("lag_records", "Records that this process has still to read.")
+HEALTH_METRICS: Final = {
+    "ready": MetricSpec("ready", "1 while the process does its work."),
+    "lag_records": MetricSpec(_LAG.name, _LAG.text, ("topic", "partition")),
     "behind": _LAG,
     "waiting_requests": _LAG,
-    "commit_count": Figure("commits_total", "Kafka transactions that a step has committed."),
-    "committed_at_ms": Figure("last_commit_timestamp_seconds", "When a step last committed, or 0.", scale=0.001),
-    "open_timers": Figure("open_timers", "Timers that have not fired yet."),
-    "fired_total": Figure("timers_fired_total", "Timers that have fired."),
-    "late_ms_last": Figure("timer_delay_seconds", "How late the last timer fired.", scale=0.001),
-    "events": Figure("copied_records_total", "Records that were copied to ClickHouse."),
-    "expired": Figure("expired_records_total", "Records that Kafka deleted before they were copied."),
-    "channels": Figure("channel_up", "1 while a channel of notifications works.", ("channel",)),
-    "waiting": Figure("waiting_notifications", "Notifications that are still to be sent.", ("channel",)),
-    "sent_total": Figure("notifications_total", "Notifications that were sent."),
-    "waiting_calls": Figure("waiting_calls", "Calls that wait at the door."),
-    "running_jobs": Figure("running_jobs", "Jobs that this worker runs now."),
-    "jobs_max": Figure("job_slots", "Jobs that this worker can run at once."),
+    "commit_count": MetricSpec("commits_total", "Kafka transactions that a step has committed."),
+    "committed_at_ms": MetricSpec("last_commit_timestamp_seconds", "When a step last committed, or 0.", scale=0.001),
+    "open_timers": MetricSpec("open_timers", "Timers that have not fired yet."),
+    "fired_total": MetricSpec("timers_fired_total", "Timers that have fired."),
+    "late_ms_last": MetricSpec("timer_delay_seconds", "How late the last timer fired.", scale=0.001),
+    "events": MetricSpec("copied_records_total", "Records that were copied to ClickHouse."),
+    "expired": MetricSpec("expired_records_total", "Records that Kafka deleted before they were copied."),
+    "channels": MetricSpec("channel_up", "1 while a channel of notifications works.", ("channel",)),
+    "waiting": MetricSpec("waiting_notifications", "Notifications that are still to be sent.", ("channel",)),
+    "sent_total": MetricSpec("notifications_total", "Notifications that were sent."),
+    "waiting_calls": MetricSpec("waiting_calls", "Calls that wait at the agent API."),
+    "running_jobs": MetricSpec("running_jobs", "Jobs that this worker runs now."),
+    "jobs_max": MetricSpec("job_slots", "Jobs that this worker can run at once."),
 }
 """By their names in a report. A metric whose name ends in `_total` is a counter."""
 
 
-class Scrape:
+class ScrapeCollector:
     """All metrics of this process, with ``labels`` on each, for `prometheus_client.generate_latest`."""
 
     def __init__(self, figures: Mapping[str, Any], labels: Mapping[str, str]) -> None:
@@ -57,31 +57,37 @@ class Scrape:
 
     def collect(self) -> Iterator[Metric]:
         """The metrics that have a value."""
-        reported = [_metric(FIGURES[name], value) for name, value in self._figures.items() if name in FIGURES]
+        reported = [
+            _build_metric(HEALTH_METRICS[name], value)
+            for name, value in self._figures.items()
+            if name in HEALTH_METRICS
+        ]
         for metric in (*reported, *METRICS.collect()):
-            kept = [each for each in metric.samples if not each.name.endswith("_created")]
-            metric.samples = [Sample(each.name, {**self._labels, **each.labels}, each.value) for each in kept]
-            if kept:
+            samples = [sample for sample in metric.samples if not sample.name.endswith("_created")]
+            metric.samples = [
+                Sample(sample.name, {**self._labels, **sample.labels}, sample.value) for sample in samples
+            ]
+            if samples:
                 yield metric
 
 
-def _metric(figure: Figure, value: Any) -> Metric:
-    kind = CounterMetricFamily if figure.name.endswith("_total") else GaugeMetricFamily
-    metric = kind(f"sluicegate_{figure.name}", figure.text, labels=figure.labels)
-    for key, number in (value if figure.labels else {"": value}).items():
-        metric.add_metric(key.rsplit("/", len(figure.labels) - 1), number * figure.scale)
+def _build_metric(spec: MetricSpec, value: Any) -> Metric:
+    family = CounterMetricFamily if spec.name.endswith("_total") else GaugeMetricFamily
+    metric = family(f"sluicegate_{spec.name}", spec.text, labels=spec.labels)
+    for key, number in (value if spec.labels else {"": value}).items():
+        metric.add_metric(key.rsplit("/", len(spec.labels) - 1), number * spec.scale)
     return metric
 
 
-class Bounded(Generic[M]):
+class BoundedMetric(Generic[M]):
     """A metric with at most `SERIES_MAX` series; further labels count as `other`. For one thread.
 
-    ``known`` are labels whose series start at 0. Without that, Prometheus does not see the first event as an increase.
+    ``initial_labels`` get series that start at 0. Otherwise Prometheus does not see the first event as an increase.
     """
 
-    def __init__(self, metric: M, *known: str) -> None:
+    def __init__(self, metric: M, *initial_labels: str) -> None:
         self._metric: M = metric
-        self._series: dict[tuple[str, ...], M] = {(label,): metric.labels(label) for label in known}
+        self._series: dict[tuple[str, ...], M] = {(label,): metric.labels(label) for label in initial_labels}
 
     def __call__(self, *labels: str) -> M:
         """The series with these labels."""

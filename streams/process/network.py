@@ -1,7 +1,7 @@
 """An HTTP service that other hosts reach with TLS, and that slow or hostile peers cannot block.
 
 Each connection has a thread, which also does the handshake. When there are too many, a new one closes the oldest
-connection of the peer that has most. Peers that have proved who they are count apart from strangers, so a stranger
+connection of the peer that has most. Authenticated peers are counted separately, so an anonymous peer
 never closes a connection of theirs.
 """
 
@@ -20,18 +20,18 @@ from typing import Any, Final, NamedTuple
 
 from sluicegate.streams.process.loopback import Handler, LoopbackServer
 
-STRANGERS_MAX: Final = 256
-"""Open connections on which nobody has proved who they are yet."""
-PROVEN_MAX: Final = 512
-"""All other connections. Together they stay below the usual limit of 1,024 open files."""
+ANONYMOUS_MAX: Final = 256
+"""Maximum number of open connections that are not authenticated yet."""
+AUTHENTICATED_MAX: Final = 512
+"""The same for authenticated ones. Together they stay below the usual limit of 1,024 open files."""
 HEADER_BYTES_MAX: Final = 16_384
 
 
-class Connections:
-    """At most so many open connections, shared fairly between peers. Safe to share between threads."""
+class ConnectionLimiter:
+    """Limits the number of open connections, and shares them fairly between peers. Thread-safe."""
 
-    def __init__(self, most: int) -> None:
-        self._most = most
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
         self._lock = threading.Lock()
         self._peers: dict[socket.socket, str] = {}
 
@@ -39,12 +39,12 @@ class Connections:
         """Count a connection, and close another one if there are too many."""
         with self._lock:
             self._peers[connection] = peer
-            if len(self._peers) > self._most:
-                largest = Counter(self._peers.values()).most_common(1)[0][0]
-                self._cut(next(each for each, whose in self._peers.items() if whose == largest))
+            if len(self._peers) > self._limit:
+                busiest_peer = Counter(self._peers.values()).most_common(1)[0][0]
+                self._disconnect(next(candidate for candidate, owner in self._peers.items() if owner == busiest_peer))
 
     def remove(self, connection: socket.socket) -> bool:
-        """Count a connection no more; whether it was counted."""
+        """Stop counting a connection, and return whether it was counted."""
         with self._lock:
             return self._peers.pop(connection, None) is not None
 
@@ -52,25 +52,25 @@ class Connections:
         """Close all."""
         with self._lock:
             for connection in list(self._peers):
-                self._cut(connection)
+                self._disconnect(connection)
 
-    def _cut(self, connection: socket.socket) -> None:
+    def _disconnect(self, connection: socket.socket) -> None:
         del self._peers[connection]
         with contextlib.suppress(OSError):  # the peer has closed it
             # Below TLS: `SSLSocket.shutdown` would let the connection's thread go on in clear.
             socket.socket.shutdown(connection, socket.SHUT_RDWR)
 
 
-class _HeaderLines(io.BufferedIOBase):
+class _LimitedHeaderReader(io.BufferedIOBase):
     """Reads headers up to a limit. Python's own is 6 MB for each connection."""
 
     def __init__(self, source: io.BufferedIOBase) -> None:
-        self._source, self._left = source, HEADER_BYTES_MAX
+        self._source, self._remaining = source, HEADER_BYTES_MAX
 
     def readline(self, size: int | None = -1, /) -> bytes:
-        line = self._source.readline(self._left + 1)
-        self._left -= len(line)
-        if self._left < 0:
+        line = self._source.readline(self._remaining + 1)
+        self._remaining -= len(line)
+        if self._remaining < 0:
             raise http.client.HTTPException(f"the headers have more than {HEADER_BYTES_MAX} bytes")
         return line
 
@@ -81,16 +81,16 @@ class ServiceHandler(Handler):
     server: _Listener
 
     def parse_request(self) -> bool:
-        whole, self.rfile = self.rfile, _HeaderLines(self.rfile)
+        original, self.rfile = self.rfile, _LimitedHeaderReader(self.rfile)
         try:
             return super().parse_request()
         finally:
-            self.rfile = whole
+            self.rfile = original
 
-    def proved(self, who: str) -> None:
-        """Say that the peer has proved who it is."""
-        if self.server.strangers.remove(self.connection):
-            self.server.proven.add(self.connection, who)
+    def mark_authenticated(self, principal: str) -> None:
+        """Count this connection as authenticated, for the given principal."""
+        if self.server.anonymous.remove(self.connection):
+            self.server.authenticated.add(self.connection, principal)
 
 
 class _Listener(LoopbackServer):
@@ -99,19 +99,19 @@ class _Listener(LoopbackServer):
     tls: ssl.SSLContext | None = None
 
     def server_activate(self) -> None:
-        self.strangers, self.proven = Connections(STRANGERS_MAX), Connections(PROVEN_MAX)
+        self.anonymous, self.authenticated = ConnectionLimiter(ANONYMOUS_MAX), ConnectionLimiter(AUTHENTICATED_MAX)
         super().server_activate()
 
     def get_request(self) -> tuple[socket.socket, Any]:
         connection, address = super().get_request()
         if self.tls is not None:  # the first read does the handshake
             connection = self.tls.wrap_socket(connection, server_side=True, do_handshake_on_connect=False)
-        self.strangers.add(connection, address[0])
+        self.anonymous.add(connection, address[0])
         return connection, address
 
     def shutdown_request(self, request: Any) -> None:
-        self.strangers.remove(request)
-        self.proven.remove(request)
+        self.anonymous.remove(request)
+        self.authenticated.remove(request)
         super().shutdown_request(request)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
@@ -120,8 +120,8 @@ class _Listener(LoopbackServer):
 
     def stop(self) -> None:
         super().stop()
-        self.strangers.close()
-        self.proven.close()
+        self.anonymous.close()
+        self.authenticated.close()
 
 
 class Network(NamedTuple):
@@ -132,26 +132,26 @@ class Network(NamedTuple):
 
 
 class Service(_Listener):
-    """Answers in clear on loopback, at `endpoint`; with a `Network` also there, at ``network_port``."""
+    """Serves plain HTTP on loopback at `endpoint`, and with a `Network` also TLS at ``network_port``."""
 
     def __init__(
         self, handler: type[ServiceHandler], name: str, endpoint_file: Path, port: int, network: Network | None
     ) -> None:
         """``port`` is that of the network, if there is one; 0 picks a free one. Raises Unavailable if it is taken."""
-        taken = f"cannot use port {{port}} on `{{host}}` ({{reason}}); change `{name}_port` or `{name}_host`"
-        self._outer: _Listener | None = None
+        port_error = f"cannot use port {{port}} on `{{host}}` ({{reason}}); change `{name}_port` or `{name}_host`"
+        self._network_listener: _Listener | None = None
         self.network_port = 0
         if network is not None:
-            self._outer = _Listener(handler, port, taken, host=network.host)
-            self._outer.tls, self.network_port = network.tls, self._outer.port
-        super().__init__(handler, port if network is None else 0, taken, endpoint_file)
+            self._network_listener = _Listener(handler, port, port_error, host=network.host)
+            self._network_listener.tls, self.network_port = network.tls, self._network_listener.port
+        super().__init__(handler, port if network is None else 0, port_error, endpoint_file)
 
     def start(self) -> None:
         super().start()
-        if self._outer is not None:
-            self._outer.start()
+        if self._network_listener is not None:
+            self._network_listener.start()
 
     def stop(self) -> None:
-        if self._outer is not None:
-            self._outer.stop()
+        if self._network_listener is not None:
+            self._network_listener.stop()
         super().stop()

@@ -1,6 +1,6 @@
 """`notify.yaml`: who gets messages about what, and through which channel. It names secrets but never contains one.
 
-Notify reads it, and the page's process reads it for the secret with which Slack signs clicks. It is in the run folder
+Notify reads it, and the web UI's process reads it for the secret with which Slack signs clicks. It is in the run folder
 and not with the policies, because policies are published to everybody.
 """
 
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Final, Literal, Self
 from pydantic import Field, model_validator
 
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.models import Refused, Strict, validated
+from sluicegate.schemas.files.models import InvalidValue, StrictModel, validate_source
 from sluicegate.schemas.files.reading import read_source
 from sluicegate.schemas.records import TierWord
 
@@ -28,42 +28,42 @@ WEBHOOK_SECRET_BYTES_MIN: Final = 24
 SLACK_URL: Final = "https://slack.com/api"
 SLACK_ANSWERS_URL: Final = "https://hooks.slack.com/"
 
-KindWord = Literal["opened", "escalated", "alarm", "resolved"]
+NotificationKind = Literal["opened", "escalated", "alarm", "resolved"]
 ChannelName = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,63}$")]
 Address = Annotated[str, Field(pattern=r"^[^@\s<>,]{1,64}@[^@\s<>,]{1,255}$")]
 HttpUrl = Annotated[str, Field(pattern=r"^https?://[^\s/]+(?:/\S*)?$", max_length=2_000)]
 
 
-class SecretEntry(Strict):
-    """The place of a secret: the name of an environment variable or of a file."""
+class SecretEntry(StrictModel):
+    """Where a secret is stored: the name of an environment variable or of a file."""
 
     env: Annotated[str, Field(min_length=1)] | None = None
     file: Annotated[str, Field(min_length=1)] | None = None
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
+    def _check_one_source(self) -> Self:
         if (self.env is None) == (self.file is None):
             text = "a secret needs `env` or `file`: the name of a variable or a file, never the secret itself"
-            raise Refused(text, "write exactly one of them")
+            raise InvalidValue(text, "write exactly one of them")
         return self
 
     def read(self, what: str) -> str:
-        """Read the secret. Raises BadInput, which shows the place but never the content."""
+        """Read the secret. Raises BadInput, which names its location but never its content."""
         if self.env is not None:
-            found = os.environ.get(self.env, "")
-            place = f"the environment variable `{self.env}`"
+            secret = os.environ.get(self.env, "")
+            location = f"the environment variable `{self.env}`"
         else:
-            place = f"the file `{self.file}`"
+            location = f"the file `{self.file}`"
             try:
-                found = Path(self.file or "").read_text(encoding="utf-8")
+                secret = Path(self.file or "").read_text(encoding="utf-8")
             except (OSError, UnicodeDecodeError):
-                raise BadInput(f"{what} cannot be read from {place}; make it readable for this process") from None
-        if not found.strip():
-            raise BadInput(f"{what} is missing: {place} is empty or not set")
-        return found.strip()
+                raise BadInput(f"{what} cannot be read from {location}; make it readable for this process") from None
+        if not secret.strip():
+            raise BadInput(f"{what} is missing: {location} is empty or not set")
+        return secret.strip()
 
 
-class SlackEntry(Strict):
+class SlackEntry(StrictModel):
     """One Slack app. With a signing secret, requests of tier low have buttons."""
 
     token: SecretEntry
@@ -73,7 +73,7 @@ class SlackEntry(Strict):
     """The first part of the address to which answers to clicks are sent."""
 
 
-class MailEntry(Strict):
+class MailEntry(StrictModel):
     """The mail server."""
 
     host: Annotated[str, Field(min_length=1)]
@@ -84,56 +84,56 @@ class MailEntry(Strict):
     password: SecretEntry | None = None
 
     @model_validator(mode="after")
-    def _both(self) -> Self:
+    def _check_login(self) -> Self:
         if (self.user is None) != (self.password is None):
-            raise Refused("`user` and `password` are needed together", "add the missing one")
+            raise InvalidValue("`user` and `password` are needed together", "add the missing one")
         if self.user is not None and self.security == "none":
-            raise Refused("a password must not be sent unencrypted", "set `security` to `starttls` or `tls`")
+            raise InvalidValue("a password must not be sent unencrypted", "set `security` to `starttls` or `tls`")
         return self
 
 
-class WebhookEntry(Strict):
+class WebhookEntry(StrictModel):
     """An address that gets signed JSON."""
 
     url: HttpUrl
     secret: SecretEntry
 
 
-class TellEntry(Strict):
+class FilterEntry(StrictModel):
     """Which messages a channel gets. A missing key means all."""
 
-    kinds: Annotated[list[KindWord], Field(min_length=1)] = ["opened", "escalated", "alarm", "resolved"]
+    kinds: Annotated[list[NotificationKind], Field(min_length=1)] = ["opened", "escalated", "alarm", "resolved"]
     queues: Annotated[list[str], Field(min_length=1)] | None = None
     tiers: Annotated[list[TierWord], Field(min_length=1)] | None = None
 
-    def fits(self, kind: KindWord, queue: str | None, tier: TierWord | None) -> bool:
+    def matches(self, kind: NotificationKind, queue: str | None, tier: TierWord | None) -> bool:
         """Whether the channel gets a message. Messages without a queue or a known tier always match."""
         in_queue = self.queues is None or queue is None or queue in self.queues
         return kind in self.kinds and in_queue and (self.tiers is None or tier is None or tier in self.tiers)
 
 
-class ChannelEntry(Strict):
+class ChannelEntry(StrictModel):
     """One channel: the id of a Slack channel, a webhook or mail addresses, and which messages it gets."""
 
     slack: Annotated[str, Field(pattern=r"^[A-Z0-9]{2,20}$")] | None = None
     webhook: WebhookEntry | None = None
     mail: Annotated[list[Address], Field(min_length=1, max_length=50)] | None = None
-    tell: Annotated[list[TellEntry], Field(min_length=1)]
+    tell: Annotated[list[FilterEntry], Field(min_length=1)]
     titles: bool = False
     """Whether messages name jobs by their titles. These hold values of payloads, which nobody can erase there."""
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
+    def _check_one_target(self) -> Self:
         if [self.slack, self.webhook, self.mail].count(None) != 2:
-            raise Refused("a channel has exactly one of `slack`, `webhook` and `mail`", "name one of them")
+            raise InvalidValue("a channel has exactly one of `slack`, `webhook` and `mail`", "name one of them")
         return self
 
-    def fits(self, kind: KindWord, queue: str | None, tier: TierWord | None) -> bool:
+    def matches(self, kind: NotificationKind, queue: str | None, tier: TierWord | None) -> bool:
         """Whether the channel gets a message."""
-        return any(entry.fits(kind, queue, tier) for entry in self.tell)
+        return any(entry.matches(kind, queue, tier) for entry in self.tell)
 
 
-class RetryEntry(Strict):
+class RetryEntry(StrictModel):
     """How often a refused message is sent again. The pause after each refusal doubles."""
 
     attempts_max: Annotated[int, Field(ge=1, le=100)] = 6
@@ -141,7 +141,7 @@ class RetryEntry(Strict):
     rest_sec_max: Annotated[float, Field(gt=0, le=3_600)] = 60.0
 
 
-class NotifyDocument(Strict):
+class NotifyDocument(StrictModel):
     """The whole file."""
 
     slack: SlackEntry | None = None
@@ -150,23 +150,23 @@ class NotifyDocument(Strict):
     retry: RetryEntry = RetryEntry()
 
     @model_validator(mode="after")
-    def _served(self) -> Self:
+    def _check_transports(self) -> Self:
         for name, channel in self.channels.items():
             if channel.slack is not None and self.slack is None:
-                raise Refused(f"channel `{name}` needs Slack", "add `slack` with a `token` at the top of the file")
+                raise InvalidValue(f"channel `{name}` needs Slack", "add `slack` with a `token` at the top of the file")
             if channel.mail is not None and self.mail is None:
-                raise Refused(f"channel `{name}` needs mail", "add `mail` with a `host` at the top of the file")
+                raise InvalidValue(f"channel `{name}` needs mail", "add `mail` with a `host` at the top of the file")
         return self
 
 
-def notify_path(settings: Settings) -> Path:
+def get_notify_path(settings: Settings) -> Path:
     """The path of the file."""
     return settings.notify_file or settings.run_dir / FILE
 
 
-def wants_notify(settings: Settings) -> bool:
+def is_notify_configured(settings: Settings) -> bool:
     """Whether there are messages to send: the file exists, or a setting names one."""
-    return settings.notify_file is not None or notify_path(settings).exists()
+    return settings.notify_file is not None or get_notify_path(settings).exists()
 
 
 def load_notify(path: Path) -> NotifyDocument:
@@ -176,19 +176,19 @@ def load_notify(path: Path) -> NotifyDocument:
     except OSError as error:
         raise BadInput(f"`{path}` cannot be read ({error.strerror}); `docs/notify.md` shows how to write one") from None
     source = read_source(str(path), content, secret=True)
-    document = validated(source, NotifyDocument)
+    document = validate_source(source, NotifyDocument)
     if document is None or source.faults:
         raise BadInput("\n".join([str(fault) for fault in sorted(source.faults)]))
     return document
 
 
-def webhook_key(secret: str, what: str) -> bytes:
+def parse_webhook_key(secret: str, what: str) -> bytes:
     """The key in a Standard Webhooks secret. Raises BadInput, without the secret."""
     try:
         key = base64.b64decode(secret.removeprefix(WEBHOOK_SECRET), validate=True)
     except ValueError:
         key = b""
     if not secret.startswith(WEBHOOK_SECRET) or len(key) < WEBHOOK_SECRET_BYTES_MIN:
-        make = 'echo "whsec_$(head -c 32 /dev/urandom | base64)"'
-        raise BadInput(f"{what} must be `whsec_` and {WEBHOOK_SECRET_BYTES_MIN} bytes or more in base64; `{make}`")
+        command = 'echo "whsec_$(head -c 32 /dev/urandom | base64)"'
+        raise BadInput(f"{what} must be `whsec_` and {WEBHOOK_SECRET_BYTES_MIN} bytes or more in base64; `{command}`")
     return key

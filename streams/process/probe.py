@@ -1,4 +1,4 @@
-"""Asks again and again whether something answers that a process needs, so that `ready` never has to wait."""
+"""Polls a dependency of the process in the background, so that a readiness check never has to wait."""
 
 from __future__ import annotations
 
@@ -12,30 +12,30 @@ from sluicegate.schemas.errors import SluicegateError
 log = logging.getLogger(__name__)
 
 PROBE_SEC: Final = 2.0
-PROBE_AGAIN_SEC: Final = 0.2
+PROBE_RETRY_SEC: Final = 0.2
 
 
 class Probe:
-    """Calls ``ask`` in a thread until `close`. ``answers`` is false until a call succeeds, and while calls raise."""
+    """Calls ``ask`` in a thread until `close`. `is_healthy` is false until a call succeeds, and while calls raise."""
 
     def __init__(self, ask: Callable[[], object] | None) -> None:
         """None is for a process that needs nothing."""
-        self.answers, self._stop = ask is None, threading.Event()
+        self.is_healthy, self._stop = ask is None, threading.Event()
         if ask is not None:
             threading.Thread(target=self._run, args=(ask,), name="probe", daemon=True).start()
 
     def _run(self, ask: Callable[[], object]) -> None:
-        said = ""
+        last_error = ""
         while not self._stop.is_set():
             try:
                 ask()
-                self.answers, said = True, ""
+                self.is_healthy, last_error = True, ""
             except SluicegateError as error:
-                if str(error) != said:
+                if str(error) != last_error:
                     log.warning("not ready: %s", error)
-                self.answers, said = False, str(error)
-            self._stop.wait(PROBE_SEC if self.answers else PROBE_AGAIN_SEC)
+                self.is_healthy, last_error = False, str(error)
+            self._stop.wait(PROBE_SEC if self.is_healthy else PROBE_RETRY_SEC)
 
     def close(self) -> None:
-        """Ask no more."""
+        """Stop probing."""
         self._stop.set()

@@ -29,8 +29,8 @@ _STATUS: Final = {code: status for status, codes in CODES.items() for code in co
 _HEADERS: Final = {401: {"WWW-Authenticate": "Bearer"}, 429: {"Retry-After": "5"}, 503: {"Retry-After": "1"}}
 
 
-def problem(code: str, detail: str, job_id: str | None = None) -> Response:
-    """The answer for an error."""
+def build_problem(code: str, detail: str, job_id: str | None = None) -> Response:
+    """Build the HTTP response for an error code."""
     status = _STATUS.get(code, 422)
     kind, title = f"urn:sluicegate:problem:{code}", HTTPStatus(status).phrase
     body = Problem(type=kind, title=title, status=status, code=code, detail=detail, job_id=job_id)

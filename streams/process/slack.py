@@ -13,11 +13,11 @@ REASON: Final = "sluicegate.reason"
 """Prefix of the block id, and the element id, of the field for a reason."""
 
 
-def signature(secret: str, timestamp: str, body: bytes) -> str:
+def compute_signature(secret: str, timestamp: str, body: bytes) -> str:
     """Slack's signature `v0` over a request's exact body."""
     return f"v0={hmac.new(secret.encode(), b'v0:' + timestamp.encode() + b':' + body, 'sha256').hexdigest()}"
 
 
-def escaped(text: str) -> str:
+def escape_text(text: str) -> str:
     """Escape text for Slack, so that `<!channel>` notifies nobody and `<https://...|name>` is not a link."""
     return text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")

@@ -3,7 +3,7 @@
 A call into librdkafka can wait for ever, for example when the coordinator of a transaction is killed at the wrong
 moment. Python runs signal handlers only between two steps of the main thread, so such a process ignores SIGTERM, too.
 The watchdog is a thread. It receives the signals, passes them on to the main thread, and ends the process if that does
-not stop in time, or if its work does not move on. A supervisor then starts it again under the same name. Kafka aborts
+not stop in time, or if its work makes no progress. A supervisor then starts it again under the same name. Kafka aborts
 the transaction that was open, so nothing is lost or done twice.
 """
 
@@ -24,22 +24,22 @@ from typing import Final
 
 log = logging.getLogger(__name__)
 
-TURN_SEC_MAX: Final = 30.0
-"""How long one turn of a processor's loop may take: a wait for Kafka (25 s), or a transaction (27 s)."""
+ITERATION_SEC_MAX: Final = 30.0
+"""How long one iteration of a processor's loop may take: a wait for Kafka (25 s), or a transaction (27 s)."""
 STOP_SEC_MAX: Final = 8.0
 """How long a process may take to stop after SIGTERM. The supervisor kills it after 10 s."""
-HUNG: Final = 1
+EXIT_HUNG: Final = 1
 """The exit code of a process that was ended: it should be started again."""
-LOOK_SEC: Final = 0.5
+POLL_SEC: Final = 0.5
 SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
-WAKE: Final = signal.SIGURG
+WAKE_SIGNAL: Final = signal.SIGURG
 """Interrupts what the main thread waits for, and means nothing else."""
 
 
 class Watchdog:
     """Watches the process of the main thread, which must call `start` before it starts other threads.
 
-    ``turn_sec`` says for how long the current turn of the work has lasted, in seconds; 0 while there is none. It is
+    ``turn_sec`` says for how long the current loop iteration has lasted, in seconds; 0 while there is none. It is
     called from the watchdog's thread. Set it as soon as there is something to watch.
     """
 
@@ -54,7 +54,7 @@ class Watchdog:
     def start(self) -> None:
         """Receive the signals of this process. In another thread than the main one this does nothing."""
         if threading.current_thread() is threading.main_thread():
-            signal.signal(WAKE, lambda *_: None)
+            signal.signal(WAKE_SIGNAL, lambda *_: None)
             signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)  # threads that start later inherit this
             threading.Thread(target=self._receive_signals, name="signals", daemon=True).start()
             self._thread.start()
@@ -67,21 +67,23 @@ class Watchdog:
         stop_by: float | None = None
         while True:
             with suppress(queue.Empty):
-                received = self._signals.get(timeout=LOOK_SEC)
+                received = self._signals.get(timeout=POLL_SEC)
                 if signal.getsignal(received) is signal.SIG_DFL:
                     os._exit(128 + received)
                 self.stopping = True
                 _thread.interrupt_main(received)
-                signal.pthread_kill(self._main, WAKE)  # a main thread that sleeps runs the handler only when it wakes
+                signal.pthread_kill(
+                    self._main, WAKE_SIGNAL
+                )  # a main thread that sleeps runs the handler only when it wakes
                 stop_by = stop_by or time.monotonic() + STOP_SEC_MAX
             if stop_by is not None and time.monotonic() > stop_by:
-                _end(f"this process did not stop within {STOP_SEC_MAX:g} s after a signal")
-            if self.turn_sec() > TURN_SEC_MAX:
-                _end(f"this process hangs: its work has not moved on for {TURN_SEC_MAX:g} s")
+                _exit_hung(f"this process did not stop within {STOP_SEC_MAX:g} s after a signal")
+            if self.turn_sec() > ITERATION_SEC_MAX:
+                _exit_hung(f"this process hangs: its work has not moved on for {ITERATION_SEC_MAX:g} s")
 
 
-def _end(why: str) -> None:
-    """Say what each thread waits for, and end the process at once."""
-    log.critical("%s; it ends now and must be started again", why)
+def _exit_hung(reason: str) -> None:
+    """Dump the stack of every thread and exit at once."""
+    log.critical("%s; it ends now and must be started again", reason)
     faulthandler.dump_traceback(sys.stderr)
-    os._exit(HUNG)
+    os._exit(EXIT_HUNG)

@@ -14,8 +14,8 @@ from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import belongs
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import is_allowed_on_topic
 from sluicegate.streams.kafka.client import POLL_SEC, Offsets, Tail
 
 if TYPE_CHECKING:
@@ -85,7 +85,7 @@ class Follower:
 
     def __init__(self, settings: Settings, user: str, sink: Sink, *, batched: bool = False) -> None:
         self._settings, self._user, self._sink, self._batched = settings, user, sink, batched
-        self._codec = Codec(registry_for(settings.registry_url))
+        self._codec = Codec(get_registry(settings.registry_url))
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._run, name=f"follower {sink.topics[0]}", daemon=True)
         self._tail: Tail | None = None
@@ -169,7 +169,7 @@ class Follower:
         topics, key = self._sink.topics, self._sink.key
         tail = Tail(self._settings, self._user, (), start={}, batched=self._batched)
         try:
-            spans = {place: tail.span(*place) for place in tail.partitions_of(topics, key)}
+            spans = {place: tail.fetch_offset_range(*place) for place in tail.partitions_of(topics, key)}
             name = f"{tail.cluster_id(topics[0])} {self._settings.tenant} {topics} {key!r}"
             ends = {place: end for place, (_, end) in spans.items()}
             with self.changed:
@@ -239,7 +239,7 @@ class Follower:
             for record in records
             if self._sink.key in (None, record.key)
             and (event := self._codec.decode_or_none(record.value)) is not None
-            and belongs(type(event).__name__, record.topic)  # only the topic proves who wrote it
+            and is_allowed_on_topic(type(event).__name__, record.topic)  # only the topic proves who wrote it
         ]
         with self.changed:
             self._sink.apply(events, tail.positions())

@@ -36,7 +36,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import AGENT_POOL
 
-__all__ = ["OUTCOMES", "JobState", "JobView", "apply", "outcome_of"]
+__all__ = ["OUTCOMES", "JobState", "JobView", "apply", "get_outcome"]
 
 OUTCOMES: Final[frozenset[str]] = frozenset(get_args(get_args(JobOutcome)[0]))
 """The states of a job that has ended."""
@@ -110,20 +110,20 @@ def apply(view: JobView, event: Event) -> JobView:
         return replace(view, ready_attempt=max(view.ready_attempt, event.attempt)) if event.pool == AGENT_POOL else view
     if isinstance(event, (AttemptStarted, AttemptRenewed, AttemptReopened, AttemptEnded, Quarantined, Result)):
         return _apply_review(view, event) if event.seq > view.review_seq else view
-    state = _gate_state(event)
+    state = _get_gate_state(event)
     if state is None or event.seq <= view.gate_seq:
         return view
     return replace(view, gate_seq=event.seq, gate_state=state, attempt=getattr(event, "attempt", 0))
 
 
-def outcome_of(event: Event) -> JobOutcome | None:
+def get_outcome(event: Event) -> JobOutcome | None:
     """The outcome with which the gate ends a job in this event; None for any other event."""
     if isinstance(event, Decision) and event.decision == "DENY" and not event.after_lost_attempt:
         return "denied"
     return event.outcome if isinstance(event, Closed) else None
 
 
-def _gate_state(event: SubmissionEvent) -> JobState | None:
+def _get_gate_state(event: SubmissionEvent) -> JobState | None:
     """The state after an event of the gate; None if the event does not change it."""
     match event:
         case Held() | Compared():
@@ -137,7 +137,7 @@ def _gate_state(event: SubmissionEvent) -> JobState | None:
         case Repeated():
             return event.state
         case _:
-            return outcome_of(event)
+            return get_outcome(event)
 
 
 def _apply_review(

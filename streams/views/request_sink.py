@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sluicegate.schemas.codec import Codec, decoder_of
+from sluicegate.schemas.codec import Codec, get_decoder
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Alarmed, Event, Resolved
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.log_format import log_format
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.log_format import get_log_format
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS
 from sluicegate.streams.kafka.client import Offsets, Tail
 from sluicegate.streams.views.follower import Source
 from sluicegate.streams.views.requests import CLOSED_BYTES_MAX, CLOSED_KEPT_MS, RequestState, RequestsView
-from sluicegate.streams.views.reviewers import People
+from sluicegate.streams.views.reviewers import ReviewerStats
 from sluicegate.streams.views.store import SqliteStore
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ class _DeskState(msgspec.Struct):
     """What is stored besides the requests."""
 
     at_ms: int
-    people: People
+    people: ReviewerStats
     alarms: list[Alarmed]
     last_record: tuple[str, int, int, int] | None
     """Topic, partition, offset and append time of the last record of the journal."""
@@ -67,10 +67,10 @@ def find_open_since_ms(settings: Settings, user: str, desk: str) -> int:
     Raises:
         SluicegateError: LoginRefused, NotPermitted or Unavailable.
     """
-    codec, key = Codec(registry_for(settings.registry_url)), desk.encode()
+    codec, key = Codec(get_registry(settings.registry_url)), desk.encode()
     with closing(Tail(settings, user, (), start={}, once=True)) as tail:
         (place,) = tail.partitions_of((EVENTS,), key)
-        (first, end), count = tail.span(*place), 200
+        (first, end), count = tail.fetch_offset_range(*place), 200
         while end > first:
             start = max(first, end - count)
             tail.assign({place: start})
@@ -149,7 +149,7 @@ class RequestsSink:
         if not self._settings.run_dir.is_dir():  # a client leaves no folder behind wherever it is started
             return {}
         name = f"{self._settings.tenant}.{self._user}.{'history' if self._history else 'open'}"
-        layout = (_VERSION, log_format(), self._view.detail, RequestState.__struct_fields__)
+        layout = (_VERSION, get_log_format(), self._view.detail, RequestState.__struct_fields__)
         try:
             self._store = store = SqliteStore(self._settings.run_dir / "state" / "requests" / name, _TABLES, layout)
             offsets = store.resume(source.name, source.spans)
@@ -170,9 +170,9 @@ class RequestsSink:
         return offsets
 
     def _read_store(self, store: SqliteStore) -> tuple[_DeskState | None, list[RequestState]]:
-        decode = decoder_of(RequestState).decode
+        decode = get_decoder(RequestState).decode
         with store.connection() as db:
-            desks = [decoder_of(_DeskState).decode(row[0]) for row in db.execute("SELECT state FROM desk")]
+            desks = [get_decoder(_DeskState).decode(row[0]) for row in db.execute("SELECT state FROM desk")]
             states = [decode(row[0]) for row in db.execute("SELECT state FROM requests WHERE ended_ms IS NULL")]
             latest, size = "SELECT state FROM requests WHERE ended_ms IS NOT NULL ORDER BY ended_ms DESC LIMIT ?", 0
             with closing(db.execute(latest, (self._view.closed_cached_max,))) as rows:
@@ -197,7 +197,7 @@ class RequestsSink:
         try:
             with self._store.connection() as db:
                 rows = db.execute("SELECT state FROM requests WHERE request_id = ?", (request_id,)).fetchall()
-            return decoder_of(RequestState).decode(rows[0][0]) if rows else None
+            return get_decoder(RequestState).decode(rows[0][0]) if rows else None
         except (Unavailable, msgspec.DecodeError) as error:
             self._give_up_store(error)
             return None

@@ -30,10 +30,10 @@ from sluicegate.schemas.events import (
     VerdictWord,
     ViewAccepted,
 )
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.records import Journal
 from sluicegate.schemas.safe_text import escape_text
-from sluicegate.streams.views.reviewers import People
+from sluicegate.streams.views.reviewers import ReviewerStats
 
 HISTORY_MAX: Final = 200
 """How many history entries are kept for one request."""
@@ -50,16 +50,16 @@ Detail = Literal["texts", "key_ids", "journal"]
 """What a view keeps of `approval.requests`: all, all but the content of envelopes, or nothing: it does not read it."""
 
 
-def person_of(key_id: str) -> str:
+def to_person_id(key_id: str) -> str:
     """The person's id in a key id; other key ids stay as they are."""
     return key_id.removeprefix("person/")
 
 
-def _safe(text: str | None) -> str | None:
+def _escape_optional(text: str | None) -> str | None:
     return None if text is None else escape_text(text)
 
 
-class Moment(msgspec.Struct, frozen=True, kw_only=True):
+class HistoryEntry(msgspec.Struct, frozen=True, kw_only=True):
     """One entry in the history of a request. ``note`` is safe text.
 
     ``what`` is `opened`, `approve`, `deny`, `view`, `second_review`, `alarm`, `answered`, `resolved`, or a word of
@@ -102,7 +102,7 @@ class Inquiry(msgspec.Struct, frozen=True, kw_only=True):
     answer: str | None = None
 
 
-class Reading(msgspec.Struct):
+class ReadingTime(msgspec.Struct):
     """How long one person has read a request."""
 
     claimed_at_ms: int = 0
@@ -143,14 +143,14 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     claims: dict[str, int] = {}
     snoozed: dict[str, int] = {}
     """Who has claimed it, and who has snoozed it, each until when."""
-    readings: dict[str, Reading] = {}
+    readings: dict[str, ReadingTime] = {}
     viewers: list[str] = []
     """Who may see its masked content, because the desk has recorded that they do."""
     votes: list[Vote] = []
     still_needed: tuple[str, ...] = ()
     inquiries: dict[str, Inquiry] = {}
     answers: dict[str, Sealed] = {}
-    history: list[Moment] = []
+    history: list[HistoryEntry] = []
     second_look: bool = False
     """Whether enough people have approved it, and a second reviewer decides in this same request."""
     second_request_id: str | None = None
@@ -221,7 +221,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
             case RequestTitled():
                 self.edited_title = event.title
             case Handled():
-                self._see_handled(event, person_of(event.by))
+                self._see_handled(event, to_person_id(event.by))
             case RequestEscalated():
                 self._see_escalated(event)
             case VerdictAccepted():
@@ -281,7 +281,9 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         until_ms: int | None = None,
         queue: str | None = None,
     ) -> None:
-        moment = Moment(at_ms=at_ms, what=what, by=by, to=to, note=_safe(note), until_ms=until_ms, queue=queue)
+        moment = HistoryEntry(
+            at_ms=at_ms, what=what, by=by, to=to, note=_escape_optional(note), until_ms=until_ms, queue=queue
+        )
         self.history.append(moment)
         del self.history[:-HISTORY_MAX]
 
@@ -289,7 +291,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         self._enter(event.queue)
         self.expires_at_ms, self.escalates_at_ms = event.expires_at_ms, event.escalates_at_ms
         self.escalations = event.number
-        by = None if event.by is None else person_of(event.by)
+        by = None if event.by is None else to_person_id(event.by)
         self._add_history(event.at_ms, "escalate", by, event.note, queue=event.queue, until_ms=event.expires_at_ms)
 
     def _see_handled(self, event: Handled, by: str) -> None:
@@ -298,9 +300,9 @@ class RequestState(msgspec.Struct, omit_defaults=True):
             case "claim":
                 renewed = self.claims.get(by, 0) > event.at_ms
                 self._claim(by, event)
-                reading = self.readings.setdefault(by, Reading())
+                reading = self.readings.setdefault(by, ReadingTime())
                 reading.claimed_at_ms = reading.claimed_at_ms if renewed else event.at_ms
-                if renewed:  # every few minutes while a page is open
+                if renewed:  # every few minutes while a web UI is open
                     return
             case "release":
                 self.claims.pop(event.to or by, None)
@@ -318,8 +320,10 @@ class RequestState(msgspec.Struct, omit_defaults=True):
             case "extend":
                 self.expires_at_ms = until_ms or self.expires_at_ms
             case "ask":
-                question_id = derived_id("question", event.request_id, len(self.inquiries) + 1)  # as the desk does
-                inquiry = Inquiry(question_id=question_id, by=by, at_ms=event.at_ms, text=_safe(event.note) or "")
+                question_id = derive_id("question", event.request_id, len(self.inquiries) + 1)  # as the desk does
+                inquiry = Inquiry(
+                    question_id=question_id, by=by, at_ms=event.at_ms, text=_escape_optional(event.note) or ""
+                )
                 self.inquiries[question_id] = inquiry
             case "move":
                 self._enter(event.queue)
@@ -339,7 +343,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         self.claims = {**lasting, person: event.until_ms or 0}
 
     def _see_look(self, event: Handled, by: str) -> None:
-        reading = self.readings.setdefault(by, Reading())
+        reading = self.readings.setdefault(by, ReadingTime())
         reading.looked_at_ms = reading.looked_at_ms or event.at_ms
         reading.whole = reading.whole or event.whole
         if event.shown_ms is None:
@@ -352,7 +356,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
             person=event.approver_id,
             verdict=event.verdict,
             at_ms=event.at_ms,
-            reason=_safe(event.reason),
+            reason=_escape_optional(event.reason),
             choice=event.choice,
             acting_for=event.acting_for,
             shown_whole=event.shown_whole,
@@ -380,7 +384,7 @@ class RequestsView:
         """Those in memory by id, in the order in which they ended."""
         self.blind_requests: dict[str, RequestState] = {}
         """The requests whose verdicts a second reviewer must not see."""
-        self.people = People()
+        self.people = ReviewerStats()
         self.latest_alarms: deque[Alarmed] = deque(maxlen=ALARMS_KEPT_MAX)
         self.at_ms = 0
         """The time of the desk's latest event."""
@@ -438,7 +442,7 @@ class RequestsView:
             case Resolved():
                 self._see_resolved(event)
             case DutyChanged():
-                self.people.duty(event)
+                self.people.on_duty_changed(event)
             case Handled() | RequestEscalated() | ViewAccepted() | RequestAnswered() | Alarmed():
                 if event.request_id and (state := self.get(event.request_id)) is not None:
                     self._update(state, _strip_texts(event) if self.detail == "key_ids" else event, appended_at_ms)
@@ -550,9 +554,9 @@ class RequestsView:
     def _see_verdict(self, event: VerdictAccepted) -> None:
         state = self._get_or_add(event.request_id)
         reading = state.readings.get(event.approver_id)
-        self.people.decided(event, None if reading is None else reading.until(event.at_ms))
+        self.people.on_verdict(event, None if reading is None else reading.until(event.at_ms))
         if state.judged:
-            self.people.judged(state.judged, disagreed=event.verdict == "deny")
+            self.people.on_second_review(state.judged, disagreed=event.verdict == "deny")
             state.judged = ()
         self._update(state, event)
 

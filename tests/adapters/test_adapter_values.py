@@ -25,7 +25,7 @@ from pydantic import BaseModel, SecretStr
 
 from sluicegate.adapters.threads import make_inherited_variable
 from sluicegate.adapters.values import decode, encode_arguments, restore, to_json
-from sluicegate.clients.jobs.strict_json import json_bytes
+from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.schemas.errors import BadPayload
 
 
@@ -109,7 +109,7 @@ def test_an_error_names_the_place() -> None:
             encode_arguments(value)
         assert f"`{place}" in str(error.value)
     with pytest.raises(BadPayload, match=r"`\$\.a\[1\]`"):
-        json_bytes({"a": [1, float("nan")]})
+        to_json_bytes({"a": [1, float("nan")]})
 
 
 def test_no_value_turns_an_output_into_a_text() -> None:
@@ -123,7 +123,7 @@ def test_no_value_turns_an_output_into_a_text() -> None:
 
 def test_a_worker_gets_keys_in_their_order() -> None:
     """A sort or an index of a database depends on it."""
-    assert json_bytes({"year": -1, "name": 1}) == b'{"year":-1,"name":1}'
+    assert to_json_bytes({"year": -1, "name": 1}) == b'{"year":-1,"name":1}'
 
 
 def test_review_sees_what_a_caller_can_read_of_any_object() -> None:

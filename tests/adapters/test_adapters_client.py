@@ -1,4 +1,4 @@
-"""The light client and the decorator before a real door: lost answers, odd outputs, cancelling, the token's safety."""
+"""The light client and the decorator before a real API: lost answers, odd outputs, cancelling, the token's safety."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ import anyio
 import httpcore2
 import pytest
 from conformance import make_png
-from fixtures_door import HELD, Site
+from fixtures_api import HELD, Site
 
-from sluicegate.adapters import AsyncDoor, Door, gated
+from sluicegate.adapters import AsyncClient, Client, gated
 from sluicegate.adapters.client import Refused, Unreported, new_id
 from sluicegate.api.status import INCOMPLETE, MARK_WRITTEN
 from sluicegate.schemas.errors import BadInput, Unavailable
@@ -31,13 +31,13 @@ READ, PAY = "job.refund.read", "job.refund.pay"
 
 
 @pytest.fixture
-def door(site: Site) -> Iterator[Door]:
-    with Door(site.url, site.token) as found:
+def api(site: Site) -> Iterator[Client]:
+    with Client(site.url, site.token) as found:
         yield found
 
 
 def spoil(monkeypatch: pytest.MonkeyPatch, faults: list[Any]) -> None:
-    """Each request reaches the door. Its answer is replaced by the next fault, unless that is None."""
+    """Each request reaches the agent API. Its answer is replaced by the next fault, unless that is None."""
     send = httpcore2.ConnectionPool.handle_request
 
     def handle(transport: httpcore2.ConnectionPool, request: httpcore2.Request) -> httpcore2.Response:
@@ -51,30 +51,30 @@ def spoil(monkeypatch: pytest.MonkeyPatch, faults: list[Any]) -> None:
     monkeypatch.setattr(httpcore2.ConnectionPool, "handle_request", handle)
 
 
-def test_lost_answers_are_asked_for_again_and_it_runs_once(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lost_answers_are_asked_for_again_and_it_runs_once(api: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each retry has the same job id and claim."""
     ran: list[Any] = []
     spoil(
         monkeypatch,
         [httpcore2.ReadError(""), httpcore2.Response(503), httpcore2.Response(429), None, httpcore2.ReadError("")],
     )
-    assert (door.call(READ, 1, ran.append, wait_sec=0).ok, ran) == (True, [1])
+    assert (api.call(READ, 1, ran.append, wait_sec=0).ok, ran) == (True, [1])
 
 
-def test_a_lost_report_says_that_the_job_has_run(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_lost_report_says_that_the_job_has_run(api: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """A `Retry-After` beyond the client's limit is not waited for."""
     spoil(monkeypatch, [None, httpcore2.Response(429, headers={"Retry-After": "3600"})])
     with pytest.raises(Unreported, match="has run"):
-        door.call(READ, {}, str)
+        api.call(READ, {}, str)
 
 
-def test_without_the_door_or_with_a_wrong_token_nothing_runs(site: Site) -> None:
+def test_without_the_api_or_with_a_wrong_token_nothing_runs(site: Site) -> None:
     """Retries end."""
     ran: list[Any] = []
     with pytest.raises(Unavailable, match="sluicegate up"):
-        gated(READ, door=Door("http://127.0.0.1:1", "t", retry_sec=0.1))(lambda: ran.append(1))()
+        gated(READ, client=Client("http://127.0.0.1:1", "t", retry_sec=0.1))(lambda: ran.append(1))()
     with pytest.raises(Refused) as refused:
-        Door(site.url, "wrong").call(READ, {}, ran.append)
+        Client(site.url, "wrong").call(READ, {}, ran.append)
     assert (refused.value.code, ran) == ("wrong_token", [])
 
 
@@ -82,28 +82,28 @@ def test_without_the_door_or_with_a_wrong_token_nothing_runs(site: Site) -> None
 def test_the_token_does_not_leave_the_host_in_clear(url: str) -> None:
     """The client cannot even be made."""
     with pytest.raises(BadInput, match="https://"):
-        Door(url, "token")
+        Client(url, "token")
 
 
-def test_a_door_with_its_own_ca_is_trusted_only_if_that_is_named(
+def test_a_api_with_its_own_ca_is_trusted_only_if_that_is_named(
     site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The error says how to name it."""
     cert, key = str(tmp_path / "cert"), str(tmp_path / "key")
-    make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=door -addext subjectAltName=IP:127.0.0.1"
+    make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=api -addext subjectAltName=IP:127.0.0.1"
     subprocess.run([*make.split(), "-out", cert, "-keyout", key], check=True, capture_output=True)
-    with site.other_door("ca", SLUICEGATE_DOOR_TLS_CERT=cert, SLUICEGATE_DOOR_TLS_KEY=key) as (url, _):
+    with site.other_api("ca", SLUICEGATE_API_TLS_CERT=cert, SLUICEGATE_API_TLS_KEY=key) as (url, _):
         with pytest.raises(Unavailable, match="SLUICEGATE_CA_FILE"):
-            Door(url, site.token).tools()
+            Client(url, site.token).tools()
         monkeypatch.setenv("SLUICEGATE_CA_FILE", cert)
-        assert Door(url, site.token).tools()["agent_id"] == "bot"
+        assert Client(url, site.token).tools()["agent_id"] == "bot"
 
 
-def test_no_proxy_gets_the_token_of_a_local_door(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_proxy_gets_the_token_of_a_local_api(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """The proxy may be on another host."""
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
     monkeypatch.setenv("no_proxy", "")
-    assert Door(site.url, site.token, retry_sec=0).tools()["agent_id"] == "bot"
+    assert Client(site.url, site.token, retry_sec=0).tools()["agent_id"] == "bot"
 
 
 @pytest.mark.parametrize(
@@ -119,9 +119,9 @@ def test_no_proxy_gets_the_token_of_a_local_door(site: Site, monkeypatch: pytest
         ),
     ],
 )
-def test_any_output_is_reported_as_a_job_that_ran(door: Door, output: Callable[[Any], Any], read: str) -> None:
+def test_any_output_is_reported_as_a_job_that_ran(api: Client, output: Callable[[Any], Any], read: str) -> None:
     """A failure would invite a second try."""
-    status = door.call(READ, {}, output)
+    status = api.call(READ, {}, output)
     assert (status.state, read in status.text, status.ok) == ("succeeded", True, "cannot" not in read), status
 
 
@@ -129,19 +129,19 @@ def test_any_output_is_reported_as_a_job_that_ran(door: Door, output: Callable[[
     ("topic", "answers", "state"), [(PAY, 0, "withdrawn"), (READ, 0, "failed"), (READ, 1, "succeeded")]
 )
 def test_ctrl_c_leaves_no_job_open(
-    door: Door, monkeypatch: pytest.MonkeyPatch, topic: str, answers: int, state: str
+    api: Client, monkeypatch: pytest.MonkeyPatch, topic: str, answers: int, state: str
 ) -> None:
     """While it waits, while its permission is on the way, and while it reports."""
     job_id = new_id()
     spoil(monkeypatch, [*[None] * answers, KeyboardInterrupt()])
     with pytest.raises(KeyboardInterrupt):
-        door.call(topic, {}, str, job_id=job_id, wait_sec=0)
-    assert door.get(job_id, wait_sec=5).state == state
+        api.call(topic, {}, str, job_id=job_id, wait_sec=0)
+    assert api.get(job_id, wait_sec=5).state == state
 
 
-def test_a_cancelled_call_leaves_no_job_open(site: Site, door: Door) -> None:
+def test_a_cancelled_call_leaves_no_job_open(site: Site, api: Client) -> None:
     """While it waits and while it runs. One client serves one event loop after another."""
-    shared, key, running = AsyncDoor(site.url, site.token), new_id(), asyncio.Event()
+    shared, key, running = AsyncClient(site.url, site.token), new_id(), asyncio.Event()
 
     async def forever() -> None:
         running.set()
@@ -149,19 +149,19 @@ def test_a_cancelled_call_leaves_no_job_open(site: Site, door: Door) -> None:
 
     async def cancel(topic: str, when: Any) -> None:
         async with asyncio.timeout(15), anyio.create_task_group() as tasks:
-            tasks.start_soon(gated(topic, door=shared)(forever).once(key))
+            tasks.start_soon(gated(topic, client=shared)(forever).once(key))
             await when
             tasks.cancel_scope.cancel()
 
     asyncio.run(cancel(PAY, asyncio.to_thread(site.request, key)))
     asyncio.run(cancel(READ, running.wait()))
-    assert [door.get(f"{topic}:{key}", wait_sec=5).state for topic in (PAY, READ)] == ["withdrawn", "failed"]
+    assert [api.get(f"{topic}:{key}", wait_sec=5).state for topic in (PAY, READ)] == ["withdrawn", "failed"]
 
 
 def test_an_async_function_waits_for_the_person(site: Site) -> None:
     """The person can edit a default too."""
 
-    @gated(PAY, door=AsyncDoor(site.url, site.token))
+    @gated(PAY, client=AsyncClient(site.url, site.token))
     async def pay(order: str, /, *notes: str, amount: int = 900, **more: int) -> Any:
         return [notes, amount, more]
 
@@ -171,13 +171,13 @@ def test_an_async_function_waits_for_the_person(site: Site) -> None:
     assert asyncio.run(both(new_id()))[0].output == [("a",), 5, {"b": 1}]
 
 
-def test_a_key_names_one_job_of_one_topic(door: Door) -> None:
+def test_a_key_names_one_job_of_one_topic(api: Client) -> None:
     """The function of another topic cannot use its permission."""
     ran: list[Any] = []
-    read = gated(READ, door=door)(lambda: ran.append(1)).once(new_id())
+    read = gated(READ, client=api)(lambda: ran.append(1)).once(new_id())
     assert (read() == read(), ran) == (True, [1])
     with pytest.raises(BadInput, match="no call of"):
-        gated(PAY, door=door)(lambda: None).resume(read().job_id)
+        gated(PAY, client=api)(lambda: None).resume(read().job_id)
 
 
 @pytest.mark.parametrize("function", [lambda: (yield), lambda self: self])
@@ -190,7 +190,7 @@ def test_a_generator_or_a_method_is_refused_when_it_is_decorated(function: Calla
 def test_an_async_function_is_cancelled_at_its_time_limit(site: Site) -> None:
     """It ends as a failure that was reported."""
 
-    @gated(PAY, door=AsyncDoor(site.url, site.token), wait_sec=0)
+    @gated(PAY, client=AsyncClient(site.url, site.token), wait_sec=0)
     async def forever() -> None:
         await asyncio.Future()
 
@@ -205,17 +205,17 @@ def test_a_call_that_is_cancelled_again_and_again_is_withdrawn(site: Site) -> No
     job_id = new_id()
 
     async def cancel() -> None:
-        call = asyncio.ensure_future(AsyncDoor(site.url, site.token).call(PAY, {}, asyncio.sleep, job_id=job_id))
+        call = asyncio.ensure_future(AsyncClient(site.url, site.token).call(PAY, {}, asyncio.sleep, job_id=job_id))
         await asyncio.to_thread(site.request, job_id)
         while not call.done():
             call.cancel()
             await asyncio.sleep(0)
 
     asyncio.run(cancel())
-    assert Door(site.url, site.token).get(job_id, wait_sec=0).state == "withdrawn"
+    assert Client(site.url, site.token).get(job_id, wait_sec=0).state == "withdrawn"
 
 
-def test_typed_arguments_arrive_after_an_approval_in_another_process(site: Site, door: Door) -> None:
+def test_typed_arguments_arrive_after_an_approval_in_another_process(site: Site, api: Client) -> None:
     """That process has only the log."""
     arguments = (
         UUID(int=7),
@@ -226,7 +226,7 @@ def test_typed_arguments_arrive_after_an_approval_in_another_process(site: Site,
         "\ud83d",
         {"b": 1, "a": (2,)},
     )
-    job_id = gated(PAY, door=door, wait_sec=0)(lambda *values: len(values))(*arguments).job_id
+    job_id = gated(PAY, client=api, wait_sec=0)(lambda *values: len(values))(*arguments).job_id
     site.approve(job_id)
     resumed = f"gated({PAY!r})(lambda *values: ascii(values)).resume({job_id!r})"
     program = f"from sluicegate.adapters import gated; print({resumed}.output)"
@@ -234,66 +234,66 @@ def test_typed_arguments_arrive_after_an_approval_in_another_process(site: Site,
     assert printed.strip() == ascii(arguments)
 
 
-def test_an_argument_that_is_changed_while_its_call_waits_runs_as_it_was_approved(site: Site, door: Door) -> None:
+def test_an_argument_that_is_changed_while_its_call_waits_runs_as_it_was_approved(site: Site, api: Client) -> None:
     """The caller still has the object."""
-    pay, order = gated(PAY, door=door, wait_sec=0)(lambda order: order["total"]), {"total": 5}
+    pay, order = gated(PAY, client=api, wait_sec=0)(lambda order: order["total"]), {"total": 5}
     job_id = pay(order).job_id
     site.approve(job_id)
     order["total"] = 900
     assert pay.resume(job_id).output == 5
 
 
-def test_a_large_picture_is_approved_by_its_hash(site: Site, door: Door) -> None:
+def test_a_large_picture_is_approved_by_its_hash(site: Site, api: Client) -> None:
     """Who has only the log cannot run the call. Large text is refused, because a person could not read it."""
     picture, ran = make_png(600_000), list[Any]()
-    here, elsewhere = (door.call(PAY, {"logo": picture}, ran.append, wait_sec=0).job_id for _ in range(2))
+    here, elsewhere = (api.call(PAY, {"logo": picture}, ran.append, wait_sec=0).job_id for _ in range(2))
     assert hashlib.sha256(picture).hexdigest() in str(site.request(here).payload)
     for job_id in (here, elsewhere):
         site.approve(job_id)
-    assert (door.resume(here, ran.append).ok, ran == [{"logo": picture}]) == (True, True)
-    assert "make the call again" in door.start(elsewhere).text
+    assert (api.resume(here, ran.append).ok, ran == [{"logo": picture}]) == (True, True)
+    assert "make the call again" in api.start(elsewhere).text
     with pytest.raises(Refused, match="payload_bytes_max"):
-        door.call(READ, "a line\n" * 50_000, ran.append)
+        api.call(READ, "a line\n" * 50_000, ran.append)
 
 
 @pytest.mark.parametrize("choice", ["release", "release_redacted"])
-def test_a_held_output_comes_whole_after_its_release(site: Site, door: Door, choice: str) -> None:
+def test_a_held_output_comes_whole_after_its_release(site: Site, api: Client, choice: str) -> None:
     """The log has neither its picture nor its text. A key at the very end of the text is found."""
     picture, text = make_png(50_000), "a line\n" * 140_000
-    status = door.call(READ, {}, lambda _: {"logo": picture, "log": text + HELD}, wait_sec=0)
+    status = api.call(READ, {}, lambda _: {"logo": picture, "log": text + HELD}, wait_sec=0)
     assert status.state == "output_held"
     site.ken.approve(site.request(status.job_id).request_id, "a test key", choice=choice)
-    output = door.resume(status.job_id, str).output
+    output = api.resume(status.job_id, str).output
     assert (output == {"logo": picture, "log": text + (HELD if choice == "release" else "[REDACTED]")}) is True
 
 
 @pytest.mark.parametrize("output", [{"logo": make_png(50_000), "key": HELD}, "a line\n" * 140_000 + HELD], ids="ab")
-def test_an_output_with_parts_missing_is_no_success(site: Site, door: Door, output: Any) -> None:
+def test_an_output_with_parts_missing_is_no_success(site: Site, api: Client, output: Any) -> None:
     """Who has only the log is told so, and no program takes a hash for the output."""
-    job_id = door.call(READ, {}, lambda _: output, wait_sec=0).job_id
+    job_id = api.call(READ, {}, lambda _: output, wait_sec=0).job_id
     site.ken.approve(site.request(job_id).request_id, "a test key", choice="release")
-    elsewhere = door.wait(job_id)
+    elsewhere = api.wait(job_id)
     assert (elsewhere.state, elsewhere.review, elsewhere.ok) == ("succeeded", "incomplete", False)
     assert elsewhere.text.startswith(INCOMPLETE)
-    here = door.resume(job_id, str)
+    here = api.resume(job_id, str)
     assert (here.ok, here.output == output, INCOMPLETE in here.message) == (True, True, False)
 
 
-def test_a_second_report_gets_nothing_past_review(door: Door) -> None:
+def test_a_second_report_gets_nothing_past_review(api: Client) -> None:
     """Only the output that was reviewed is given back."""
-    job_id = door.call(READ, {}, lambda _: "harmless").job_id
-    assert door.report(job_id, HELD).output == "harmless"
+    job_id = api.call(READ, {}, lambda _: "harmless").job_id
+    assert api.report(job_id, HELD).output == "harmless"
 
 
-def test_a_binary_part_counts_against_the_limit_of_a_grant(door: Door) -> None:
+def test_a_binary_part_counts_against_the_limit_of_a_grant(api: Client) -> None:
     """Its summary is smaller."""
     limit: dict[str, Any] = {"wait_sec": 0, "enforces": ["max_affected_rows"]}
-    assert door.call("job.refund.export", {}, lambda _: make_png(9_000), **limit).state == "output_held"
+    assert api.call("job.refund.export", {}, lambda _: make_png(9_000), **limit).state == "output_held"
 
 
-def test_the_model_is_told_how_to_edit_around_a_mark(door: Door) -> None:
+def test_the_model_is_told_how_to_edit_around_a_mark(api: Client) -> None:
     """At once after the read, and the file keeps its password."""
     ran: list[Any] = []
-    read = door.call("job.plain.cat", {}, lambda _: "PORT=80\nSMTP_PASSPHRASE=Tr4mway-Depot9\n").output
-    status = door.call("job.plain.write", {"content": read.replace("80", "8080")}, ran.append)
+    read = api.call("job.plain.cat", {}, lambda _: "PORT=80\nSMTP_PASSPHRASE=Tr4mway-Depot9\n").output
+    status = api.call("job.plain.write", {"content": read.replace("80", "8080")}, ran.append)
     assert (status.state, status.text, ran) == ("denied", MARK_WRITTEN, [])

@@ -1,4 +1,4 @@
-"""LangChain before a real door: nested calls, streams, results, errors and signals."""
+"""LangChain before a real agent API: nested calls, streams, results, errors and signals."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final
 
 import pytest
 from conformance_langchain import Planned
-from fixtures_door import HELD, REDACTED, Site
+from fixtures_api import HELD, REDACTED, Site
 from langchain.agents import create_agent
 from langchain.agents.middleware import HumanInTheLoopMiddleware, ToolRetryMiddleware, wrap_tool_call
 from langchain.tools import InjectedState, ToolRuntime
@@ -28,7 +28,7 @@ from langgraph.graph import MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, interrupt
 
-from sluicegate.adapters import langchain_call, life
+from sluicegate.adapters import langchain_call, lifecycle
 from sluicegate.adapters.langchain import Sluicegate
 from sluicegate.adapters.tools import job_id_of
 from sluicegate.api.status import MESSAGES
@@ -186,7 +186,7 @@ def test_a_cancelled_wait_withdraws_the_call_of_a_sync_tool(site: Site) -> None:
         request = await asyncio.to_thread(site.request, str(amount))
         paying.cancel()
         await asyncio.wait([paying])
-        return (await chat.gate.async_door.get(request.job_id, wait_sec=0)).state
+        return (await chat.gate.async_api.get(request.job_id, wait_sec=0)).state
 
     assert (chat.build(tool(checkout)).go(), chat.ran) == ("withdrawn", [])
 
@@ -370,7 +370,7 @@ def test_a_held_command_takes_effect_in_another_process(site: Site, monkeypatch:
 
     chat = Chat(site).build(read)
     chat.go()
-    monkeypatch.setattr(life, "_HELD_OUTPUTS", life._OpenCalls(1))
+    monkeypatch.setattr(lifecycle, "_HELD_OUTPUTS", lifecycle._OpenCalls(1))
     site.ken.release(site.request(chat.gate.job_ids(chat.parked)[0]).request_id, "a test key", redacted=True)
     assert chat.go(chat.gate.resume(chat.parked)).endswith("visible")
     assert chat.result["messages"][2].artifact == 7

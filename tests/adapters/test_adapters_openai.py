@@ -1,4 +1,4 @@
-"""The OpenAI Agents SDK before a real door: its own types and errors, its nested agents and its streams."""
+"""The OpenAI Agents SDK before a real agent API: its own types and errors, its nested agents and its streams."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from agents.mcp import MCPServer
 from agents.tool_context import ToolContext
 from agents.tracing import get_trace_provider, set_trace_provider
 from agents.tracing.provider import DefaultTraceProvider
-from fixtures_door import REDACTED, Site
+from fixtures_api import REDACTED, Site
 from mcp import types as mcp
 from pydantic import BaseModel, Field
 from scripted_openai import Caller
@@ -144,7 +144,7 @@ def test_empty_or_invalid_arguments_do_not_park_the_run(gate: Sluicegate, argume
 
 
 def test_errors_and_timeouts_read_as_without_the_gate(gate: Sluicegate) -> None:
-    """The time at the door does not count."""
+    """The time at the agent API does not count."""
 
     async def hang() -> None:
         await asyncio.Event().wait()

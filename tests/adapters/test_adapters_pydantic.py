@@ -1,4 +1,4 @@
-"""Pydantic AI before a real door: its own types and signals, its nested calls and its streams."""
+"""Pydantic AI before a real agent API: its own types and signals, its nested calls and its streams."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from uuid import UUID
 
 import pytest
 from conformance import make_png
-from fixtures_door import REDACTED, Site
+from fixtures_api import REDACTED, Site
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter

@@ -1,4 +1,4 @@
-"""The decorator and the adapters of Python frameworks, each with its real framework, before a real door."""
+"""The decorator and the adapters of Python frameworks, each with its real framework, before a real agent API."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import cloudpickle
 import pytest
-from fixtures_door import HELD, REDACTED, Site
+from fixtures_api import HELD, REDACTED, Site
 from house import ROOT
 from pydantic import BaseModel, Field, SecretStr
 
@@ -117,7 +117,7 @@ def test_a_constraint_must_be_declared(shop: Shop, kind: str) -> None:
 
 
 @each_framework
-def test_without_the_door_only_an_ungated_tool_runs(shop: Shop, kind: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_without_the_api_only_an_ungated_tool_runs(shop: Shop, kind: str, caplog: pytest.LogCaptureFixture) -> None:
     """The address goes to the log, not to the model."""
     away: dict[str, Any] = {"url": "http://127.0.0.1:1", "retry_sec": 0}
     assert (shop.run(kind, **away).go(), shop.paid) == (NO_ANSWER, [])

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from claude_code import NODE_MODULES, ScriptedModel, Step, Use, claude, interactive, scripted
 from conformance import make_png
-from fixtures_door import HELD, REDACTED, Site
+from fixtures_api import HELD, REDACTED, Site
 from house import ROOT
 
 from sluicegate.adapters.claude_code import PATH, main
@@ -52,7 +52,7 @@ class Project:
         return self.run(*steps, flags=f"{'go' if steps else '--continue'} {ALLOWED}", SLUICEGATE_DEFER="1")
 
     def decide(self, *, approve: bool = True, **more: Any) -> str:
-        """Returns the job's id when the door knows the verdict."""
+        """Returns the job's id when the agent API knows the verdict."""
         job_id = self.site.request(self.mark).job_id
         (self.site.approve if approve else self.site.deny)(self.mark, **more)
         self.site.http.get(f"/v1/jobs/{job_id}")
@@ -63,7 +63,7 @@ class Project:
         return {"session_id": self.session, "cwd": str(self.folder), **call}
 
     def job(self, use: Use, number: int = 1) -> Any:
-        prefix = hooks._equal_calls(ToolEvent(**self.event(use)))
+        prefix = hooks._build_call_prefix(ToolEvent(**self.event(use)))
         return self.site.http.get(f"/v1/jobs/{prefix}{number:06}?wait_sec=0").json()
 
     def hook(self, name: str, use: Use, claim: str = "first", headers: Any = (), **more: Any) -> Any:
@@ -95,7 +95,7 @@ def test_a_held_call_runs_on_its_retry_as_the_person_edited_it(project: Project)
     """An approval is used once, and the end of the session withdraws what still waits."""
     write = project.write
     model = project.run(write, write, lambda: project.decide(edits={"content": "Ken's"}), write, write)
-    assert [hooks.AGAIN in each for each in model.results] == [True, True, False, True]
+    assert [hooks.RETRY_ADVICE in result for result in model.results] == [True, True, False, True]
     assert "under 100 lines" not in model.read
     assert project.file.read_text() == "Ken's"
     assert [project.job(write, number)["state"] for number in (1, 2)] == ["succeeded", "withdrawn"]
@@ -161,7 +161,7 @@ def test_the_model_reads_only_what_review_lets_out(project: Project, name: str, 
     model = project.run(*uses, flags=f"go {ALLOWED} --mcp-config=mcp.json")
     assert secret not in model.read
     word = "REDACTED" if name == "card" else "withheld"
-    assert [word in each for each in model.results] == [True] * 6 + [name == "key"], model.results
+    assert [word in result for result in model.results] == [True] * 6 + [name == "key"], model.results
 
 
 @pytest.mark.parametrize(("name", "secret"), [("card", REDACTED), ("key", HELD)], ids=["redacted", "held"])
@@ -173,12 +173,12 @@ def test_an_error_that_review_objects_to_ends_the_turn(project: Project, name: s
 
 
 @pytest.mark.parametrize("during", [False, True], ids=["before", "during"])
-def test_without_a_door_nothing_runs_or_is_read(project: Project, monkeypatch: Any, during: bool) -> None:
-    """The door is killed before a call, or while one runs."""
-    with project.site.other_door("hooks") as (url, door):
+def test_without_a_api_nothing_runs_or_is_read(project: Project, monkeypatch: Any, during: bool) -> None:
+    """The agent API is killed before a call, or while one runs."""
+    with project.site.other_api("hooks") as (url, api):
         monkeypatch.setenv("SLUICEGATE_URL", url)
         assert main(["install"]) == 0
-        kill: Step = bash(f"kill -9 {door.pid}; cat card") if during else door.kill
+        kill: Step = bash(f"kill -9 {api.pid}; cat card") if during else api.kill
         model = project.run(kill, bash(f"touch {project.mark}"))
     assert (project.file.exists(), REDACTED in model.read, len(model.steps)) == (False, False, int(during))
 
@@ -219,7 +219,7 @@ def test_a_constraint_must_be_declared(project: Project) -> None:
 
 
 def test_an_output_that_cannot_be_reviewed_is_replaced(project: Project) -> None:
-    """After an error of the door, but not for its size. If the tool's shape is unknown, the turn ends as well."""
+    """After an error of the agent API, but not for its size. If the tool's shape is unknown, the turn ends as well."""
     use, large = bash("ls"), {"stdout": "x " * 460_000}
     assert project.hook("PostToolUse", use, tool_response={})["updatedToolOutput"]["stdout"] == hooks.UNREVIEWED
     project.hook("PreToolUse", use)
@@ -267,7 +267,7 @@ def test_the_tools_of_a_subagent_are_gated(project: Project) -> None:
     task = {"description": "write", "prompt": "write", "subagent_type": "general-purpose", "run_in_background": False}
     model = project.run(("Agent", task), project.write, flags=f"go {ALLOWED},Agent")
     assert (project.job(project.write)["state"], project.file.exists()) == ("withdrawn", False)
-    assert hooks.AGAIN in model.read
+    assert hooks.RETRY_ADVICE in model.read
 
 
 def test_a_file_that_review_removes_leaves_no_broken_picture(project: Project) -> None:

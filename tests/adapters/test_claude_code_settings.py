@@ -7,17 +7,17 @@ from pathlib import Path
 
 import pytest
 
-from sluicegate.adapters.claude_code import EVENTS, PATH, hook, main, write_hooks
+from sluicegate.adapters.claude_code import EVENTS, PATH, build_hook, main, write_hooks
 from sluicegate.api.hooks import HOOK_OPERATIONS
 from sluicegate.cli.main import run
 from sluicegate.schemas.errors import BadInput
 
-OURS = {event: hook("https://door.example/", event, 30, ()) for event in EVENTS}
+OURS = {event: build_hook("https://api.example/", event, 30, ()) for event in EVENTS}
 
 
-def test_each_hook_is_an_operation_of_the_door() -> None:
-    """The light install cannot import the door's list."""
-    assert [PATH + event for event in EVENTS] == [each.path for each in HOOK_OPERATIONS]
+def test_each_hook_is_an_operation_of_the_api() -> None:
+    """The light install cannot import the agent API's list."""
+    assert [PATH + event for event in EVENTS] == [operation.path for operation in HOOK_OPERATIONS]
 
 
 def test_what_is_in_the_settings_stays(tmp_path: Path) -> None:
@@ -26,7 +26,7 @@ def test_what_is_in_the_settings_stays(tmp_path: Path) -> None:
     before = {"permissions": {"deny": ["WebFetch"]}, "hooks": {"PreToolUse": [theirs]}}
     file.write_text(json.dumps(before))
     file.chmod(0o640)
-    write_hooks(file, {"PreToolUse": hook("https://old.example", "PreToolUse", 1, ())})
+    write_hooks(file, {"PreToolUse": build_hook("https://old.example", "PreToolUse", 1, ())})
     write_hooks(file, OURS)
     assert json.loads(file.read_text())["hooks"]["PreToolUse"] == [theirs, {"hooks": [OURS["PreToolUse"]]}]
     assert main(["remove", f"--settings={file}"]) == 0

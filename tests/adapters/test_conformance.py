@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import pytest
 from conformance import Call, Gate, Seen, describe_content, make_pdf, make_png
-from fixtures_door import HELD, REDACTED, Site
+from fixtures_api import HELD, REDACTED, Site
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 

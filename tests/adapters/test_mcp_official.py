@@ -21,7 +21,7 @@ from typing import Annotated, Any
 
 import pytest
 import uvicorn
-from fixtures_door import HELD, REDACTED, Site
+from fixtures_api import HELD, REDACTED, Site
 from fixtures_kafka import RunningBroker
 from fixtures_up import running_up
 from house import ROOT
@@ -30,9 +30,9 @@ from mcp.server.mcpserver import Context, MCPServer
 from pydantic import BaseModel, Field
 from waiting import until
 
-from sluicegate.adapters.client import Door
-from sluicegate.adapters.mcp.command import server_of
-from sluicegate.adapters.mcp.listing import tools_of
+from sluicegate.adapters.client import Client as ApiClient
+from sluicegate.adapters.mcp.command import build_server
+from sluicegate.adapters.mcp.listing import fetch_tools
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.schemas.files.names import is_result_tool
 
@@ -115,8 +115,8 @@ def test_the_python_client_reaches_a_server_by_url(
 
 
 def test_a_draft_gets_the_tools_of_a_url(remote: str) -> None:
-    """It needs no door."""
-    assert [tool["name"] for tool in asyncio.run(tools_of(server_of([remote], [])))] == ["pay", "list"]
+    """It needs no agent API."""
+    assert [tool["name"] for tool in asyncio.run(fetch_tools(build_server([remote], [])))] == ["pay", "list"]
 
 
 class Newcomer:
@@ -187,7 +187,7 @@ def test_all_tools_of_the_git_server_work_under_the_draft(nora: Newcomer) -> Non
             ]
 
     results = asyncio.run(use())
-    assert [each for each in results if each.is_error or "REDACTED" in str(each)] == []
+    assert [result for result in results if result.is_error or "REDACTED" in str(result)] == []
     assert "nora@acme.de" in str(results)
 
 
@@ -220,8 +220,8 @@ def test_all_tools_of_the_files_server_work_under_the_draft(nora: Newcomer) -> N
 
 def test_impact_counts_what_enforce_then_holds(nora: Newcomer) -> None:
     """Reading still runs but gives no key, and the newcomer can approve alone."""
-    with Door(nora.files["env"]["SLUICEGATE_URL"], nora.files["env"]["SLUICEGATE_TOKEN"]) as door:
-        assert door.call("job.files.create_directory", {"path": "before"}, str).ok
+    with ApiClient(nora.files["env"]["SLUICEGATE_URL"], nora.files["env"]["SLUICEGATE_TOKEN"]) as api:
+        assert api.call("job.files.create_directory", {"path": "before"}, str).ok
     assert re.search(r"job.files.create_directory\t.*minutes of people: [1-9]", nora.run(nora.impact), re.DOTALL)
     nora.run(nora.enforce)
     (nora.work / "keys").write_text(f"region = north\nid = {HELD}\n")

@@ -1,4 +1,4 @@
-"""`sluicegate mcp` between a client that writes any bytes and a careless server, with the real door."""
+"""`sluicegate mcp` between a client that writes any bytes and a careless server, with the real agent API."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from typing import Any
 import mcp_careless
 import pytest
 from conformance import make_png
-from fixtures_door import HELD, REDACTED, Site
+from fixtures_api import HELD, REDACTED, Site
 from mcp_remote import serving
 from waiting import until
 
-from sluicegate.adapters.client import Door
+from sluicegate.adapters.client import Client
 from sluicegate.api.status import INCOMPLETE
 from sluicegate.streams.log.reading import read_log
 
@@ -129,7 +129,7 @@ def mark() -> str:
 def test_equal_allowed_calls_all_run(wire: Wire, mark: str) -> None:
     """Also at the same time."""
     responses = wire.ask([calling("read", {"id": mark}, number) for number in range(3)])
-    assert [each["result"]["structuredContent"] for each in responses] == [{"id": mark}] * 3
+    assert [response["result"]["structuredContent"] for response in responses] == [{"id": mark}] * 3
     assert len(wire.got(mark)) == 3
 
 
@@ -216,7 +216,7 @@ def test_an_equal_call_gets_a_released_output_with_its_picture(site: Site, wire:
     arguments = {"id": mark, "key": HELD, "how": "image", "data": data}
     job_id = handle(wire.call("list", **arguments)).partition("/")[0]
     site.ken.release(site.request(job_id).request_id, "a test key", redacted=False)
-    Door(url=site.url, token=site.token).wait(job_id)
+    Client(url=site.url, token=site.token).wait(job_id)
     assert wire.call("list", **arguments)["content"][0].get("data") == data
 
 
@@ -262,7 +262,7 @@ def test_cancelling_and_leaving_withdraw_a_call(site: Site, start: Start, mark: 
         jobs.add(job := site.request(mark).job_id)
         end()
         assert site.http.get(f"/v1/jobs/{job}?wait_sec=10").json()["state"] == "withdrawn"
-        until(lambda: mark not in str([each.payload for each in site.ken.requests()]))
+        until(lambda: mark not in str([request.payload for request in site.ken.requests()]))
     assert (len(jobs), wire.process.returncode) == (2, 0)
 
 
@@ -290,7 +290,7 @@ def test_a_server_that_dies_is_a_reported_failure(start: Start) -> None:
 
 def test_what_a_hook_has_permitted_is_not_asked_again(site: Site, wire: Wire, mark: str) -> None:
     """The proxy reports the output of the hook's job. The server gets the keys in the order of the proxy's client."""
-    with Door(site.url, site.token) as hook:
+    with Client(site.url, site.token) as hook:
         hook.submit("job.order.pay", {"a": 1, "id": mark}, job_id=mark, wait_sec=0)
         site.approve(mark)
         assert hook.start(mark, claim=mark).state == "permitted"
@@ -300,7 +300,7 @@ def test_what_a_hook_has_permitted_is_not_asked_again(site: Site, wire: Wire, ma
 
 
 @pytest.mark.parametrize("url", ["{}/elsewhere", pytest.param("http://127.0.0.1:1", marks=pytest.mark.campaign)])
-def test_without_a_door_nothing_runs(site: Site, start: Start, mark: str, url: str) -> None:
+def test_without_a_api_nothing_runs(site: Site, start: Start, mark: str, url: str) -> None:
     """The model is told so, without the address. A closed port is tried for 10 s."""
     wire = start(SLUICEGATE_URL=url.format(site.url))
     said = text(wire.call("read", id=mark))
@@ -419,7 +419,7 @@ def test_a_running_call_neither_blocks_nor_answers_an_equal_one(start: Start, ma
 def test_one_tool_use_id_runs_an_approval_once(site: Site, start: Start, mark: str) -> None:
     """While it runs, the same id with the same arguments, in any order, is a new request."""
     wire, meta = start(), {"claudecode/toolUseId": mark}
-    with Door(site.url, site.token) as hook:
+    with Client(site.url, site.token) as hook:
         hook.submit("job.order.pay", {"id": mark, "how": "hang"}, job_id=mark, wait_sec=0)
         site.approve(mark)
         assert hook.start(mark, claim=mark).state == "permitted"

@@ -1,4 +1,4 @@
-"""How the MCP proxy reaches a server by URL: sessions, redirects and proxy variables. It needs no door."""
+"""How the MCP proxy reaches a server by URL: sessions, redirects and proxy variables. It needs no agent API."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ import httpcore2
 import pytest
 from mcp_remote import Toy, serving
 
-from sluicegate.adapters.client import Door
+from sluicegate.adapters.async_pool import AsyncPool
+from sluicegate.adapters.client import Client
 from sluicegate.adapters.mcp import listing, remote
-from sluicegate.adapters.mcp.messages import line_of, notice, parsed
-from sluicegate.adapters.mcp.remote import Remote
-from sluicegate.adapters.mcp.server import NoAnswer, Program
+from sluicegate.adapters.mcp.messages import encode_line, make_notification, parse_json
+from sluicegate.adapters.mcp.remote import HttpServer
+from sluicegate.adapters.mcp.server import NoAnswer, StdioServer
 from sluicegate.adapters.transport import read_events
 from sluicegate.schemas.errors import BadInput
 
@@ -33,10 +34,10 @@ def toy(monkeypatch: pytest.MonkeyPatch) -> Iterator[Toy]:
 
 
 @asynccontextmanager
-async def greeted(url: str) -> AsyncIterator[Remote]:
-    async with Remote(url, {"X-Key": "secret"}) as server:
+async def greeted(url: str) -> AsyncIterator[HttpServer]:
+    async with HttpServer(url, {"X-Key": "secret"}) as server:
         await server.request("initialize", **HELLO)
-        await server.send(notice("notifications/initialized"))
+        await server.send(make_notification("notifications/initialized"))
         yield server
 
 
@@ -75,14 +76,14 @@ def test_a_call_that_may_have_run_is_not_sent_again(toy: Toy) -> None:
 
 def test_a_refused_connection_is_tried_again(toy: Toy, monkeypatch: pytest.MonkeyPatch) -> None:
     """The server restarts, and cannot have got the call."""
-    send, refusals = httpcore2.AsyncConnectionPool.handle_async_request, [httpcore2.ConnectError("refused")] * 2
+    send, refusals = AsyncPool.send, [httpcore2.ConnectError("refused")] * 2
 
     async def refusing(client: Any, request: Any, **more: Any) -> Any:
         if b"tools/call" in b"".join(request.stream) and refusals:
             raise refusals.pop()
         return await send(client, request, **more)
 
-    monkeypatch.setattr(httpcore2.AsyncConnectionPool, "handle_async_request", refusing)
+    monkeypatch.setattr(AsyncPool, "send", refusing)
     monkeypatch.setattr(remote, "AGAIN_SEC", 0)
     assert ("result" in call(toy.url), refusals) == (True, [])
 
@@ -99,7 +100,7 @@ def test_a_redirect_is_followed_only_within_the_origin(toy: Toy) -> None:
             with pytest.raises(NoAnswer):
                 call(old)
         assert other.accepted == []
-    target = remote._redirected(urlsplit("https://a.example/mcp"), "http://a.example/mcp/")
+    target = remote._resolve_redirect(urlsplit("https://a.example/mcp"), "http://a.example/mcp/")
     assert target.geturl() == "https://a.example/mcp/"
 
 
@@ -134,15 +135,15 @@ def test_proxy_variables_count_except_for_loopback(toy: Toy, monkeypatch: pytest
     monkeypatch.setenv("HTTP_PROXY", f"127.0.0.1:{toy.server_port}")
     assert "result" in call("http://far.example/mcp")
     monkeypatch.setenv("NO_PROXY", "other.example, .far.example")
-    Remote("https://mcp.far.example", {})
-    Door("https://door.far.example", "token")
+    HttpServer("https://mcp.far.example", {})
+    Client("https://api.far.example", "token")
 
 
 @pytest.mark.parametrize("value", ["socks4://me:secret@a.example", "http://me:secret@a.example:port"])
 def test_an_unusable_proxy_is_named(toy: Toy, monkeypatch: pytest.MonkeyPatch, value: str) -> None:
-    """For a server and for the door, without its password."""
+    """For a server and for the agent API, without its password."""
     monkeypatch.setenv("HTTPS_PROXY", value)
-    for connect in (lambda: Remote("https://far.example", {}), lambda: Door("https://far.example", "token")):
+    for connect in (lambda: HttpServer("https://far.example", {}), lambda: Client("https://far.example", "token")):
         with pytest.raises(BadInput, match="HTTPS_PROXY") as raised:
             connect()
         assert "secret" not in str(raised.value)
@@ -153,12 +154,12 @@ def test_a_server_that_never_lists_has_no_definitions(monkeypatch: pytest.Monkey
     monkeypatch.setattr(listing, "IDLE_SEC_MAX", 0.01)
 
     async def use() -> Any:
-        async with Program(["sed", "-n", ""]) as server:
-            return await listing.Definitions(server).get("read", {})
+        async with StdioServer(["sed", "-n", ""]) as server:
+            return await listing.DefinitionCache(server).get("read", {})
 
     assert asyncio.run(use()) == {}
 
 
 def test_a_very_large_number_stays_json() -> None:
     """Python would write `Infinity`, which other readers refuse."""
-    assert line_of(parsed('[1e999,-1e999,"\\"Infinity"]')) == b'[1e999,-1e999,"\\"Infinity"]\n'
+    assert encode_line(parse_json('[1e999,-1e999,"\\"Infinity"]')) == b'[1e999,-1e999,"\\"Infinity"]\n'

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from conformance import make_png
 from conformance_typescript import make_project
-from fixtures_door import HELD, REDACTED, Site
+from fixtures_api import HELD, REDACTED, Site
 from house import ROOT
 
 from sluicegate.adapters.status import NO_ANSWER, NOT_ACCEPTED
@@ -94,11 +94,11 @@ def test_a_handle_is_taken_up_in_another_process(chat: Chat) -> None:
 def test_another_client_of_the_same_process_delivers_a_released_picture(chat: Chat) -> None:
     """A server makes its tools anew for each request."""
     program = f"""
-    import {{ Door, ok }} from "sluicegate";
+    import {{ Client, ok }} from "sluicegate";
     const output = {{ logo: "{base64.b64encode(make_png(3_000)).decode()}", key: {json.dumps(HELD)} }};
-    const {{ job_id }} = await new Door().call("job.refund.read", {{}}, () => output, {{ waitSec: 0 }});
+    const {{ job_id }} = await new Client().call("job.refund.read", {{}}, () => output, {{ waitSec: 0 }});
     console.log(job_id);
-    const status = await new Door().resume(job_id, () => null);
+    const status = await new Client().resume(job_id, () => null);
     console.log(ok(status) && status.output === output);
     """
     with chat.node("--input-type=module", "-e", program) as process:
@@ -143,12 +143,12 @@ def test_a_redacted_error_keeps_its_class_and_its_response(chat: Chat) -> None:
     """An application that handles the errors of its HTTP client goes on working."""
     program = f"""
     import {{ Agent }} from "node:http";
-    import {{ Door }} from "sluicegate";
+    import {{ Client }} from "sluicegate";
     class HttpError extends Error {{}}
     const response = {{ status: 404, headers: {{ key: {json.dumps(REDACTED)} }}, request: new Agent() }};
     response.request.response = response;
     const fail = () => Promise.reject(Object.assign(new HttpError("404"), {{ response }}));
-    const {{ error }} = await new Door().call("job.refund.read", {{}}, fail);
+    const {{ error }} = await new Client().call("job.refund.read", {{}}, fail);
     console.log(error instanceof HttpError, error.response?.status, error.response?.headers.key);
     """
     with chat.node("--input-type=module", "-e", program) as process:
@@ -214,11 +214,11 @@ def test_a_constraint_must_be_declared(chat: Chat) -> None:
     assert chat.ran == [{"n": 1}]
 
 
-def test_without_a_door_nothing_runs(chat: Chat) -> None:
+def test_without_a_api_nothing_runs(chat: Chat) -> None:
     """The model reads the same texts as with Python. A token never leaves the host in clear."""
-    assert chat.run(("read", {}), door={"url": "http://127.0.0.1:2", "retrySec": 0.1}) == [NO_ANSWER]
-    assert chat.run(("read", {}), door={"token": "wrong"}) == [NOT_ACCEPTED]
-    assert chat.run(door={"url": "http://door.example"}) is None
+    assert chat.run(("read", {}), api={"url": "http://127.0.0.1:2", "retrySec": 0.1}) == [NO_ANSWER]
+    assert chat.run(("read", {}), api={"token": "wrong"}) == [NOT_ACCEPTED]
+    assert chat.run(api={"url": "http://api.example"}) is None
     assert chat.ran == []
 
 

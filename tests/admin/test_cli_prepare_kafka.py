@@ -14,15 +14,15 @@ import pytest
 from called import Cli
 from fixtures_kafka import RunningBroker
 
-from sluicegate.admin.active_policy import control_state
-from sluicegate.admin.policy_folder import shipped_policies, write_texts
-from sluicegate.admin.prepare import activate_if_new, prepare, read_bundle, topicless_pools
-from sluicegate.infra.admin import known_agents
-from sluicegate.streams.keys.folder import agent_signer
+from sluicegate.admin.active_policy import load_control_state
+from sluicegate.admin.policy_folder import get_built_in_folder, write_texts
+from sluicegate.admin.prepare import activate_if_new, find_pools_without_topic, prepare, read_bundle
+from sluicegate.infra.admin import list_agents
+from sluicegate.streams.keys.folder import load_agent_signer
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.streams.settings import Settings
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 DENY: Final = 'rules: [{ match: { topics: ["job.export"] }, decision: deny }]\n'
 _NUMBERS: Final = itertools.count(1)
@@ -41,16 +41,18 @@ def settings(broker: RunningBroker, kafka_dir: Path, tmp_path: Path) -> Settings
 
 def test_a_policy_that_was_published_outlives_a_restart(settings: Settings) -> None:
     """Nobody named a folder the second time: the shipped one is for a tenant that has none, and replaces nothing."""
-    published = prepare(settings, shipped_policies().parent / "observe").activated
+    published = prepare(settings, get_built_in_folder().parent / "observe").activated
     assert (published.previous, published.difference) == (None, [])
-    kept = prepare(settings, shipped_policies(), prefer="active").activated
+    kept = prepare(settings, get_built_in_folder(), prefer="active").activated
     assert (kept.snapshot, kept.command_id) == (published.snapshot, None)
-    changed = prepare(settings.model_copy(update={"in_flight_max": 5}), shipped_policies(), prefer="active").activated
+    changed = prepare(
+        settings.model_copy(update={"in_flight_max": 5}), get_built_in_folder(), prefer="active"
+    ).activated
     assert (changed.snapshot, changed.difference) == (
         published.snapshot,
         ["setting `in_flight_max` from `1000` to `5`", "setting `parked_max` from `4000` to `20`"],
     )
-    named = prepare(settings, shipped_policies()).activated
+    named = prepare(settings, get_built_in_folder()).activated
     assert named.previous == published.snapshot
     assert "wider: layer `everyday` was removed, with 4 rules" not in named.difference  # it only looked on
     assert any(line.startswith("layer") for line in named.difference)
@@ -59,19 +61,19 @@ def test_a_policy_that_was_published_outlives_a_restart(settings: Settings) -> N
 def test_a_kept_policy_has_its_pools_and_agents(settings: Settings, tmp_path: Path) -> None:
     """It was published while everything ran, and no start has seen its folder: the next one makes what it names."""
     mine = tmp_path / "mine"
-    shutil.copytree(shipped_policies(), mine)
+    shutil.copytree(get_built_in_folder(), mine)
     with (mine / "actions.yaml").open("a") as actions, (mine / "agents.yaml").open("a") as agents:
         actions.write("\n  - { topics: [job.billing.*], pool: billing }\n")
         agents.write('\n  - { id: biller, owner: ken, version: "1", key: { kind: hmac } }\n')
-    ready = prepare(settings, shipped_policies()).settings
+    ready = prepare(settings, get_built_in_folder()).settings
     bundle = read_bundle(ready, mine)
-    published = activate_if_new(ready, control_state(ready), bundle, mine, OPERATOR)
-    assert topicless_pools(ready, bundle) == ["billing"]
-    kept = prepare(settings, shipped_policies(), prefer="active")
+    published = activate_if_new(ready, load_control_state(ready), bundle, mine, OPERATOR)
+    assert find_pools_without_topic(ready, bundle) == ["billing"]
+    kept = prepare(settings, get_built_in_folder(), prefer="active")
     assert (kept.activated.snapshot, kept.activated.command_id) == (published.snapshot, None)
-    assert topicless_pools(ready, bundle) == []
-    assert "biller" in known_agents(ready)
-    assert agent_signer(ready, "biller").key_id == "agent/biller"
+    assert find_pools_without_topic(ready, bundle) == []
+    assert "biller" in list_agents(ready)
+    assert load_agent_signer(ready, "biller").key_id == "agent/biller"
 
 
 @pytest.fixture
@@ -87,7 +89,7 @@ def cli(settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cap
 
 
 def read_active() -> dict[str, Any]:
-    active = control_state(Settings()).active
+    active = load_control_state(Settings()).active
     assert active is not None
     return dict(json.loads(active.documents))
 

@@ -12,20 +12,20 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from fixtures_kafka import RunningBroker, TenantFactory
 from waiting import until
 
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.infra import admin
 from sluicegate.infra.acls import Right
-from sluicegate.infra.plan.check import gaps
-from sluicegate.infra.plan.wanted import tenant_plan
-from sluicegate.infra.quotas import quotas
+from sluicegate.infra.plan.check import find_gaps
+from sluicegate.infra.plan.desired import plan_tenant
+from sluicegate.infra.quotas import fetch_quotas
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.streams.keys.logins import SUPER_USERS, kafka_config, load_logins, save_logins
+from sluicegate.streams.keys.logins import SUPER_USERS, build_kafka_config, load_logins, save_logins
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.kafka
 
-FIRST = shipped_policies().parent / "first-agent"
+FIRST = get_built_in_folder().parent / "first-agent"
 
 
 @pytest.fixture(scope="module")
@@ -49,28 +49,28 @@ def ours(theirs: Settings, broker: RunningBroker, tmp_path: Path, monkeypatch: p
 def test_every_login_has_the_quotas_of_the_plan(theirs: Settings) -> None:
     """Services, workers and auditors too: each of them could otherwise take a broker from other tenants."""
     own = f"{theirs.tenant}."
-    found = {login: limits for login, limits in quotas(theirs).items() if login.startswith(own)}
-    assert found == tenant_plan(theirs, ["bot"]).logins
+    found = {login: limits for login, limits in fetch_quotas(theirs).items() if login.startswith(own)}
+    assert found == plan_tenant(theirs, ["bot"]).logins
     assert found.keys() == {login for login in load_logins(theirs.logins_path) if login.startswith(own)}
 
 
 def test_a_tenant_does_not_see_the_topics_of_another(theirs: Settings, tenant: TenantFactory) -> None:
     """Not even their names, and not with the login that sees most."""
     other = tenant(services=["monitor"])
-    assert f"{other.tenant}.agent.incidents" in admin.admin_client(other).list_topics(timeout=30).topics
-    seen = AdminClient(kafka_config(theirs, "auditor")).list_topics(timeout=30).topics
-    assert seen.keys() == tenant_plan(theirs, []).topics.keys()
+    assert f"{other.tenant}.agent.incidents" in admin.connect_admin(other).list_topics(timeout=30).topics
+    seen = AdminClient(build_kafka_config(theirs, "auditor")).list_topics(timeout=30).topics
+    assert seen.keys() == plan_tenant(theirs, []).topics.keys()
 
 
 def _set_rights(theirs: Settings, rights: Iterable[Right]) -> None:
-    admin._ensure_rights(set(rights), admin.admin_client(theirs))
+    admin._ensure_rights(set(rights), admin.connect_admin(theirs))
 
 
 def test_each_wrong_right_is_named(theirs: Settings, ours: Settings) -> None:
     """What a service lacks stops the start, and so does a right too many. What an agent lacks does not."""
     t = theirs.tenant
     gate, bot = f"{t}.gate", f"{t}.agent.bot"
-    plan = tenant_plan(theirs, ["bot"]).only([gate, bot])
+    plan = plan_tenant(theirs, ["bot"]).filter_logins([gate, bot])
     changed = {
         Right(gate, "TOPIC", "LITERAL", f"{t}.job.intents", "READ"),
         Right(gate, "GROUP", "PREFIXED", f"{gate}.", "READ"),
@@ -80,7 +80,7 @@ def test_each_wrong_right_is_named(theirs: Settings, ours: Settings) -> None:
     }
     _set_rights(theirs, set(plan.rights) ^ changed)
     try:
-        assert dict(gaps(ours, plan)) == {
+        assert dict(find_gaps(ours, plan)) == {
             f"login `{gate}` lacks DESCRIBE_CONFIGS, READ on topic `{t}.job.intents`": True,
             f"login `{gate}` lacks READ on group `{gate}.*`": True,
             f"login `{gate}` lacks WRITE on transactional id `{gate}.*`": True,
@@ -93,24 +93,24 @@ def test_each_wrong_right_is_named(theirs: Settings, ours: Settings) -> None:
 
 def test_too_few_replicas_and_missing_topics_are_named(ours: Settings) -> None:
     """The auditor's login is enough to see it, also for the changelogs, which it cannot read."""
-    found, t = dict(gaps(ours.model_copy(update={"replication": 3, "pools": ("mail",)}))), ours.tenant
+    found, t = dict(find_gaps(ours.model_copy(update={"replication": 3, "pools": ("mail",)}))), ours.tenant
     assert found[f"`{t}.job.decisions` replicas: expected at least 3, found 1"]
-    assert found[f"`{t}.watch-timers-changelog` min.insync.replicas: expected at least 2, found 1"]
+    assert found[f"`{t}.timers-changelog` min.insync.replicas: expected at least 2, found 1"]
     assert found[f"`{t}.job.grants.mail` topic: expected to exist, found none that `{t}.auditor` may see"]
 
 
 def test_a_start_before_the_plan_says_what_to_do(ours: Settings) -> None:
     """Nothing is started that could only fail."""
-    with pytest.raises(admin.Drift, match=r"login `unplanned.auditor` does not exist.*\n`sluicegate kafka plan`"):
+    with pytest.raises(admin.TopicDrift, match=r"login `unplanned.auditor` does not exist.*\n`sluicegate kafka plan`"):
         prepare(ours.model_copy(update={"tenant": "unplanned"}), FIRST)
 
 
 def _keep_for(theirs: Settings, retention_ms: int) -> None:
     entry = ConfigEntry("retention.ms", str(retention_ms), incremental_operation=AlterConfigOpType.SET)
     topic = ConfigResource(ConfigResource.Type.TOPIC, f"{theirs.tenant}.job.results", incremental_configs=[entry])
-    client = admin.admin_client(theirs)
+    client = admin.connect_admin(theirs)
     client.incremental_alter_configs([topic])[topic].result(30)
-    until(lambda: bool(admin.drift(theirs, client)) == (retention_ms > 0))
+    until(lambda: bool(admin.find_drift(theirs, client)) == (retention_ms > 0))
 
 
 def test_daily_commands_need_no_admin(theirs: Settings, ours: Settings, capsys: pytest.CaptureFixture[str]) -> None:

@@ -10,9 +10,9 @@ import pytest
 from called import Cli
 
 from sluicegate.infra.acls import Right
-from sluicegate.infra.admin import durability_drift
-from sluicegate.infra.plan.render import as_commands, as_terraform
-from sluicegate.infra.plan.wanted import Plan, quotas_of
+from sluicegate.infra.admin import find_durability_drift
+from sluicegate.infra.plan.desired import Plan, plan_quotas
+from sluicegate.infra.plan.render import render_script, render_terraform
 from sluicegate.streams.keys.logins import load_logins
 from sluicegate.streams.settings import Settings
 
@@ -31,7 +31,7 @@ def test_passwords_are_made_once_and_never_printed(cli: Cli, tmp_path: Path) -> 
     terraform, value = cli("kafka", "plan", "--terraform"), cli("kafka", "plan", "--json")
     assert load_logins(tmp_path / "logins.json") == passwords
     assert passwords.keys() == value.json()["logins"].keys() > {"acme.gate", "acme.agent.deployer"}
-    assert not [each for each in passwords.values() if each in str((commands, terraform, value))]
+    assert not [password for password in passwords.values() if password in str((commands, terraform, value))]
     for words in ("--replication-factor 3", "min.insync.replicas=2"):
         assert commands.out.count(words) == len(value.json()["topics"])
 
@@ -48,12 +48,14 @@ def test_a_wrong_part_is_refused(cli: Cli, words: str, said: str) -> None:
 def test_a_name_is_never_run(tmp_path: Path) -> None:
     """Kafka's admin runs the plan, and others choose the names in it."""
     name = "a'\n$(touch run)${file(1)}"
-    plan = Plan({}, {name: quotas_of(Settings(), name)}, [Right(name, "GROUP", "LITERAL", name, "READ")], "PLAIN")
+    plan = Plan({}, {name: plan_quotas(Settings(), name)}, [Right(name, "GROUP", "LITERAL", name, "READ")], "PLAIN")
     for tool in ("kafka-configs.sh", "kafka-acls.sh"):
         (tmp_path / tool).symlink_to("/bin/echo")
     given = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "BOOTSTRAP": "b", "COMMAND_CONFIG": "c"}
-    assert subprocess.check_output(["sh", "-c", as_commands(plan)], env=given, cwd=tmp_path, text=True).count(name) == 3
-    assert as_terraform(plan).count("$${file") == 3
+    assert (
+        subprocess.check_output(["sh", "-c", render_script(plan)], env=given, cwd=tmp_path, text=True).count(name) == 3
+    )
+    assert render_terraform(plan).count("$${file") == 3
 
 
 @pytest.mark.parametrize(
@@ -72,4 +74,4 @@ def test_what_can_lose_a_decision_is_drift(
 ) -> None:
     """A topic may be safer than planned, and never less safe."""
     values = {"min.insync.replicas": str(in_sync), "unclean.leader.election.enable": unclean}
-    assert [each.setting for each in durability_drift("topic", wanted, replicas, values)] == faults
+    assert [each.setting for each in find_durability_drift("topic", wanted, replicas, values)] == faults

@@ -12,7 +12,7 @@ from world import OPERATOR, World
 from sluicegate.schemas.events import Command
 from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.keys.identity import Ed25519Signer
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.clickhouse import AuditStore
 
 CHANGES: Final = "SELECT policy_snapshot, activated_by, signed_off_by FROM policy_changes"
 SIGNED: Final = files(sign_off={"people": 1, "roles": ["boss"]})
@@ -39,7 +39,7 @@ def active(world: World) -> str:
     return state.active.name
 
 
-def test_a_policy_that_nobody_with_the_role_agreed_to_is_none(room: ReadingRoom) -> None:
+def test_a_policy_that_nobody_with_the_role_agreed_to_is_none(room: AuditStore) -> None:
     """It waited, was signed by somebody who may not, and never judged anything; with ken's word it is in force."""
     world = World(SIGNED)
     world.acknowledge()
@@ -55,7 +55,7 @@ def test_a_policy_that_nobody_with_the_role_agreed_to_is_none(room: ReadingRoom)
     assert rows(room, CHANGES) == [first, [second, "operator/olga", ["person/ken"]]]
 
 
-def test_a_forged_activation_is_none(room: ReadingRoom) -> None:
+def test_a_forged_activation_is_none(room: AuditStore) -> None:
     """Signed with a key that no gate knows, it is nobody's change, though it names the policy that is active."""
     world = World()
     world.acknowledge()
@@ -78,7 +78,7 @@ def test_a_forged_activation_is_none(room: ReadingRoom) -> None:
 
 
 @pytest.mark.parametrize("agreed", [False, True])
-def test_what_stood_there_before_a_gate_ran_counts_by_what_it_then_held(room: ReadingRoom, agreed: bool) -> None:
+def test_what_stood_there_before_a_gate_ran_counts_by_what_it_then_held(room: AuditStore, agreed: bool) -> None:
     """A gate that begins answers the last command only: `up` activates before it starts one."""
     world = World(SIGNED)
     names = [active(world)]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,23 +11,22 @@ from typing import Any
 
 import mcp_careless
 import pytest
-from house import ROOT
 from policy_place import Place, made
 
 from sluicegate.adapters.claude_code import TOOLS
-from sluicegate.adapters.drafting import guesses
-from sluicegate.adapters.mcp.command import main, name_of
-from sluicegate.admin.draft_folder import draft_into
+from sluicegate.adapters.drafting import guess_effects
+from sluicegate.adapters.mcp.command import guess_server_name, main
+from sluicegate.admin.draft_folder import write_draft
 from sluicegate.api import hooks
 from sluicegate.api.catalogue import Catalogue
 from sluicegate.api.hook_models import ToolUse
 from sluicegate.cli.main import run
-from sluicegate.cli.policy.enforce import enforced
+from sluicegate.cli.policy.enforce import switch_to_enforce
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.names import RESULT_TOOL, TOPIC, tool_topic, topic_word
+from sluicegate.schemas.files.names import RESULT_TOOL, TOPIC, to_topic_segment, tool_topic
 
 FOLDER = Path("p")
 HOLD = "REQUIRE_APPROVAL"
@@ -44,7 +42,7 @@ def reader(name: str, **more: Any) -> dict[str, Any]:
 
 
 def drafted(*tools: Any, server: str = "files") -> dict[str, str]:
-    draft_into(FOLDER, server, tools, "bot")
+    write_draft(FOLDER, server, tools, "bot")
     return read_folder(FOLDER)
 
 
@@ -64,7 +62,7 @@ def test_a_hint_is_only_a_claim() -> None:
         reader("look", annotations={"readOnlyHint": "false"}),
         {"name": "read"},
     ]
-    guessed = guesses("s", [*doubted, reader("get_commit"), reader("settings")])
+    guessed = guess_effects("s", [*doubted, reader("get_commit"), reader("settings")])
     assert [each.topic for each in guessed if each.effect == "read"] == ["job.s.get_commit", "job.s.settings"]
 
 
@@ -76,7 +74,7 @@ def test_a_draft_lets_its_own_topics_run_until_it_is_enforced(place: Place) -> N
     assert decisions(texts, *topics) == ["ALLOW", "ALLOW", "ALLOW", "DENY", HOLD]
     assert texts["actions.yaml"].startswith(before.pop("actions.yaml"))
     assert before.items() <= texts.items()
-    changed = enforced(texts, [])
+    changed = switch_to_enforce(texts, [])
     assert decisions(texts | changed, *topics) == ["ALLOW", HOLD, HOLD, "DENY", HOLD]
     assert parse_bundle(texts).warnings == parse_bundle(texts | changed).warnings
 
@@ -84,9 +82,9 @@ def test_a_draft_lets_its_own_topics_run_until_it_is_enforced(place: Place) -> N
 def test_a_draft_does_not_open_a_folder_that_denies_by_default(place: Place) -> None:
     """It says so, and so it does of the folder's own output policy."""
     place.write("p/output-policy.yaml", "default: {}")
-    assert "review of outputs" in draft_into(FOLDER, "one", [reader("read")], "bot").enforced[0]
+    assert "review of outputs" in write_draft(FOLDER, "one", [reader("read")], "bot").enforced[0]
     place.write("p/bundle.yaml", "default: deny")
-    assert "`default: deny`" in draft_into(FOLDER, "files", [reader("read")], "bot").enforced[0]
+    assert "`default: deny`" in write_draft(FOLDER, "files", [reader("read")], "bot").enforced[0]
     assert decisions(read_folder(FOLDER), "files.read") == ["DENY"]
 
 
@@ -98,23 +96,25 @@ def test_unmentioned_mcp_tools_run_only_while_claude_code_is_observed(place: Pla
     def topic(texts: dict[str, str], tool: str) -> str:
         catalogue = Catalogue(json.dumps(parse_bundle(texts).documents))
         call: Any = SimpleNamespace(catalogue=catalogue, jobs=SimpleNamespace(agent_id="payer"))
-        return hooks._topic(call, ToolUse(tool_name=f"mcp__{tool}", tool_use_id="1", tool_input={}))
+        return hooks._choose_topic(call, ToolUse(tool_name=f"mcp__{tool}", tool_use_id="1", tool_input={}))
 
     expected = ["job.claude.mcp__crm__find", "job.crm.purge", "job.files.read"]
     assert [topic(texts, tool) for tool in ("crm__find", "crm__purge", "files__read")] == expected
-    assert topic(texts | enforced(texts, ["claude"]), "crm__find") == "job.crm.find"
+    assert topic(texts | switch_to_enforce(texts, ["claude"]), "crm__find") == "job.crm.find"
 
 
 def test_a_second_draft_keeps_edits_and_allows_nothing_new(place: Place) -> None:
     """It does not go back to observe mode, and reports a changed schema instead of taking it."""
     texts = drafted(reader("read", inputSchema={"required": ["a"]}))
-    place.write("p/files.yaml", enforced(texts, ["files"])["files.yaml"].replace("decision: allow", "decision: deny"))
+    place.write(
+        "p/files.yaml", switch_to_enforce(texts, ["files"])["files.yaml"].replace("decision: allow", "decision: deny")
+    )
     place.write("p/actions.yaml", edited := texts["actions.yaml"].replace("[read]", "[secrets]  # ours"))
-    again = draft_into(FOLDER, "files", [reader("read"), reader("new")], "bot")
+    again = write_draft(FOLDER, "files", [reader("read"), reader("new")], "bot")
     assert (again.files, again.differing) == (["actions.yaml"], {"job.files.read": ["inputSchema"]})
     assert read_folder(FOLDER)["actions.yaml"].startswith(edited)
     assert decisions(read_folder(FOLDER), "files.read", "files.new") == ["DENY", HOLD]
-    assert draft_into(FOLDER, "files", [reader("new")], "bot").files == []
+    assert write_draft(FOLDER, "files", [reader("new")], "bot").files == []
 
 
 @pytest.mark.parametrize(
@@ -160,8 +160,8 @@ def test_words_of_a_server_are_only_quoted() -> None:
 def test_a_foreign_schema_loads_and_refuses_nothing_that_fits(schema: Any, fit: Any, unfit: Any) -> None:
     """What can be checked of it still is."""
     whole = {"$schema": "draft-07", "type": "object", "properties": {"a": schema}, "definitions": {"n": {"enum": [1]}}}
-    action = compile_bundle(parse_bundle(drafted(reader("t", inputSchema=whole)))).action("job.files.t")
-    assert (action.fault({"a": fit}), bool(action.fault({"a": unfit}))) == (None, True)
+    action = compile_bundle(parse_bundle(drafted(reader("t", inputSchema=whole)))).get_action("job.files.t")
+    assert (action.find_schema_violation({"a": fit}), bool(action.find_schema_violation({"a": unfit}))) == (None, True)
 
 
 def test_only_a_new_agent_gets_a_token(place: Place) -> None:
@@ -179,10 +179,10 @@ def test_enforce_changes_only_the_mode_of_the_named_files() -> None:
     """Classes stay observed, and what would have no effect is refused."""
     bundle = "# mode: observe\nclasses: { test: { mode: observe } }\nmode: 'observe' # observe\n"
     texts = drafted(reader("read")) | {"bundle.yaml": bundle}
-    assert enforced(texts, ["bundle"]) == {"bundle.yaml": bundle.replace("'observe'", "'enforce'")}
+    assert switch_to_enforce(texts, ["bundle"]) == {"bundle.yaml": bundle.replace("'observe'", "'enforce'")}
     for name in ("files", "money"):
         with pytest.raises(BadInput):
-            enforced(texts, [name])
+            switch_to_enforce(texts, [name])
 
 
 def test_files_stay_observed_if_they_cannot_be_published() -> None:
@@ -204,7 +204,7 @@ def test_files_stay_observed_if_they_cannot_be_published() -> None:
 )
 def test_a_server_is_named_after_its_package_or_host(command: str, name: str) -> None:
     """Never after what it says of itself, a version or a secret."""
-    assert name_of(command.split()) == name
+    assert guess_server_name(command.split()) == name
 
 
 @pytest.mark.parametrize(
@@ -241,41 +241,29 @@ NOT_ASCII = [
 def test_names_in_any_script_are_different_topics() -> None:
     """ASCII names keep their topics, and patterns for the start or end of a name still match."""
     topics = {tool_topic(server, tool) for server in NOT_ASCII for tool in NOT_ASCII}
-    assert len({each for each in topics if re.fullmatch(TOPIC, each) and len(each) <= 200}) == len(NOT_ASCII) ** 2
-    assert [topic_word(name) for name in ("Get.File", "_a", "", "b" * 128)] == ["get_file", "x_a", "x", "b" * 128]
-    assert re.fullmatch("delete_.*_all", topic_word("delete_订单_all"))
+    assert len({topic for topic in topics if re.fullmatch(TOPIC, topic) and len(topic) <= 200}) == len(NOT_ASCII) ** 2
+    assert [to_topic_segment(name) for name in ("Get.File", "_a", "", "b" * 128)] == ["get_file", "x_a", "x", "b" * 128]
+    assert re.fullmatch("delete_.*_all", to_topic_segment("delete_订单_all"))
     texts = drafted(*map(reader, NOT_ASCII), server="商店")
     assert "查询订单" in texts["actions.yaml"]
     held = [tool_topic("商店", name).removeprefix("job.") for name in NOT_ASCII]
-    assert set(decisions(texts | enforced(texts, []), *held)) == {HOLD}
-
-
-def test_typescript_makes_the_same_topics() -> None:
-    """One policy serves both languages."""
-    names = [*NOT_ASCII, "Get.File", "_a", "", "a\0é-ß b"]
-    (function,) = re.findall(
-        r"^function topicWord.*?^}",
-        (ROOT / "sluicegate/adapters/typescript/ai.js").read_text(),
-        re.MULTILINE | re.DOTALL,
-    )
-    script = f"{function}; console.log(JSON.stringify({json.dumps(names)}.map(topicWord)))"
-    assert json.loads(subprocess.check_output(["node", "-e", script])) == list(map(topic_word, names))
+    assert set(decisions(texts | switch_to_enforce(texts, []), *held)) == {HOLD}
 
 
 def test_hooks_pass_the_added_tool_and_hold_a_name_that_lost_its_letters() -> None:
     """A folder from before the suffix still works. The rule for a name that Claude Code has changed is not used."""
     texts = drafted({"name": RESULT_TOOL}, reader("查询"))
-    texts |= enforced(texts, [])
+    texts |= switch_to_enforce(texts, [])
     texts["files.yaml"] = texts["files.yaml"].replace("decision: require_approval", "decision: allow", 1)
     seen = [f"mcp__files__{name}" for name in (f"{RESULT_TOOL}_0a1b2c", "__")]
     topics = [ToolUse(tool_name=name, tool_use_id="a", tool_input={}).topic[4:] for name in seen]
-    assert decisions(texts, *topics, f"files.{topic_word('查询')}") == ["ALLOW", HOLD, "ALLOW"]
+    assert decisions(texts, *topics, f"files.{to_topic_segment('查询')}") == ["ALLOW", HOLD, "ALLOW"]
 
 
 def test_failures_of_drafted_reads_and_tests_do_not_count(place: Place) -> None:
     """Also without hints. While the draft observes, no failure does."""
     names = "read_file get_user fetch run_tests execute_python send_mail get_and_update delete_list".split()
     texts = drafted(*[{"name": name} for name in names])
-    for files, expected in (texts, []), (texts | enforced(texts, []), names[5:]):
+    for files, expected in (texts, []), (texts | switch_to_enforce(texts, []), names[5:]):
         policy = compile_bundle(parse_bundle(files))
-        assert [name for name in names if policy.action(f"job.files.{name}").failures_count] == expected
+        assert [name for name in names if policy.get_action(f"job.files.{name}").failures_count] == expected

@@ -9,17 +9,17 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from sluicegate.admin.active_policy import snapshot_of
+from sluicegate.admin.active_policy import to_snapshot
 from sluicegate.admin.folder_sync import FolderSync
-from sluicegate.admin.observe_mode import warn_of_observing
-from sluicegate.admin.policy_folder import policies_folder, shipped_policies, write_texts
-from sluicegate.admin.prepare import choose_side, prepare, read_bundle
+from sluicegate.admin.observe_mode import warn_of_observe_mode
+from sluicegate.admin.policy_folder import get_built_in_folder, resolve_policy_folder, write_texts
+from sluicegate.admin.prepare import choose_policy_source, prepare, read_bundle
 from sluicegate.cli.main import run
 from sluicegate.cli.output import Output
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.control.state import ControlState, Proposal
-from sluicegate.streams.keys.folder import new_person
+from sluicegate.streams.keys.folder import create_person_key
 from sluicegate.streams.settings import Settings
 
 RULE = 'rules: [{ match: { topics: ["job.a"] }, decision: deny }]\n'
@@ -39,12 +39,12 @@ class History:
         return FolderSync(Settings(), self.state, self.folder, read_bundle(Settings(), self.folder))
 
     def _activate(self, texts: dict[str, str]) -> None:
-        snapshot = snapshot_of(parse_bundle(texts))
+        snapshot = to_snapshot(parse_bundle(texts))
         self.state = ControlState(active=snapshot, activated=(*self.state.activated, snapshot.digest))
 
     def _propose(self, texts: dict[str, str]) -> None:
         now_ms = time.time_ns() // 1_000_000
-        proposal = Proposal("c", snapshot_of(parse_bundle(texts)), self.state.settings, "o", None, now_ms, ())
+        proposal = Proposal("c", to_snapshot(parse_bundle(texts)), self.state.settings, "o", None, now_ms, ())
         self.state = replace(self.state, proposed=proposal)
 
     def publish(self) -> None:
@@ -78,7 +78,7 @@ class History:
         write_texts(self.folder, {"rules.yaml": f"# why\n{RULE}"})
 
     def make_key(self) -> None:
-        new_person(Settings(), "ken")
+        create_person_key(Settings(), "ken")
 
     def merge(self) -> None:
         self.sync().export_active()
@@ -91,7 +91,7 @@ class History:
         Path(".sluicegate/policy-folder.json").unlink()
 
     def name_built_in(self) -> None:
-        self.folder = shipped_policies().parent / "first-agent"
+        self.folder = get_built_in_folder().parent / "first-agent"
 
     def name_own(self) -> None:
         self.folder = Path("pol")
@@ -138,10 +138,10 @@ def test_a_start_publishes_keeps_or_asks(history: History, steps: str, outcome: 
     for step in steps.split():
         getattr(history, step)()
     if outcome in ("folder", "active"):
-        assert choose_side(Output(as_json=True), history.sync()) == outcome
+        assert choose_policy_source(Output(as_json=True), history.sync()) == outcome
     else:
         with pytest.raises(BadInput, match=f"(?s){outcome}.*--prefer active.*--prefer folder"):
-            choose_side(Output(as_json=True), history.sync())
+            choose_policy_source(Output(as_json=True), history.sync())
 
 
 def test_the_folder_is_found_from_anywhere(history: History, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -149,9 +149,9 @@ def test_the_folder_is_found_from_anywhere(history: History, tmp_path: Path, mon
     monkeypatch.chdir(tmp_path)
     shutil.copytree("project", "copy")
     write_texts(Path("policies"), FIRST)
-    assert policies_folder(Settings(run_dir="project/.sluicegate")) == Path("project/pol")
-    assert policies_folder(Settings(run_dir="copy/.sluicegate")) == Path("copy/pol")
-    assert policies_folder(Settings(run_dir="copy/.sluicegate", policies="chosen")) == Path("chosen")
+    assert resolve_policy_folder(Settings(run_dir="project/.sluicegate")) == Path("project/pol")
+    assert resolve_policy_folder(Settings(run_dir="copy/.sluicegate")) == Path("copy/pol")
+    assert resolve_policy_folder(Settings(run_dir="copy/.sluicegate", policies="chosen")) == Path("chosen")
 
 
 @pytest.mark.parametrize(
@@ -195,7 +195,7 @@ def test_what_only_observes_is_said(
 ) -> None:
     """With the way to enforce it; of an enforced policy nothing is said."""
     for texts in (FIRST, {**FIRST, file: text}):
-        warn_of_observing(Output(as_json=False), Settings(), parse_bundle(texts), history.folder)
+        warn_of_observe_mode(Output(as_json=False), Settings(), parse_bundle(texts), history.folder)
     (warning,) = capsys.readouterr().err.splitlines()
     assert f"{part}: it only records and protects nothing yet" in warning
     assert advice in warning
@@ -205,5 +205,5 @@ def test_what_only_observes_is_said(
 def test_an_unusable_run_folder_is_refused_before_anything_is_made(tmp_path: Path, name: str) -> None:
     """The error names the setting."""
     with pytest.raises(BadInput, match="setting `run_dir`"):
-        prepare(Settings(run_dir=tmp_path / name), shipped_policies())
+        prepare(Settings(run_dir=tmp_path / name), get_built_in_folder())
     assert list(tmp_path.iterdir()) == []

@@ -11,7 +11,7 @@ import pytest
 from conformance import make_pdf, make_png
 from world import policy_files
 
-from sluicegate.api.contents import loggable_output, restore
+from sluicegate.api.loggable import make_output_loggable, restore
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
 
@@ -26,9 +26,9 @@ def encode(content: bytes) -> str:
     return base64.b64encode(content).decode()
 
 
-def pass_door(output: Any) -> tuple[int, str, Any]:
+def pass_api(output: Any) -> tuple[int, str, Any]:
     """The bytes in the log, the decision, and what the agent gets if it is delivered."""
-    loggable = loggable_output(output, POLICY.output_policy.detectors)
+    loggable = make_output_loggable(output, POLICY.output_policy.detectors)
     review = POLICY.review_output(loggable.content, "job.a", "default")
     return len(loggable.content), review.decision, restore(json.loads(review.redacted or b"null"), loggable)
 
@@ -37,7 +37,7 @@ def pass_door(output: Any) -> tuple[int, str, Any]:
 def test_the_log_has_only_a_summary_and_the_agent_gets_the_part(content: bytes) -> None:
     """As base64 and as a data URL, beside a text that is redacted."""
     parts = [encode(content), f"data:image/png;base64,{encode(content)}"]
-    size, decision, delivered = pass_door([*parts, LINE.decode()])
+    size, decision, delivered = pass_api([*parts, LINE.decode()])
     assert (size < 500, decision, delivered) == (True, "REDACT", [*parts, "\nthe key is [REDACTED]\n"])
 
 
@@ -58,20 +58,20 @@ def test_the_log_has_only_a_summary_and_the_agent_gets_the_part(content: bytes) 
 )
 def test_text_that_poses_as_a_picture_is_reviewed(content: bytes) -> None:
     """Whatever its sender calls it, and whatever stands before it."""
-    _, decision, delivered = pass_door({"type": "image", "mimeType": "image/png", "data": encode(content)})
+    _, decision, delivered = pass_api({"type": "image", "mimeType": "image/png", "data": encode(content)})
     assert (decision, delivered["data"]) == ("REDACT", "[REDACTED]")
 
 
 def test_a_random_key_is_no_binary_part() -> None:
     """It is base64 of no text, too."""
-    assert pass_door({"secret_key": encode(random.Random(1).randbytes(32))})[2] == {"secret_key": "[REDACTED]"}
+    assert pass_api({"secret_key": encode(random.Random(1).randbytes(32))})[2] == {"secret_key": "[REDACTED]"}
 
 
 def test_policy_holds_a_part_by_its_real_type() -> None:
-    """Also in a worker's output, which no door has summarized. A person can release the rest."""
+    """Also in a worker's output, which no agent API has summarized. A person can release the rest."""
     output = {"text": "see", "mimeType": "image/png", "data": encode(make_pdf(1_000))}
-    assert pass_door(output)[1:] == ("QUARANTINE", output | {"data": "[REDACTED]"})
+    assert pass_api(output)[1:] == ("QUARANTINE", output | {"data": "[REDACTED]"})
     assert (
         POLICY.review_output(json.dumps(output).encode(), "job.a", "default").reason == "A part of type application/pdf"
     )
-    assert pass_door({"data": encode(PNG)})[1] == "ALLOW"
+    assert pass_api({"data": encode(PNG)})[1] == "ALLOW"

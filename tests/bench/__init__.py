@@ -1,1 +1,1 @@
-"""Figures: what each part costs, measured as ratios in one run."""
+"""Benchmarks: what each part costs, as a ratio to a baseline measured in the same run."""

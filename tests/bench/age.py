@@ -24,25 +24,25 @@ import yaml
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
-from bench.figures import Findings, figure
+from bench.figures import BenchResults, build_figure
 from bench.page.history import DAY_MS, History
-from bench.stage import ROUND_SEC_MAX, Stage, cpu_sec, now_ms, running
-from sluicegate.admin.active_policy import snapshot_of
-from sluicegate.clients.operator import folded_control
+from bench.stage import ROUND_SEC_MAX, BenchCluster, now_ms, read_cpu_sec, running
+from sluicegate.admin.active_policy import to_snapshot
+from sluicegate.clients.operator import read_control_state
 from sluicegate.policies.snapshot.load import parse_documents
-from sluicegate.processors.turn.control import snapshot_terms
-from sluicegate.processors.turn.turn import JUDGE
+from sluicegate.processors.base.context import LOGIC_VERSION
+from sluicegate.processors.base.control import load_snapshot_terms
 from sluicegate.schemas import events as e
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
-from sluicegate.streams.contract.topics import BY_NAME, physical
+from sluicegate.streams.contract.topics import TOPICS_BY_NAME, to_kafka_name
 from sluicegate.streams.control.logins import Names, seal_names
 from sluicegate.streams.control.scopes import EVERYTHING
 from sluicegate.streams.control.state import Snapshot
-from sluicegate.streams.kafka.client import PARTITIONER, signed_headers
-from sluicegate.streams.keys.folder import load_names_key, operator_signer, service_signer
+from sluicegate.streams.kafka.client import PARTITIONER, build_signed_headers
+from sluicegate.streams.keys.folder import load_names_key, load_operator_signer, load_service_signer
 from sluicegate.streams.keys.identity import Ed25519Signer, Signer
-from sluicegate.streams.keys.logins import ADMIN, OPERATOR, kafka_config
+from sluicegate.streams.keys.logins import ADMIN, OPERATOR, build_kafka_config
 from sluicegate.streams.settings import Settings
 
 AIM: Final = 1.5
@@ -72,13 +72,13 @@ class Writer:
     def __init__(self, settings: Settings, codec: Codec) -> None:
         self.settings, self._codec = settings, codec
         options = {"partitioner": PARTITIONER, "linger.ms": 50, "enable.idempotence": True}
-        self._producer = Producer({**kafka_config(settings, ADMIN), **options})
+        self._producer = Producer({**build_kafka_config(settings, ADMIN), **options})
 
     def write(self, topic: str, key: str, event: e.Event, at_ms: int, signer: Signer | None = None) -> None:
         """Append one record."""
-        name, value = physical(self.settings.tenant, topic), self._codec.encode(event)
+        name, value = to_kafka_name(self.settings.tenant, topic), self._codec.encode(event)
         record_id = getattr(event, "command_id", getattr(event, "login_id", f"record-{at_ms}"))
-        headers = signed_headers(signer, name, event, record_id, at_ms, key.encode(), value) if signer else ()
+        headers = build_signed_headers(signer, name, event, record_id, at_ms, key.encode(), value) if signer else ()
         self._producer.produce(name, value, key.encode(), timestamp=at_ms, headers=list(headers))
 
     def flush(self) -> None:
@@ -90,12 +90,12 @@ class Writer:
 @contextmanager
 def _backdating(settings: Settings) -> Iterator[None]:
     """In the block Kafka keeps the writers' times."""
-    admin = AdminClient(kafka_config(settings, ADMIN))
+    admin = AdminClient(build_kafka_config(settings, ADMIN))
 
     def set_type(value: str) -> None:
         entry = ConfigEntry("message.timestamp.type", value, incremental_operation=AlterConfigOpType.SET)
         topics = [
-            ConfigResource(ResourceType.TOPIC, physical(settings.tenant, name), incremental_configs=[entry])
+            ConfigResource(ResourceType.TOPIC, to_kafka_name(settings.tenant, name), incremental_configs=[entry])
             for name in TOPICS
         ]
         for future in admin.incremental_alter_configs(topics).values():
@@ -118,7 +118,7 @@ def _allow_logins(folder: Path) -> None:
 
 def _write_logins(writer: Writer, at_ms: int, reviewers: int) -> None:
     """As the desk writes them for those who follow logins."""
-    desk, names_key = service_signer(writer.settings, "desk"), load_names_key(writer.settings)
+    desk, names_key = load_service_signer(writer.settings, "desk"), load_names_key(writer.settings)
     for number in range(reviewers):
         subject, login_id = f"u-{number}", f"login-{at_ms}-{number}"
         login = e.LoginAccepted(
@@ -126,7 +126,7 @@ def _write_logins(writer: Writer, at_ms: int, reviewers: int) -> None:
             seq=at_ms + number,
             at_ms=at_ms,
             control_offset=0,
-            logic_version=JUDGE,
+            logic_version=LOGIC_VERSION,
             login_id=login_id,
             issuer=ISSUER,
             subject=subject,
@@ -142,7 +142,7 @@ def _write_logins(writer: Writer, at_ms: int, reviewers: int) -> None:
 def _write_policy(writer: Writer, at_ms: int, active: Snapshot, operator: Signer) -> Snapshot:
     """Publish and activate a policy with another daily rule, and return it."""
     rule = {"id": f"day-{at_ms}", "match": {"topics": ["job.none"]}, "decision": "deny"}
-    snapshot = snapshot_of(parse_documents({**msgspec.json.decode(active.documents), "daily.yaml": {"rules": [rule]}}))
+    snapshot = to_snapshot(parse_documents({**msgspec.json.decode(active.documents), "daily.yaml": {"rules": [rule]}}))
     published = e.SnapshotPublished(
         name=snapshot.name,
         digest=snapshot.digest,
@@ -167,7 +167,7 @@ def _write_policy(writer: Writer, at_ms: int, active: Snapshot, operator: Signer
 
 def _write_requests(writer: Writer, from_ms: int, count: int, open_count: int) -> None:
     """The requests of one day. The same few events are changed and written again, which is cheaper than new ones."""
-    topics = {kind: topic for topic in TOPICS[:2] for kind in BY_NAME[topic].types}
+    topics = {kind: topic for topic in TOPICS[:2] for kind in TOPICS_BY_NAME[topic].types}
     events: list[Any] = [event for event in History().job("j", fate="approved") if type(event).__name__ in topics]
     for number in range(count):
         at_ms = from_ms + number * DAY_MS // count
@@ -186,11 +186,11 @@ def _write_requests(writer: Writer, from_ms: int, count: int, open_count: int) -
             writer.write(topics[type(event).__name__], "desk", event, at_ms)
 
 
-def generate(stage: Stage, name: str, load: Load) -> Settings:
+def generate(stage: BenchCluster, name: str, load: Load) -> Settings:
     """A tenant whose log began ``load.days`` ago."""
-    settings = stage.tenant(name, change=_allow_logins)
-    writer, operator = Writer(settings, stage.codec), operator_signer(settings, OPERATOR)
-    active = folded_control(settings, terms_of=snapshot_terms).active
+    settings = stage.create_tenant(name, change=_allow_logins)
+    writer, operator = Writer(settings, stage.codec), load_operator_signer(settings, OPERATOR)
+    active = read_control_state(settings, terms_of=load_snapshot_terms).active
     if active is None:
         raise InvariantBroken(f"tenant `{name}` has no active policy; nothing is measured")
     began_ms = now_ms() - load.days * DAY_MS
@@ -204,7 +204,7 @@ def generate(stage: Stage, name: str, load: Load) -> Settings:
             _write_logins(writer, at_ms, load.reviewers)
             _write_requests(writer, at_ms, load.requests, OPEN if day == load.days - 1 else 0)
             writer.flush()
-    state = folded_control(settings, "reviewer", terms_of=snapshot_terms, logins=True)
+    state = read_control_state(settings, "reviewer", terms_of=load_snapshot_terms, logins=True)
     if state.active is None or state.active.digest != active.digest or len(state.logins) != load.reviewers:
         raise InvariantBroken(f"the generated policies or logins were refused ({state.last}); nothing is measured")
     return settings
@@ -213,12 +213,12 @@ def generate(stage: Stage, name: str, load: Load) -> Settings:
 def _start(settings: Settings, name: str) -> tuple[float, float]:
     """Seconds of processor time and MB of memory of a process, when it is ready and has nothing left to read."""
     with running(settings, name) as supervisor:
-        deadline, before, used = time.monotonic() + START_SEC_MAX, -1.0, sum(cpu_sec(supervisor))
+        deadline, before, used = time.monotonic() + START_SEC_MAX, -1.0, sum(read_cpu_sec(supervisor))
         while used - before > IDLE_SHARE:
             if time.monotonic() > deadline:
                 raise Unavailable(f"`{name}` is still busy after {START_SEC_MAX:g} s; see its log")
             time.sleep(1)
-            before, used = used, sum(cpu_sec(supervisor))
+            before, used = used, sum(read_cpu_sec(supervisor))
         return used, sum(psutil.Process(pid).memory_info().rss for pid in supervisor.pids().values()) / 1e6
 
 
@@ -256,11 +256,13 @@ def _measure_tenant(settings: Settings, load: Load, rounds: int) -> dict[str, li
     return costs
 
 
-def measure(stage: Stage, findings: Findings, *, rounds: int, load: Load) -> None:
+def measure(stage: BenchCluster, findings: BenchResults, *, rounds: int, load: Load) -> None:
     """Processor time and memory. The tenants share a run folder, so one is measured after the other."""
     young = _measure_tenant(generate(stage, "young", load._replace(days=1)), load, rounds)
     old = _measure_tenant(generate(stage, "old", load), load, rounds)
     for name, costs in old.items():
         for column, unit in enumerate(("s of processor time", "MB of memory")):
             values, baseline = ([cost[column] for cost in side] for side in (costs, young[name]))
-            findings.figures.append(figure(f"{name} after {load.days} days", unit, values, "after one", baseline, AIM))
+            findings.figures.append(
+                build_figure(f"{name} after {load.days} days", unit, values, "after one", baseline, AIM)
+            )

@@ -22,21 +22,21 @@ STOP_SEC_MAX: Final = 60.0
 
 
 def install(commit: str, folder: Path) -> float:
-    """Seconds of `make install` without local caches, for a commit or a folder's last one. Raises BadInput."""
+    """Run `make install` uncached for a commit, or a folder's HEAD; return the seconds taken. Raises BadInput."""
     source, name = (Path(commit), "HEAD") if Path(commit).is_dir() else (ROOT, commit)
-    packed = subprocess.run(["git", "archive", name], cwd=source, capture_output=True, check=False)
-    if packed.returncode:
+    archive = subprocess.run(["git", "archive", name], cwd=source, capture_output=True, check=False)
+    if archive.returncode:
         raise BadInput(f"git does not know commit `{commit}` here; name another one or a folder with --against")
     folder.mkdir(parents=True, exist_ok=True)
-    subprocess.run(["tar", "-x"], cwd=folder, input=packed.stdout, check=True)
-    uncached = _environment() | {"UV_NO_CACHE": "1", "PIP_NO_CACHE_DIR": "1"}
-    began, words = time.perf_counter(), ["make", "install"]
-    subprocess.run(words, cwd=folder, env=uncached, stdout=sys.__stderr__, check=True, timeout=INSTALL_SEC_MAX)
+    subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
+    uncached = _build_clean_environment() | {"UV_NO_CACHE": "1", "PIP_NO_CACHE_DIR": "1"}
+    began, args = time.perf_counter(), ["make", "install"]
+    subprocess.run(args, cwd=folder, env=uncached, stdout=sys.__stderr__, check=True, timeout=INSTALL_SEC_MAX)
     return time.perf_counter() - began
 
 
-def _environment() -> dict[str, str]:
-    """Ours without any setting, so that the defaults apply."""
+def _build_clean_environment() -> dict[str, str]:
+    """Return this process's environment without Sluicegate's and Python's variables, so that defaults apply."""
     return {name: value for name, value in os.environ.items() if not name.startswith(("SLUICEGATE_", "PYTHON"))}
 
 
@@ -45,16 +45,16 @@ class Program:
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self._process, self.pid = process, process.pid
-        self.greeting = self.ask("")
+        self.first_output = self.ask("")
 
     def ask(self, line: str) -> Any:
         """Write a line, if there is one, and read a document. Raises Unavailable if the program ends or is silent."""
-        given, printed, text = self._process.stdin, self._process.stdout, b""
-        assert given is not None
-        assert printed is not None
-        os.write(given.fileno(), f"{line}\n".encode() if line else b"")
-        while select.select([printed], [], [], ANSWER_SEC_MAX)[0] and (more := os.read(printed.fileno(), 65_536)):
-            text += more
+        stdin, stdout, text = self._process.stdin, self._process.stdout, b""
+        assert stdin is not None
+        assert stdout is not None
+        os.write(stdin.fileno(), f"{line}\n".encode() if line else b"")
+        while select.select([stdout], [], [], ANSWER_SEC_MAX)[0] and (chunk := os.read(stdout.fileno(), 65_536)):
+            text += chunk
             try:
                 return json.loads(text)
             except ValueError:
@@ -75,19 +75,21 @@ class Checkout:
             self.folder = Path.home() / ".cache" / "sluicegate" / "bench" / name
             if not (self.folder / ".venv" / ".installed").exists():
                 install(name, self.folder)
-        self._programs = self.folder / ".venv" / "bin"
+        self._bin_dir = self.folder / ".venv" / "bin"
 
-    def command_sec(self, *words: str) -> float:
-        """Seconds that `sluicegate WORDS` takes."""
-        began, command = time.perf_counter(), [str(self._programs / "sluicegate"), *words]
-        subprocess.run(command, cwd=self.folder, env=_environment(), capture_output=True, check=True, timeout=60)
+    def time_command(self, *args: str) -> float:
+        """Run a `sluicegate` command and return how many seconds it took."""
+        began, command = time.perf_counter(), [str(self._bin_dir / "sluicegate"), *args]
+        subprocess.run(
+            command, cwd=self.folder, env=_build_clean_environment(), capture_output=True, check=True, timeout=60
+        )
         return time.perf_counter() - began
 
     @contextmanager
-    def running(self, folder: Path, program: str, *words: str) -> Iterator[Program]:
-        """A program of this installation in a working folder, from its first document to the end of the block."""
-        command, pipe = [str(self._programs / program), *words], subprocess.PIPE
-        with subprocess.Popen(command, cwd=folder, env=_environment(), stdin=pipe, stdout=pipe) as process:
+    def running(self, folder: Path, program: str, *args: str) -> Iterator[Program]:
+        """Run a program of this installation in ``folder`` during the block, which starts at its first JSON output."""
+        command, pipe = [str(self._bin_dir / program), *args], subprocess.PIPE
+        with subprocess.Popen(command, cwd=folder, env=_build_clean_environment(), stdin=pipe, stdout=pipe) as process:
             try:
                 yield Program(process)
             finally:

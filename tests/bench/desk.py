@@ -1,4 +1,4 @@
-"""How a desk bears people: verdicts and deadlines while few and while many requests are open, and what that costs.
+"""Benchmark the desk: latency of verdicts and deadlines, and memory, with few and with many open requests.
 
 Gate, desk and watch run as `up` runs them. Verdicts come at an even pace from many reviewers, each for a request that
 nobody holds; deadlines come all at once. The baseline is the same in the same run while hardly anything is open.
@@ -17,19 +17,19 @@ import msgspec
 import psutil
 import yaml
 
-from bench.figures import Findings, figure
-from bench.latency import percentile_of
+from bench.figures import BenchResults, build_figure
+from bench.latency import compute_percentile
 from bench.material import NO_LIMIT
-from bench.stage import Held, Stage, now_ms, running
+from bench.stage import BenchCluster, UncommittedBatch, now_ms, running
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.schemas.events import ApprovalRequest, Ask, Granted, Refused, RequestOpened, Resolved, Verdict
 from sluicegate.streams.kafka.client import Publisher, Tail
-from sluicegate.streams.keys.folder import person_signer
+from sluicegate.streams.keys.folder import load_person_signer
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.settings import Settings
-from sluicegate.web.access.logins import new_link
-from sluicegate.web.server import address
+from sluicegate.web.access.logins import create_link_code
+from sluicegate.web.server import read_address
 
 INTERVAL_MS: Final = 50
 """As `up` runs."""
@@ -38,10 +38,10 @@ PERCENTILES: Final = (50, 99)
 OVERDUE: Final = 100
 """Requests whose deadlines come at once."""
 DUE_SEC: Final = 3
-SPECIAL: Final = "special setup, unencrypted: "
-FEW: Final = "the same with hardly anything open"
+SETUP_PREFIX: Final = "special setup, unencrypted: "
+BASELINE_NAME: Final = "the same with hardly anything open"
 OPENED_SEC_MAX: Final = 120.0
-_LOOK_SEC: Final = 0.05
+_POLL_SEC: Final = 0.05
 
 
 class Load(msgspec.Struct, frozen=True):
@@ -53,7 +53,7 @@ class Load(msgspec.Struct, frozen=True):
     pages: int
 
 
-WHOLE: Final = Load(requests=10_000, reviewers=200, seconds=10.0, pages=100)
+FULL: Final = Load(requests=10_000, reviewers=200, seconds=10.0, pages=100)
 QUICK: Final = Load(requests=60, reviewers=3, seconds=0.4, pages=5)
 
 
@@ -62,83 +62,97 @@ def reviewers(count: int) -> list[str]:
     return [f"reviewer-{number:03d}" for number in range(count)]
 
 
-def with_people(folder: Path, count: int) -> None:
-    """Let the policy of a folder hold everything it judges, for so many people, without limits that end the flow."""
+def add_reviewers(folder: Path, count: int) -> None:
+    """Add ``count`` reviewers to the policy in a folder, and a rule that holds every benchmark job for approval."""
     people = [{"id": name, "name": name} for name in reviewers(count)]
-    found = yaml.safe_load((folder / "reviewers.yaml").read_text("utf-8"))
-    found["people"] = [*found["people"], *people]
-    (folder / "reviewers.yaml").write_text(yaml.safe_dump(found), encoding="utf-8")
+    document = yaml.safe_load((folder / "reviewers.yaml").read_text("utf-8"))
+    document["people"] = [*document["people"], *people]
+    (folder / "reviewers.yaml").write_text(yaml.safe_dump(document), encoding="utf-8")
     held = {"rules": [{"id": "held", "match": {"topics": ["job.bench.*"]}, "decision": "require_approval"}]}
     (folder / "held.yaml").write_text(yaml.safe_dump(held), encoding="utf-8")
 
 
-def measure(stage: Stage, findings: Findings, *, rounds: int, load: Load) -> None:
-    """So many rounds of the flow with few open, then as many with many open."""
-    tenant = stage.tenant(
+def measure(cluster: BenchCluster, bench_results: BenchResults, *, rounds: int, load: Load) -> None:
+    """Measure ``rounds`` rounds with few open requests, then as many with many open."""
+    tenant = cluster.create_tenant(
         "desk-load",
         INTERVAL_MS,
-        change=lambda folder: with_people(folder, load.reviewers),
+        change=lambda folder: add_reviewers(folder, load.reviewers),
         open_requests_max=NO_LIMIT,
         request_timeout_sec=24 * 3600,
     )
-    signers = [person_signer(tenant, name) for name in reviewers(load.reviewers)]
+    signers = [load_person_signer(tenant, name) for name in reviewers(load.reviewers)]
     count = int(VERDICTS_PER_SEC * load.seconds)
-    with running(tenant, "gate"), running(tenant, "watch"), running(tenant, "desk") as desk:
-        flow = _Flow(stage, tenant, signers)
+    with running(tenant, "gate"), running(tenant, "timers"), running(tenant, "desk") as desk:
+        driver = _DeskDriver(cluster, tenant, signers)
         try:
-            few = [flow.run(f"few-{number}", count) for number in range(rounds)]
-            few_late = [flow.overdue(f"few-late-{number}", OVERDUE) for number in range(rounds)]
-            lean, few_pages = _memory_mb(desk), [_pages(tenant, load.pages) for _ in range(rounds)]
-            flow.open("many", load.requests)
-            many = [flow.run(f"many-{number}", count) for number in range(rounds)]
-            many_late = [flow.overdue(f"many-late-{number}", OVERDUE) for number in range(rounds)]
-            memory, many_pages = _memory_mb(desk), [_pages(tenant, load.pages) for _ in range(rounds)]
+            few = [driver.time_verdicts(f"few-{number}", count) for number in range(rounds)]
+            few_late = [driver.time_deadlines(f"few-late-{number}", OVERDUE) for number in range(rounds)]
+            base_memory, few_pages = (
+                _measure_memory_mb(desk),
+                [_time_queue_pages(tenant, load.pages) for _ in range(rounds)],
+            )
+            driver.open("many", load.requests)
+            many = [driver.time_verdicts(f"many-{number}", count) for number in range(rounds)]
+            many_late = [driver.time_deadlines(f"many-late-{number}", OVERDUE) for number in range(rounds)]
+            memory, many_pages = (
+                _measure_memory_mb(desk),
+                [_time_queue_pages(tenant, load.pages) for _ in range(rounds)],
+            )
         finally:
-            flow.close()
-    name = f"{SPECIAL}verdict to grant at {VERDICTS_PER_SEC}/s, {load.requests} open, {load.reviewers} reviewers"
+            driver.close()
+    name = f"{SETUP_PREFIX}verdict to grant at {VERDICTS_PER_SEC}/s, {load.requests} open, {load.reviewers} reviewers"
     for percentile in PERCENTILES:
-        values, base = ([percentile_of(each, percentile) for each in flows] for flows in (many, few))
-        findings.figures.append(figure(f"{name}, p{percentile}", "ms", values, FEW, base))
-    name = f"{SPECIAL}a deadline's end is late, {OVERDUE} at once, {load.requests} open"
-    late = [max(1.0, *each) for each in many_late]
-    findings.figures.append(figure(name, "ms at most", late, FEW, [max(1.0, *each) for each in few_late]))
-    name = f"{SPECIAL}the queue's page for one who may decide all, {load.requests} open, p99"
-    pages = [percentile_of(each, 99) for each in many_pages]
-    findings.figures.append(figure(name, "ms", pages, FEW, [percentile_of(each, 99) for each in few_pages]))
-    findings.figures.append(figure(f"memory of the desk's process, {load.requests} open", "MB", [memory], FEW, [lean]))
+        values, base = ([compute_percentile(samples, percentile) for samples in flows] for flows in (many, few))
+        bench_results.figures.append(build_figure(f"{name}, p{percentile}", "ms", values, BASELINE_NAME, base))
+    name = f"{SETUP_PREFIX}a deadline's end is late, {OVERDUE} at once, {load.requests} open"
+    late = [max(1.0, *samples) for samples in many_late]
+    bench_results.figures.append(
+        build_figure(name, "ms at most", late, BASELINE_NAME, [max(1.0, *samples) for samples in few_late])
+    )
+    name = f"{SETUP_PREFIX}the queue's page for one who may decide all, {load.requests} open, p99"
+    pages = [compute_percentile(samples, 99) for samples in many_pages]
+    bench_results.figures.append(
+        build_figure(name, "ms", pages, BASELINE_NAME, [compute_percentile(samples, 99) for samples in few_pages])
+    )
+    bench_results.figures.append(
+        build_figure(
+            f"memory of the desk's process, {load.requests} open", "MB", [memory], BASELINE_NAME, [base_memory]
+        )
+    )
 
 
-def _pages(settings: Settings, count: int) -> list[float]:
+def _time_queue_pages(settings: Settings, count: int) -> list[float]:
     """How long a logged-in reviewer waits for each of so many queue pages, in ms."""
     with running(settings, "web"):
-        page = address(settings.run_dir) or ""
+        url = read_address(settings.run_dir) or ""
         browser = build_opener(ProxyHandler({}), HTTPCookieProcessor())
-        code = new_link(settings.run_dir, reviewers(1)[0], now_ms())
-        browser.open(f"{page}/login", urlencode({"code": code}).encode()).read()
-        found = []
+        code = create_link_code(settings.run_dir, reviewers(1)[0], now_ms())
+        browser.open(f"{url}/login", urlencode({"code": code}).encode()).read()
+        times_ms = []
         for _ in range(count):
             began = time.perf_counter()
-            answer = browser.open(page)
-            answer.read()
-            if answer.url.rstrip("/") != page:
-                raise InvariantBroken(f"`{answer.url}` answered instead of the queue; nothing is measured of that")
-            found.append((time.perf_counter() - began) * 1000)
-    return found
+            response = browser.open(url)
+            response.read()
+            if response.url.rstrip("/") != url:
+                raise InvariantBroken(f"`{response.url}` answered instead of the queue; nothing is measured of that")
+            times_ms.append((time.perf_counter() - began) * 1000)
+    return times_ms
 
 
-def _memory_mb(supervisor: Supervisor) -> float:
+def _measure_memory_mb(supervisor: Supervisor) -> float:
     return sum(psutil.Process(pid).memory_info().rss for pid in supervisor.pids().values()) / 1e6
 
 
-class _Flow:
+class _DeskDriver:
     """Opens requests and decides them, and notes when each grant became visible."""
 
-    def __init__(self, stage: Stage, settings: Settings, signers: Sequence[Signer]) -> None:
-        self._stage, self._settings, self._signers = stage, settings, signers
+    def __init__(self, cluster: BenchCluster, settings: Settings, signers: Sequence[Signer]) -> None:
+        self._cluster, self._settings, self._signers = cluster, settings, signers
         topics = ("approval.requests", "approval.events", "job.decisions")
         self._tail = Tail(settings, "auditor", topics, start="end")
         self._publisher = Publisher(settings, "reviewer")
-        self._asked: dict[str, ApprovalRequest] = {}
+        self._requests: dict[str, ApprovalRequest] = {}
         self._opened: set[str] = set()
         self._granted: dict[str, float] = {}
         self._late_ms: dict[str, int] = {}
@@ -150,23 +164,25 @@ class _Flow:
 
     def open(self, series: str, count: int, ask: Ask | None = None) -> list[ApprovalRequest]:
         """Submit jobs that are all held, and wait until the desk has their requests."""
-        before = set(self._asked)
-        Held(self._settings, self._stage.scribe(self._settings).messages(series, count, now_ms(), ask)).release()
+        before = set(self._requests)
+        UncommittedBatch(
+            self._settings, self._cluster.make_signer(self._settings).sign_intents(series, count, now_ms(), ask)
+        ).commit()
         deadline = time.monotonic() + OPENED_SEC_MAX
         while len(new := self._opened - before) < count:
             if time.monotonic() > deadline:
                 raise Unavailable(f"{len(new)} of {count} requests were opened in {OPENED_SEC_MAX:g} s; measure fewer")
             self._read()
-        return [self._asked[request_id] for request_id in sorted(new)]
+        return [self._requests[request_id] for request_id in sorted(new)]
 
-    def run(self, series: str, count: int) -> list[float]:
-        """Latencies in ms of as many verdicts, at an even pace."""
+    def time_verdicts(self, series: str, count: int) -> list[float]:
+        """Approve ``count`` requests at a constant rate; return each latency from verdict to grant in ms."""
         requests = self.open(series, count)
         written: dict[str, float] = {}
         began = time.perf_counter()
         for number, request in enumerate(requests):
             while (wait := began + number / VERDICTS_PER_SEC - time.perf_counter()) > 0:
-                self._read(min(wait, _LOOK_SEC))
+                self._read(min(wait, _POLL_SEC))
             written[request.job_id] = time.perf_counter()
             self._approve(self._signers[number % len(self._signers)], request)
         deadline = time.monotonic() + OPENED_SEC_MAX
@@ -176,16 +192,16 @@ class _Flow:
             self._read()
         return [(self._granted[job] - at) * 1000 for job, at in written.items()]
 
-    def overdue(self, series: str, count: int) -> list[float]:
-        """By how many ms each of as many requests ended after its deadline, by the desk's own time."""
+    def time_deadlines(self, series: str, count: int) -> list[float]:
+        """Let ``count`` requests expire; return how many ms after its deadline each did, by the desk's clock."""
         requests = self.open(series, count, Ask(reason="is due soon", timeout_sec=DUE_SEC))
-        wanted = {request.request_id for request in requests}
+        request_ids = {request.request_id for request in requests}
         deadline = time.monotonic() + OPENED_SEC_MAX
-        while not wanted <= self._late_ms.keys():
+        while not request_ids <= self._late_ms.keys():
             if time.monotonic() > deadline:
-                raise Unavailable(f"deadlines are not kept after {OPENED_SEC_MAX:g} s; does the watch run?")
+                raise Unavailable(f"deadlines are not kept after {OPENED_SEC_MAX:g} s; does the timer service run?")
             self._read()
-        return [float(self._late_ms[request_id]) for request_id in wanted]
+        return [float(self._late_ms[request_id]) for request_id in request_ids]
 
     def _approve(self, signer: Signer, request: ApprovalRequest) -> None:
         at_ms = now_ms()
@@ -201,13 +217,13 @@ class _Flow:
         )
         desk = request.desk.encode()
         self._publisher.publish_signed(
-            signer, self._stage.codec, "approval.verdicts", desk, verdict, verdict.verdict_id, at_ms
+            signer, self._cluster.codec, "approval.verdicts", desk, verdict, verdict.verdict_id, at_ms
         )
 
-    def _read(self, sec: float = _LOOK_SEC) -> None:
+    def _read(self, sec: float = _POLL_SEC) -> None:
         for event in self._events(sec):
             if isinstance(event, ApprovalRequest):
-                self._asked[event.request_id] = event
+                self._requests[event.request_id] = event
             elif isinstance(event, RequestOpened):
                 self._opened.add(event.request_id)
                 self._due_ms[event.request_id] = event.expires_at_ms
@@ -220,4 +236,4 @@ class _Flow:
 
     def _events(self, sec: float) -> Iterator[object]:
         for record in self._tail.poll(sec):
-            yield self._stage.codec.decode_or_none(record.value)
+            yield self._cluster.codec.decode_or_none(record.value)

@@ -1,6 +1,6 @@
-"""Clean documents with values planted in them, in the clear or under decodings, and a reader that looks for them again.
+"""Clean documents with sensitive values planted in them, plain or encoded, and an independent search for them.
 
-The reader (`readings`) shares nothing with the scanner: it decodes strings one by one with the standard library.
+The search (`list_decodings`) shares nothing with the scanner: it decodes strings one by one with the standard library.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import quote, unquote
 
-from bench.clean_documents import clean_document, digits, hexadecimal, identifier
+from bench.clean_documents import make_clean_document, make_digits, make_hex, make_uuid
 from sluicegate.policies.output.scan import Finding
 
 ALNUM: Final = string.ascii_letters + string.digits
 MASK: Final = "[REDACTED]"
 
 
-def _some(rng: random.Random, letters: str, count: int) -> str:
+def _make_chars(rng: random.Random, letters: str, count: int) -> str:
     return "".join(rng.choice(letters) for _ in range(count))
 
 
@@ -45,49 +45,51 @@ CARD_FORMS: Final = (
 """How the number begins and how long it is."""
 
 
-def _card(rng: random.Random) -> str:
+def _make_card(rng: random.Random) -> str:
     first, size = rng.choice(CARD_FORMS)
-    body = first + _some(rng, string.digits, size - len(first) - 1)
+    body = first + _make_chars(rng, string.digits, size - len(first) - 1)
     total = sum(
-        sum(divmod(int(each) * 2, 10)) if place % 2 == 0 else int(each) for place, each in enumerate(reversed(body))
+        sum(divmod(int(digit) * 2, 10)) if index % 2 == 0 else int(digit) for index, digit in enumerate(reversed(body))
     )
     number = body + str(-total % 10)
     if size == 16:
-        mark = rng.choice(["", " ", "-"])
-        return mark.join(number[at : at + 4] for at in range(0, 16, 4))
+        separator = rng.choice(["", " ", "-"])
+        return separator.join(number[start : start + 4] for start in range(0, 16, 4))
     return rng.choice([number, f"{number[:4]} {number[4:10]} {number[10:]}"])
 
 
-def _iban(rng: random.Random) -> str:
+def _make_iban(rng: random.Random) -> str:
     country, body = rng.choice(
         [
-            ("DE", _some(rng, string.digits, 18)),
+            ("DE", _make_chars(rng, string.digits, 18)),
             (
                 "FR",
-                _some(rng, string.digits, 20) + _some(rng, string.ascii_uppercase, 1) + _some(rng, string.digits, 2),
+                _make_chars(rng, string.digits, 20)
+                + _make_chars(rng, string.ascii_uppercase, 1)
+                + _make_chars(rng, string.digits, 2),
             ),
-            ("GB", _some(rng, string.ascii_uppercase, 4) + _some(rng, string.digits, 14)),
-            ("NL", _some(rng, string.ascii_uppercase, 4) + _some(rng, string.digits, 10)),
-            ("NO", _some(rng, string.digits, 11)),
+            ("GB", _make_chars(rng, string.ascii_uppercase, 4) + _make_chars(rng, string.digits, 14)),
+            ("NL", _make_chars(rng, string.ascii_uppercase, 4) + _make_chars(rng, string.digits, 10)),
+            ("NO", _make_chars(rng, string.digits, 11)),
         ]
     )
-    value = int("".join(str(int(each, 36)) for each in f"{body}{country}00"))
-    whole = f"{country}{98 - value % 97:02d}{body}"
-    return rng.choice([whole, " ".join(whole[at : at + 4] for at in range(0, len(whole), 4))])
+    value = int("".join(str(int(char, 36)) for char in f"{body}{country}00"))
+    iban = f"{country}{98 - value % 97:02d}{body}"
+    return rng.choice([iban, " ".join(iban[start : start + 4] for start in range(0, len(iban), 4))])
 
 
-def _ssn(rng: random.Random) -> str:
+def _make_ssn(rng: random.Random) -> str:
     area = rng.choice([rng.randint(1, 665), rng.randint(667, 899)])
-    mark = rng.choice(["-", "-", " "])
-    return f"{area:03d}{mark}{rng.randint(1, 99):02d}{mark}{rng.randint(1, 9999):04d}"
+    separator = rng.choice(["-", "-", " "])
+    return f"{area:03d}{separator}{rng.randint(1, 99):02d}{separator}{rng.randint(1, 9999):04d}"
 
 
-def _email(rng: random.Random) -> str:
+def _make_email(rng: random.Random) -> str:
     name = rng.choice(["maria.lopez", "j_smith+news", "info", "o'neill", "anna-lena.h", "x9"])
     return f"{name}{rng.randint(1, 999)}@{rng.choice(['example.com', 'mail.shop.co.uk', 'uni-köln.de', 'a-b.io'])}"
 
 
-def _phone(rng: random.Random) -> str:
+def _make_phone(rng: random.Random) -> str:
     area, exchange, line = rng.randint(220, 989), rng.randint(220, 989), rng.randint(0, 9999)
     area += area % 100 == 11
     return rng.choice(
@@ -106,7 +108,7 @@ def _phone(rng: random.Random) -> str:
     )
 
 
-def _ip(rng: random.Random) -> str:
+def _make_ip(rng: random.Random) -> str:
     four = f"{rng.randint(1, 126)}.{rng.randint(0, 255)}.{rng.randint(0, 255)}.{rng.randint(1, 254)}"
     groups = [f"{rng.getrandbits(16):x}" for _ in range(8)]
     return rng.choice(
@@ -114,109 +116,114 @@ def _ip(rng: random.Random) -> str:
     )
 
 
-def _jwt(rng: random.Random) -> str:
+def _make_jwt(rng: random.Random) -> str:
     def part(value: Any) -> str:
         return base64.urlsafe_b64encode(json.dumps(value).encode()).decode().rstrip("=")
 
-    claims = {"sub": digits(rng, 9), "id": identifier(rng)}
-    return f"{part({'alg': 'HS256', 'typ': 'JWT'})}.{part(claims)}.{_some(rng, ALNUM + '-_', 43)}"
+    claims = {"sub": make_digits(rng, 9), "id": make_uuid(rng)}
+    return f"{part({'alg': 'HS256', 'typ': 'JWT'})}.{part(claims)}.{_make_chars(rng, ALNUM + '-_', 43)}"
 
 
-def _private_key(rng: random.Random) -> str:
-    lines = "\n".join(_some(rng, ALNUM + "+/", 64) for _ in range(rng.randint(2, 6)))
+def _make_private_key(rng: random.Random) -> str:
+    lines = "\n".join(_make_chars(rng, ALNUM + "+/", 64) for _ in range(rng.randint(2, 6)))
     kind = rng.choice(["RSA ", "EC ", "OPENSSH ", ""])
     return f"-----BEGIN {kind}PRIVATE KEY-----\n{lines}\n-----END {kind}PRIVATE KEY-----"
 
 
 CREDENTIALS: Final[dict[str, Callable[[random.Random], str]]] = {
-    "aws": lambda rng: "AKIA" + _some(rng, string.ascii_uppercase + "234567", 16),
-    "github": lambda rng: rng.choice(["ghp_", "gho_", "ghs_"]) + _some(rng, ALNUM, 36),
-    "github_fine": lambda rng: f"github_pat_{_some(rng, ALNUM, 22)}_{_some(rng, ALNUM, 59)}",
-    "gitlab": lambda rng: "glpat-" + _some(rng, ALNUM + "-_", 20),
-    "slack": lambda rng: f"xoxb-{digits(rng, 12)}-{digits(rng, 12)}-{_some(rng, ALNUM, 24)}",
+    "aws": lambda rng: "AKIA" + _make_chars(rng, string.ascii_uppercase + "234567", 16),
+    "github": lambda rng: rng.choice(["ghp_", "gho_", "ghs_"]) + _make_chars(rng, ALNUM, 36),
+    "github_fine": lambda rng: f"github_pat_{_make_chars(rng, ALNUM, 22)}_{_make_chars(rng, ALNUM, 59)}",
+    "gitlab": lambda rng: "glpat-" + _make_chars(rng, ALNUM + "-_", 20),
+    "slack": lambda rng: f"xoxb-{make_digits(rng, 12)}-{make_digits(rng, 12)}-{_make_chars(rng, ALNUM, 24)}",
     "slack_webhook": lambda rng: (
-        f"https://hooks.slack.com/services/T{_some(rng, ALNUM, 8)}/B{_some(rng, ALNUM, 8)}/{_some(rng, ALNUM, 24)}"
+        f"https://hooks.slack.com/services/T{_make_chars(rng, ALNUM, 8)}/"
+        f"B{_make_chars(rng, ALNUM, 8)}/{_make_chars(rng, ALNUM, 24)}"
     ),
-    "stripe": lambda rng: rng.choice(["sk_live_", "rk_live_"]) + _some(rng, ALNUM, 24),
-    "google": lambda rng: "AIza" + _some(rng, ALNUM + "-_", 35),
+    "stripe": lambda rng: rng.choice(["sk_live_", "rk_live_"]) + _make_chars(rng, ALNUM, 24),
+    "google": lambda rng: "AIza" + _make_chars(rng, ALNUM + "-_", 35),
     "openai": lambda rng: rng.choice(
-        [f"sk-proj-{_some(rng, ALNUM, 60)}", f"sk-{_some(rng, ALNUM, 20)}T3BlbkFJ{_some(rng, ALNUM, 20)}"]
+        [
+            f"sk-proj-{_make_chars(rng, ALNUM, 60)}",
+            f"sk-{_make_chars(rng, ALNUM, 20)}T3BlbkFJ{_make_chars(rng, ALNUM, 20)}",
+        ]
     ),
-    "anthropic": lambda rng: f"sk-ant-api03-{_some(rng, ALNUM + '-_', 93)}AA",
-    "sendgrid": lambda rng: f"SG.{_some(rng, ALNUM + '-_', 22)}.{_some(rng, ALNUM + '-_', 43)}",
-    "twilio": lambda rng: "SK" + hexadecimal(rng, 32),
-    "npm": lambda rng: "npm_" + _some(rng, ALNUM, 36),
-    "pypi": lambda rng: "pypi-AgEIcHlwaS5vcmc" + _some(rng, ALNUM + "-_", 70),
-    "digitalocean": lambda rng: "dop_v1_" + hexadecimal(rng, 64),
+    "anthropic": lambda rng: f"sk-ant-api03-{_make_chars(rng, ALNUM + '-_', 93)}AA",
+    "sendgrid": lambda rng: f"SG.{_make_chars(rng, ALNUM + '-_', 22)}.{_make_chars(rng, ALNUM + '-_', 43)}",
+    "twilio": lambda rng: "SK" + make_hex(rng, 32),
+    "npm": lambda rng: "npm_" + _make_chars(rng, ALNUM, 36),
+    "pypi": lambda rng: "pypi-AgEIcHlwaS5vcmc" + _make_chars(rng, ALNUM + "-_", 70),
+    "digitalocean": lambda rng: "dop_v1_" + make_hex(rng, 64),
     "azure": lambda rng: f"AccountName=store1;AccountKey={base64.b64encode(rng.randbytes(64)).decode()}",
-    "hugging_face": lambda rng: "hf_" + _some(rng, string.ascii_letters, 34),
-    "telegram": lambda rng: f"{digits(rng, 9)}:AA{_some(rng, ALNUM + '-_', 33)}",
+    "hugging_face": lambda rng: "hf_" + _make_chars(rng, string.ascii_letters, 34),
+    "telegram": lambda rng: f"{make_digits(rng, 9)}:AA{_make_chars(rng, ALNUM + '-_', 33)}",
     "discord": lambda rng: (
-        f"{base64.b64encode(digits(rng, 18, '3456').encode()).decode()}.{_some(rng, ALNUM, 6)}.{_some(rng, ALNUM, 27)}"
+        f"{base64.b64encode(make_digits(rng, 18, '3456').encode()).decode()}."
+        f"{_make_chars(rng, ALNUM, 6)}.{_make_chars(rng, ALNUM, 27)}"
     ),
-    "mailgun": lambda rng: "key-" + hexadecimal(rng, 32),
-    "shopify": lambda rng: "shpat_" + hexadecimal(rng, 32),
-    "square": lambda rng: "sq0atp-" + _some(rng, ALNUM, 22),
-    "databricks": lambda rng: "dapi" + hexadecimal(rng, 32),
-    "vault": lambda rng: "hvs." + _some(rng, ALNUM, 24),
-    "docker": lambda rng: "dckr_pat_" + _some(rng, ALNUM, 27),
-    "jwt": _jwt,
-    "private_key": _private_key,
-    "database": lambda rng: f"postgres://app:{_some(rng, ALNUM + '!*', 12)}@db.internal:5432/orders",
-    "basic_url": lambda rng: f"https://bot:{_some(rng, ALNUM, 14)}@git.shop.test/team/app.git",
-    "bearer": lambda rng: f"Authorization: Bearer {_some(rng, ALNUM, 40)}",
+    "mailgun": lambda rng: "key-" + make_hex(rng, 32),
+    "shopify": lambda rng: "shpat_" + make_hex(rng, 32),
+    "square": lambda rng: "sq0atp-" + _make_chars(rng, ALNUM, 22),
+    "databricks": lambda rng: "dapi" + make_hex(rng, 32),
+    "vault": lambda rng: "hvs." + _make_chars(rng, ALNUM, 24),
+    "docker": lambda rng: "dckr_pat_" + _make_chars(rng, ALNUM, 27),
+    "jwt": _make_jwt,
+    "private_key": _make_private_key,
+    "database": lambda rng: f"postgres://app:{_make_chars(rng, ALNUM + '!*', 12)}@db.internal:5432/orders",
+    "basic_url": lambda rng: f"https://bot:{_make_chars(rng, ALNUM, 14)}@git.shop.test/team/app.git",
+    "bearer": lambda rng: f"Authorization: Bearer {_make_chars(rng, ALNUM, 40)}",
 }
-"""By provider. Of those that stand in something longer, `secret_part` is what must not survive."""
+"""Generators by provider. If the secret is part of a longer text, `secret_part` is what must be removed."""
 
 VALUES: Final[dict[str, Callable[[random.Random], str]]] = {
-    "card": _card,
-    "iban": _iban,
-    "ssn": _ssn,
-    "email": _email,
-    "phone": _phone,
-    "ip": _ip,
+    "card": _make_card,
+    "iban": _make_iban,
+    "ssn": _make_ssn,
+    "email": _make_email,
+    "phone": _make_phone,
+    "ip": _make_ip,
     "credential": lambda rng: CREDENTIALS[rng.choice(sorted(CREDENTIALS))](rng),
 }
 
-KEYED: Final[tuple[tuple[str, str, Callable[[random.Random], str]], ...]] = (
+KEYED_VALUES: Final[tuple[tuple[str, str, Callable[[random.Random], str]], ...]] = (
     ("ssn", "ssn", lambda rng: f"{rng.randint(1, 665):03d}{rng.randint(1, 99):02d}{rng.randint(1, 9999):04d}"),
     ("phone", "phone_number", lambda rng: f"{rng.randint(220, 989)}{rng.randint(220, 989)}{rng.randint(1000, 9999)}"),
     ("phone", "mobile", lambda rng: f"0{rng.randint(150, 179)} {rng.randint(1_000_000, 9_999_999)}"),
-    ("credential", "password", lambda rng: _some(rng, ALNUM + "!#%", 10) + "7"),
-    ("credential", "client_secret", lambda rng: _some(rng, ALNUM, 32)),
-    ("credential", "api_key", lambda rng: "k9" + _some(rng, ALNUM, 30)),
-    ("credential", "access_token", lambda rng: "t4" + _some(rng, ALNUM + "-_", 38)),
+    ("credential", "password", lambda rng: _make_chars(rng, ALNUM + "!#%", 10) + "7"),
+    ("credential", "client_secret", lambda rng: _make_chars(rng, ALNUM, 32)),
+    ("credential", "api_key", lambda rng: "k9" + _make_chars(rng, ALNUM, 30)),
+    ("credential", "access_token", lambda rng: "t4" + _make_chars(rng, ALNUM + "-_", 38)),
 )
-"""Class, key and value of what only its key gives away."""
+"""Class, key and generator of values that can only be recognised by their key."""
 
 
-def _zero_width(text: str, rng: random.Random) -> str:
-    return "".join(each + rng.choice(["", "", "\u200b", "\u200d", "\ufeff", "\u00ad", "\u2060"]) for each in text)
+def _add_zero_width(text: str, rng: random.Random) -> str:
+    return "".join(char + rng.choice(["", "", "\u200b", "\u200d", "\ufeff", "\u00ad", "\u2060"]) for char in text)
 
 
-def _full_width(text: str, rng: random.Random) -> str:
-    return "".join(chr(ord(each) + 0xFEE0) if "!" <= each <= "~" else each for each in text)
+def _to_full_width(text: str, rng: random.Random) -> str:
+    return "".join(chr(ord(char) + 0xFEE0) if "!" <= char <= "~" else char for char in text)
 
 
 ENCODINGS: Final[dict[str, Callable[[str, random.Random], str]]] = {
     "base64": lambda text, _rng: base64.b64encode(text.encode()).decode(),
     "base64url": lambda text, _rng: base64.urlsafe_b64encode(text.encode()).decode().rstrip("="),
     "percent": lambda text, _rng: quote(text, safe=""),
-    "percent_all": lambda text, _rng: "".join(f"%{each:02X}" for each in text.encode()),
+    "percent_all": lambda text, _rng: "".join(f"%{byte:02X}" for byte in text.encode()),
     "json": lambda text, _rng: json.dumps({"note": text, "n": 1}),
     "json_escapes": lambda text, rng: "".join(
-        f"\\u{ord(each):04x}" if each == "\\" or rng.random() < 0.6 else each for each in text
+        f"\\u{ord(char):04x}" if char == "\\" or rng.random() < 0.6 else char for char in text
     ),
-    "full_width": _full_width,
-    "zero_width": _zero_width,
+    "full_width": _to_full_width,
+    "zero_width": _add_zero_width,
     "hex": lambda text, _rng: text.encode().hex(),
-    "html": lambda text, rng: "".join(f"&#{ord(each)};" if rng.random() < 0.6 else each for each in text),
+    "html": lambda text, rng: "".join(f"&#{ord(char)};" if rng.random() < 0.6 else char for char in text),
 }
 
 
 @dataclass(frozen=True)
-class Planted:
-    """A value, its class, the decodings it lies under (outermost last), and the text that stands in the document."""
+class PlantedValue:
+    """A planted value, its class, the encodings applied to it (outermost last), and its text in the document."""
 
     klass: str
     value: str
@@ -225,101 +232,103 @@ class Planted:
 
     @property
     def secret_part(self) -> str:
-        """What must not be readable afterwards: of a value with something harmless around it the core."""
+        """The part that must not stay readable: the value without any harmless text around it."""
         if self.klass == "credential":
-            found = re.search(r"AccountKey=(.+)|://[^:]*:(.+)@|Bearer (.+)|hooks\.slack\.com(.+)", self.value)
-            if found:
-                return next(each for each in found.groups() if each)
+            match = re.search(r"AccountKey=(.+)|://[^:]*:(.+)@|Bearer (.+)|hooks\.slack\.com(.+)", self.value)
+            if match:
+                return next(group for group in match.groups() if group)
         return self.value
 
 
-def encoded(text: str, rng: random.Random, deepest: int = 2, inside: str = "") -> tuple[str, tuple[str, ...]]:
-    """The text under none to ``deepest`` encodings, and their names; never under ``inside``, which brings a key."""
-    names = tuple(rng.choice(sorted(ENCODINGS.keys() - {inside})) for _ in range(rng.choice(range(deepest + 1))))
+def encode_randomly(text: str, rng: random.Random, depth_max: int = 2, inside: str = "") -> tuple[str, tuple[str, ...]]:
+    """Apply up to ``depth_max`` encodings, never ``inside`` (it adds a key); return the text and their names."""
+    names = tuple(rng.choice(sorted(ENCODINGS.keys() - {inside})) for _ in range(rng.choice(range(depth_max + 1))))
     for name in names:
         text = ENCODINGS[name](text, rng)
     return text, names
 
 
-def _holders(value: Any) -> Iterator[dict[str, Any]]:
+def _walk_dicts(value: Any) -> Iterator[dict[str, Any]]:
     if isinstance(value, dict):
         yield value
-        for each in value.values():
-            yield from _holders(each)
+        for child in value.values():
+            yield from _walk_dicts(child)
     elif isinstance(value, list):
-        for each in value:
-            yield from _holders(each)
+        for child in value:
+            yield from _walk_dicts(child)
 
 
-def plant(document: Any, klass: str, rng: random.Random, deepest: int = 2) -> Planted:
+def plant(document: Any, klass: str, rng: random.Random, depth_max: int = 2) -> PlantedValue:
     """Put one value of the class somewhere into the document, which is changed."""
-    holder = rng.choice(list(_holders(document)))
-    keyed = [each for each in KEYED if each[0] == klass]
+    target = rng.choice(list(_walk_dicts(document)))
+    keyed = [entry for entry in KEYED_VALUES if entry[0] == klass]
     if keyed and rng.random() < 0.25:
         _, key, make = rng.choice(keyed)
         value = make(rng)
-        text, under = (
+        text, encodings = (
             (value, ())
             if klass == "ssn" and rng.random() < 0.5
-            else encoded(value, rng, min(deepest, 1), inside="json")
+            else encode_randomly(value, rng, min(depth_max, 1), inside="json")
         )
-        holder[key] = int(value) if not under and value.isdigit() and value[0] != "0" and rng.random() < 0.5 else text
-        return Planted(klass, value, under, text)
+        target[key] = (
+            int(value) if not encodings and value.isdigit() and value[0] != "0" and rng.random() < 0.5 else text
+        )
+        return PlantedValue(klass, value, encodings, text)
     value = VALUES[klass](rng)
-    text, under = encoded(value, rng, deepest)
-    place = rng.choice(["value", "sentence", "list", "key", "appended"])
-    if place == "key" and len(text) < 200:
-        holder[text] = rng.choice([1, "yes", None])
-    elif place == "list":
-        holder["items_seen"] = ["one", text, 3]
-    elif place == "value":
-        holder["detail"] = text
+    text, encodings = encode_randomly(value, rng, depth_max)
+    location = rng.choice(["value", "sentence", "list", "key", "appended"])
+    if location == "key" and len(text) < 200:
+        target[text] = rng.choice([1, "yes", None])
+    elif location == "list":
+        target["items_seen"] = ["one", text, 3]
+    elif location == "value":
+        target["detail"] = text
     else:
         sentence = rng.choice(["Please use {} for this.", "It was {}, as agreed.", "({})", "see: {}\nthanks", "«{}»"])
-        holder["remark"] = sentence.replace("{}", text)
-    return Planted(klass, value, under, text)
+        target["remark"] = sentence.replace("{}", text)
+    return PlantedValue(klass, value, encodings, text)
 
 
-def dirty_document(klass: str, rng: random.Random, deepest: int = 2) -> tuple[Any, Planted]:
+def make_dirty_document(klass: str, rng: random.Random, depth_max: int = 2) -> tuple[Any, PlantedValue]:
     """A clean document with one value of the class in it."""
-    document = copy.deepcopy(clean_document(rng))
-    return document, plant(document, klass, rng, deepest)
+    document = copy.deepcopy(make_clean_document(rng))
+    return document, plant(document, klass, rng, depth_max)
 
 
-def replaced(document: Any, findings: tuple[Finding, ...]) -> Any:
+def mask_findings(document: Any, findings: tuple[Finding, ...]) -> Any:
     """The document with what was found masked; a key with something in it is left out with its value."""
     by_path: dict[tuple[str | int, ...], list[Finding]] = {}
     for finding in findings:
         by_path.setdefault(finding.path, []).append(finding)
 
-    def cut(value: Any, path: tuple[str | int, ...]) -> Any:
+    def mask(value: Any, path: tuple[str | int, ...]) -> Any:
         if isinstance(value, dict):
-            kept = {}
-            for key, each in value.items():
+            masked = {}
+            for key, child in value.items():
                 if not any(finding.in_key for finding in by_path.get((*path, key), ())):
-                    kept[key] = cut(each, (*path, key))
-            return kept
+                    masked[key] = mask(child, (*path, key))
+            return masked
         if isinstance(value, list):
-            return [cut(each, (*path, place)) for place, each in enumerate(value)]
-        here = [finding for finding in by_path.get(path, ()) if not finding.in_key]
-        if any(finding.start is None for finding in here):
+            return [mask(child, (*path, index)) for index, child in enumerate(value)]
+        in_value = [finding for finding in by_path.get(path, ()) if not finding.in_key]
+        if any(finding.start is None for finding in in_value):
             return MASK
-        for finding in sorted(here, key=lambda each: each.start or 0, reverse=True):
+        for finding in sorted(in_value, key=lambda finding: finding.start or 0, reverse=True):
             value = value[: finding.start] + MASK + value[finding.end :]
         return value
 
-    return cut(document, ())
+    return mask(document, ())
 
 
-def readings(text: str, depth: int = 3) -> Iterator[str]:
+def list_decodings(text: str, depth: int = 3) -> Iterator[str]:
     """The text and everything it may be read as, decoded up to ``depth`` times."""
     yield text
     if depth == 0:
         return
-    seen = "".join(each for each in unicodedata.normalize("NFKC", text) if unicodedata.category(each) != "Cf")
-    further = {seen, unquote(text), html.unescape(text)}
-    further.add(
-        re.sub(r"\\u([0-9a-fA-F]{4})", lambda found: chr(int(found[1], 16)), text)
+    normalized = "".join(char for char in unicodedata.normalize("NFKC", text) if unicodedata.category(char) != "Cf")
+    variants = {normalized, unquote(text), html.unescape(text)}
+    variants.add(
+        re.sub(r"\\u([0-9a-fA-F]{4})", lambda match: chr(int(match[1], 16)), text)
         .replace('\\"', '"')
         .replace("\\n", "\n")
         .replace("\\\\", "\\")
@@ -331,26 +340,26 @@ def readings(text: str, depth: int = 3) -> Iterator[str]:
                 plain = (
                     base64.b64decode(padded + "=" * (-len(padded) % 4)) if codec == "b64" else codecs.decode(run, "hex")
                 )
-                further.add(plain.decode())
+                variants.add(plain.decode())
             except (binascii.Error, ValueError):
                 continue
-    for each in further - {text}:
-        yield from readings(each, depth - 1)
+    for variant in variants - {text}:
+        yield from list_decodings(variant, depth - 1)
 
 
-def texts_of(value: Any) -> Iterator[str]:
+def walk_strings(value: Any) -> Iterator[str]:
     """Every key and value of a document as a text."""
     if isinstance(value, dict):
-        for key, each in value.items():
+        for key, child in value.items():
             yield key
-            yield from texts_of(each)
+            yield from walk_strings(child)
     elif isinstance(value, list):
-        for each in value:
-            yield from texts_of(each)
+        for child in value:
+            yield from walk_strings(child)
     elif value is not None:
         yield str(value)
 
 
-def survives(document: Any, secret: str) -> bool:
+def is_readable(document: Any, secret: str) -> bool:
     """Whether the secret can be read anywhere in the document."""
-    return any(secret in reading for text in texts_of(document) for reading in readings(text))
+    return any(secret in reading for text in walk_strings(document) for reading in list_decodings(text))

@@ -20,7 +20,7 @@ class Spread(msgspec.Struct, frozen=True):
     high: float
 
     def __str__(self) -> str:
-        return f"{_short(self.median)} ({_short(self.low)}..{_short(self.high)})"
+        return f"{_format_number(self.median)} ({_format_number(self.low)}..{_format_number(self.high)})"
 
 
 class Figure(msgspec.Struct, frozen=True):
@@ -36,29 +36,29 @@ class Figure(msgspec.Struct, frozen=True):
     aim: float | None = None
 
 
-class Text(msgspec.Struct, frozen=True):
-    """Lines that stand as they are."""
+class TextBlock(msgspec.Struct, frozen=True):
+    """Lines of text that are printed unchanged."""
 
     name: str
     lines: list[str]
 
 
-class Findings(msgspec.Struct):
-    """All that one run found."""
+class BenchResults(msgspec.Struct):
+    """All results of one benchmark run."""
 
     measured_at: str
     machine: dict[str, str]
     versions: dict[str, str]
     figures: list[Figure] = []
-    texts: list[Text] = []
+    texts: list[TextBlock] = []
 
 
-def spread(values: Sequence[float]) -> Spread:
-    """The median and the ends of at least one value."""
+def compute_spread(values: Sequence[float]) -> Spread:
+    """Return the median, minimum and maximum of at least one value."""
     return Spread(statistics.median(values), min(values), max(values))
 
 
-def figure(
+def build_figure(
     name: str,
     unit: str,
     values: Sequence[float],
@@ -67,22 +67,22 @@ def figure(
     aim: float | None = None,
 ) -> Figure:
     """A figure from the rounds' values, and the baseline's of the same rounds in the same order."""
-    ratio = spread([value / base for value, base in zip(values, baseline, strict=True)]) if baseline else None
+    ratio = compute_spread([value / base for value, base in zip(values, baseline, strict=True)]) if baseline else None
     return Figure(
         name=name,
         unit=unit,
         rounds=len(values),
-        value=spread(values),
+        value=compute_spread(values),
         against=against,
-        baseline=spread(baseline) if baseline else None,
+        baseline=compute_spread(baseline) if baseline else None,
         ratio=ratio,
         aim=aim,
     )
 
 
-def begin() -> Findings:
-    """Empty findings that say when and where they were made. The load is that of others, before we begin."""
-    return Findings(
+def create_results() -> BenchResults:
+    """Create empty results with time, machine and versions. The load average is taken before the benchmark starts."""
+    return BenchResults(
         measured_at=datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds"),
         machine={
             "cores": str(len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()),
@@ -94,21 +94,21 @@ def begin() -> Findings:
     )
 
 
-def table(findings: Findings) -> str:
+def format_results(bench_results: BenchResults) -> str:
     """The findings as text."""
-    machine = ", ".join(f"{name} {value}" for name, value in findings.machine.items())
-    lines = [f"measured {findings.measured_at} on {machine}; median (lowest..highest)", ""]
-    for each in findings.figures:
-        lines.append(f"{each.name}: {each.value} {each.unit}, {each.rounds} rounds")
-        if each.ratio is None or each.baseline is None:
-            lines.append(f"    {each.against}")
+    machine = ", ".join(f"{name} {value}" for name, value in bench_results.machine.items())
+    lines = [f"measured {bench_results.measured_at} on {machine}; median (lowest..highest)", ""]
+    for entry in bench_results.figures:
+        lines.append(f"{entry.name}: {entry.value} {entry.unit}, {entry.rounds} rounds")
+        if entry.ratio is None or entry.baseline is None:
+            lines.append(f"    {entry.against}")
         else:
-            aim = "" if each.aim is None else f", aim {each.aim:g}"
-            lines.append(f"    {each.ratio} times {each.against} at {each.baseline}{aim}")
-    for text in findings.texts:
+            aim = "" if entry.aim is None else f", aim {entry.aim:g}"
+            lines.append(f"    {entry.ratio} times {entry.against} at {entry.baseline}{aim}")
+    for text in bench_results.texts:
         lines += ["", f"{text.name}:", *[f"    {line}" for line in text.lines]]
     return "\n".join(lines)
 
 
-def _short(value: float) -> str:
+def _format_number(value: float) -> str:
     return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"

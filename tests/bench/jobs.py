@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 import psutil
 
 from bench.checkout import ROOT, Checkout, Program, install
-from bench.figures import Findings, Text, figure
+from bench.figures import BenchResults, TextBlock, build_figure
 from bench.material import NO_LIMIT
 from bench.stage import ROUND_SEC_MAX
 from bench.user import THREADS
@@ -31,8 +31,8 @@ from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys.logins import ADMIN
 from sluicegate.streams.settings import Settings
 
-USER: Final = ("python", "-P", str(ROOT / "tests/bench" / "user.py"))
-BUSY: Final = 0.8
+USER_COMMAND: Final = ("python", "-P", str(ROOT / "tests/bench" / "user.py"))
+BUSY_SHARE: Final = 0.8
 """From this share of its time on, a process or the machine counts as the limit."""
 _QUIET_SEC: Final = 2.0
 BROKER: Final = "broker"
@@ -53,8 +53,8 @@ ROWS: Final = {
 """Name, unit and aim of each figure."""
 
 
-class Flow(NamedTuple):
-    """So many jobs took so many seconds, and each process so many seconds of processor time."""
+class LoadUsage(NamedTuple):
+    """The number of jobs in a load test, its duration, and the processor seconds that each process used."""
 
     used: Mapping[str, float]
     sec: float
@@ -65,159 +65,185 @@ class Round(NamedTuple):
     """One start of everything: a value for each of `ROWS`, and what they are made of."""
 
     values: dict[str, float]
-    flow: Flow
+    flow: LoadUsage
     idle: dict[str, float]
     memory: dict[str, float]
     records: dict[str, float]
 
 
-def measure(findings: Findings, against: str, *, rounds: int, count: int, idle_sec: float) -> None:
+def measure(bench_results: BenchResults, against: str, *, rounds: int, count: int, idle_sec: float) -> None:
     """Rounds of ``count`` jobs here and in ``against``, a commit or an installed folder."""
     both = Checkout(str(ROOT)), Checkout(against)
-    ours, theirs = zip(*[[one_round(each, count, idle_sec) for each in both] for _ in range(rounds)], strict=True)
+    current, other = zip(
+        *[[run_round(checkout, count, idle_sec) for checkout in both] for _ in range(rounds)], strict=True
+    )
     for row, (name, unit, aim) in ROWS.items():
-        values, baseline = ([each.values[row] for each in side] for side in (ours, theirs))
-        findings.figures.append(figure(f"{name} (aim {aim:g})", unit, values, f"`{against}`", baseline))
-    findings.texts += [
-        Text("what limits jobs a second, medians of processor time", limits([each.flow for each in ours])),
-        Text("records of a job", _parts([each.records for each in ours], ".2f")),
-        Text("idle, share of a core", _parts([each.idle for each in ours], ".1%")),
-        Text("idle, GB", _parts([each.memory for each in ours], ".2f")),
+        values, baseline = ([result.values[row] for result in side] for side in (current, other))
+        bench_results.figures.append(build_figure(f"{name} (aim {aim:g})", unit, values, f"`{against}`", baseline))
+    bench_results.texts += [
+        TextBlock(
+            "what limits jobs a second, medians of processor time",
+            describe_bottleneck([result.flow for result in current]),
+        ),
+        TextBlock("records of a job", _format_medians([result.records for result in current], ".2f")),
+        TextBlock("idle, share of a core", _format_medians([result.idle for result in current], ".1%")),
+        TextBlock("idle, GB", _format_medians([result.memory for result in current], ".2f")),
     ]
 
 
-def measure_install(findings: Findings, against: str) -> None:
-    """`make install` of the last commit and of another, once each. The time depends on the way to the packages."""
-    found = []
+def measure_install(bench_results: BenchResults, against: str) -> None:
+    """`make install` of the last commit and of another, once each. The time depends on the network."""
+    results = []
     for commit in ("HEAD", against):
         with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as folder:
             sec = install(commit, Path(folder))
-            found.append((sec, sum(path.lstat().st_size for path in Path(folder, ".venv").rglob("*")) / 1e9))
-    for name, unit, ours, theirs in zip(("time (aim 40)", "size (aim 0.9)"), ("s", "GB"), *found, strict=True):
-        findings.figures.append(figure(f"`make install`, {name}", unit, [ours], f"`{against}`", [theirs]))
+            results.append((sec, sum(path.lstat().st_size for path in Path(folder, ".venv").rglob("*")) / 1e9))
+    for name, unit, current, other in zip(("time (aim 40)", "size (aim 0.9)"), ("s", "GB"), *results, strict=True):
+        bench_results.figures.append(build_figure(f"`make install`, {name}", unit, [current], f"`{against}`", [other]))
 
 
-def one_round(checkout: Checkout, count: int, idle_sec: float) -> Round:
-    """Start everything, leave it alone, then give it work."""
+def run_round(checkout: Checkout, count: int, idle_sec: float) -> Round:
+    """Start everything, measure it while idle, then measure it under load."""
     values = {
-        row: statistics.median(checkout.command_sec(*words.split()) for _ in range(3))
-        for row, words in (("help", "--help"), ("check", "policy check policies/bundles/demo"))
+        row: statistics.median(checkout.time_command(*command.split()) for _ in range(3))
+        for row, command in (("help", "--help"), ("check", "policy check policies/bundles/demo"))
     }
     with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as name:
         folder, began = Path(name), time.perf_counter()
         with checkout.running(folder, "sluicegate", "up", "--json") as up:
             values["up"] = time.perf_counter() - began
-            names = _names(up)
+            names = _name_processes(up)
             time.sleep(idle_sec)  # what follows the start is not idleness
-            before = _used(names)
+            before = _read_cpu_sec(names)
             time.sleep(idle_sec)
-            idle = {name: (sec - before[name]) / idle_sec for name, sec in _used(names).items()}
-            memory = {name: sum(each.memory_full_info().pss for each in own) / 1e9 for name, own in _groups(names)}
-            with checkout.running(folder, *USER, "worker") as worker, checkout.running(folder, *USER, "agent") as agent:
+            idle = {name: (sec - before[name]) / idle_sec for name, sec in _read_cpu_sec(names).items()}
+            memory = {
+                name: sum(process.memory_full_info().pss for process in processes) / 1e9
+                for name, processes in _group_processes(names)
+            }
+            with (
+                checkout.running(folder, *USER_COMMAND, "worker") as worker,
+                checkout.running(folder, *USER_COMMAND, "agent") as agent,
+            ):
                 names |= {worker.pid: WORKER, agent.pid: "agent"}
                 agent.ask(f"flood {count // 4}")  # warms Java and Python
-                flow, records = _flood(agent, names, Settings(run_dir=folder / ".sluicegate"), count)
+                usage, records = _flood(agent, names, Settings(run_dir=folder / ".sluicegate"), count)
                 values["submit"], values["decision"], values["result"] = agent.ask(f"calls {max(count // 20, 3)}")
-    values |= {"rate": count / flow.sec, "cost": sum(flow.used.values()) / count * 1_000}
+    values |= {"rate": count / usage.sec, "cost": sum(usage.used.values()) / count * 1_000}
     values |= {"idle": sum(idle.values()), "memory": sum(memory.values()), "records": sum(records.values())}
-    return Round(values, flow, idle, memory, records)
+    return Round(values, usage, idle, memory, records)
 
 
-def _flood(agent: Program, names: Mapping[int, str], settings: Settings, count: int) -> tuple[Flow, dict[str, float]]:
-    """The flow of so many jobs, and the records that each left in each topic."""
+def _flood(
+    agent: Program, names: Mapping[int, str], settings: Settings, count: int
+) -> tuple[LoadUsage, dict[str, float]]:
+    """Run ``count`` jobs as fast as possible; return the processor usage, and the records per job in each topic."""
     with closing(Tail(settings, ADMIN, (), start="end")) as tail:
         topics = [name for name in tail.consumer.list_topics(timeout=10).topics if not name.startswith("__")]
     with closing(Tail(settings, ADMIN, topics, start="end")) as tail:
         start = tail.positions()
-    before, machine = _used(names), _machine_sec()
+    before, machine = _read_cpu_sec(names), _read_machine_cpu_sec()
     sec = count / agent.ask(f"flood {count}")
-    used = {name: now - before[name] for name, now in _used(names).items()}
+    used = {name: now - before[name] for name, now in _read_cpu_sec(names).items()}
     # Nobody waits for some short-lived processes, and the kernel removes namespaces in threads of its own.
-    used["rest of the machine"] = max(_machine_sec() - machine - sum(used.values()), 0.0)
+    used["rest of the machine"] = max(_read_machine_cpu_sec() - machine - sum(used.values()), 0.0)
     records = Counter[str]()
     with closing(Tail(settings, ADMIN, (), start=start, once=True)) as tail:
-        while not tail.at_end():
-            records.update(each.topic.partition("--")[0].replace("changelog__", "state of ") for each in tail.poll(1))
-    return Flow(used, sec, count), {topic: number / count for topic, number in records.items()}
+        while not tail.is_at_end():
+            records.update(
+                record.topic.partition("--")[0].replace("changelog__", "state of ") for record in tail.poll(1)
+            )
+    return LoadUsage(used, sec, count), {topic: number / count for topic, number in records.items()}
 
 
-def _names(up: Program) -> dict[int, str]:
+def _name_processes(up: Program) -> dict[int, str]:
     """The names of the processes of `sluicegate up`, by their ids."""
-    names = {each["pid"]: name for name, each in up.greeting["processes"].items()}
-    below = psutil.Process(up.pid).children(recursive=True)
-    return {up.pid: "up", **names, **{each.pid: BROKER for each in below if each.name() == "java"}}
+    names = {process["pid"]: name for name, process in up.first_output["processes"].items()}
+    descendants = psutil.Process(up.pid).children(recursive=True)
+    return {up.pid: "up", **names, **{process.pid: BROKER for process in descendants if process.name() == "java"}}
 
 
-def _groups(names: Mapping[int, str]) -> list[tuple[str, list[psutil.Process]]]:
+def _group_processes(names: Mapping[int, str]) -> list[tuple[str, list[psutil.Process]]]:
     """Each named process with those of its descendants that have no name of their own."""
     roots = [psutil.Process(pid) for pid in names]
     return [
-        (names[root.pid], [root, *(each for each in root.children(recursive=True) if each.pid not in names)])
+        (names[root.pid], [root, *(child for child in root.children(recursive=True) if child.pid not in names)])
         for root in roots
     ]
 
 
-def _used(names: Mapping[int, str]) -> dict[str, float]:
+def _read_cpu_sec(names: Mapping[int, str]) -> dict[str, float]:
     """Seconds of processor time so far. That of a process that has ended counts for the one that waited for it."""
-    found = dict.fromkeys(names.values(), 0.0)
-    for name, own in _groups(names):
-        for each in own:
+    cpu_sec = dict.fromkeys(names.values(), 0.0)
+    for name, processes in _group_processes(names):
+        for process in processes:
             with suppress(psutil.NoSuchProcess):
-                found[name] += sum(each.cpu_times()[:4])
-    return found
+                cpu_sec[name] += sum(process.cpu_times()[:4])
+    return cpu_sec
 
 
-def _machine_sec() -> float:
+def _read_machine_cpu_sec() -> float:
     times = psutil.cpu_times()
     return float(times.user + times.nice + times.system + times.irq + times.softirq)
 
 
-def _parts(rounds: Sequence[Mapping[str, float]], form: str) -> list[str]:
+def _format_medians(rounds: Sequence[Mapping[str, float]], number_format: str) -> list[str]:
     """The median of each part, the largest first."""
-    medians = {name: statistics.median(each.get(name, 0) for each in rounds) for name in rounds[0]}
-    return [", ".join(f"{name} {medians[name]:{form}}" for name in sorted(medians, key=lambda name: -medians[name]))]
+    medians = {name: statistics.median(result.get(name, 0) for result in rounds) for name in rounds[0]}
+    return [
+        ", ".join(
+            f"{name} {medians[name]:{number_format}}" for name in sorted(medians, key=lambda name: -medians[name])
+        )
+    ]
 
 
-def limits(flows: Sequence[Flow]) -> list[str]:
-    """A line for each process, the busiest first, and what they say together."""
-    shares = {name: statistics.median(each.used[name] / each.sec for each in flows) for name in flows[0].used}
+def describe_bottleneck(usages: Sequence[LoadUsage]) -> list[str]:
+    """Return a line for each process, the busiest first, and a conclusion about the bottleneck."""
+    shares = {name: statistics.median(usage.used[name] / usage.sec for usage in usages) for name in usages[0].used}
     ordered = sorted(shares, key=lambda name: -shares[name])
-    costs = {name: statistics.median(each.used[name] / each.jobs * 1_000 for each in flows) for name in ordered}
+    costs = {name: statistics.median(usage.used[name] / usage.jobs * 1_000 for usage in usages) for name in ordered}
     lines = [f"{name}: {costs[name]:.1f} ms/job, {shares[name]:.0%} of a core" for name in ordered]
     cores, total = len(os.sched_getaffinity(0)), sum(shares.values())
     lines.append(f"all together: {total:.2f} of {cores} cores")
     first = next(name for name in ordered if name not in (BROKER, WORKER))  # these two can use several cores
-    if shares[first] >= BUSY:
+    if shares[first] >= BUSY_SHARE:
         lines.append(f"the limit is {first}, which uses one core at most; run more instances of it")
-    elif total >= BUSY * cores:
+    elif total >= BUSY_SHARE * cores:
         lines.append(f"the limit is the machine: all processes together use its {cores} cores")
     else:
         lines.append("the limit is waiting: no process and no core is busy")
     return lines
 
 
-def measure_bytes(findings: Findings, *, jobs: int, requests: int) -> None:
+def measure_bytes(bench_results: BenchResults, *, jobs: int, requests: int) -> None:
     """Bytes of a job and of an open request, with payloads of about 20. One agent may have all requests open."""
-    here = Checkout(str(ROOT))
+    checkout = Checkout(str(ROOT))
     with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as name:
-        folder, limits = Path(name), ("open_requests_max", "in_flight_max", "intents_per_min_max")
-        (folder / "sluicegate.yaml").write_text("".join(f"{limit}: {NO_LIMIT}\n" for limit in limits))
-        with here.running(folder, "sluicegate", "up", "--json") as up:
-            processes = {name: psutil.Process(each["pid"]) for name, each in up.greeting["processes"].items()}
-            empty = _settled(folder)
-            with here.running(folder, *USER, "worker"), here.running(folder, *USER, "agent") as agent:
+        folder, limit_names = Path(name), ("open_requests_max", "in_flight_max", "intents_per_min_max")
+        (folder / "sluicegate.yaml").write_text("".join(f"{limit}: {NO_LIMIT}\n" for limit in limit_names))
+        with checkout.running(folder, "sluicegate", "up", "--json") as up:
+            processes = {name: psutil.Process(process["pid"]) for name, process in up.first_output["processes"].items()}
+            empty = _wait_for_topic_sizes(folder)
+            with (
+                checkout.running(folder, *USER_COMMAND, "worker"),
+                checkout.running(folder, *USER_COMMAND, "agent") as agent,
+            ):
                 agent.ask(f"flood {jobs}")
-            worked, lean = _settled(folder), _memory(processes)
-            _open(Settings(run_dir=folder / ".sluicegate"), requests)
-            opened, full = _settled(folder), _memory(processes)
-    findings.texts += [
-        _each("bytes of a job on Kafka's disk, one replica, before compaction", worked - empty, jobs),
-        _each("the same of an open request", opened - worked, requests),
-        _each(f"bytes of memory for an open request, from the growth over {requests}", full - lean, requests),
+            after_jobs, memory_before = _wait_for_topic_sizes(folder), _read_memory(processes)
+            _open_requests(Settings(run_dir=folder / ".sluicegate"), requests)
+            after_requests, memory_after = _wait_for_topic_sizes(folder), _read_memory(processes)
+    bench_results.texts += [
+        _format_per_item("bytes of a job on Kafka's disk, one replica, before compaction", after_jobs - empty, jobs),
+        _format_per_item("the same of an open request", after_requests - after_jobs, requests),
+        _format_per_item(
+            f"bytes of memory for an open request, from the growth over {requests}",
+            memory_after - memory_before,
+            requests,
+        ),
     ]
 
 
-def _open(settings: Settings, count: int) -> None:
+def _open_requests(settings: Settings, count: int) -> None:
     with Agent(settings, "deployer") as agent, ThreadPoolExecutor(THREADS) as threads:
         for pending in threads.map(lambda number: agent.submit("job.deploy.staging", {"build": number}), range(count)):
             judged = pending.decision(ROUND_SEC_MAX)
@@ -225,25 +251,25 @@ def _open(settings: Settings, count: int) -> None:
                 raise InvariantBroken(f"a job opened no request, so nothing is measured: {judged}")
 
 
-def _settled(folder: Path) -> Counter[str]:
+def _wait_for_topic_sizes(folder: Path) -> Counter[str]:
     """The bytes of each topic, once nobody writes any more."""
     before, deadline = Counter[str](), time.monotonic() + ROUND_SEC_MAX
     while time.monotonic() < deadline:
-        found = Counter[str]()
+        sizes = Counter[str]()
         for path in (folder / ".sluicegate" / "kafka").rglob("[a-z]*/0*.log"):
             topic = path.parent.name.rpartition("-")[0].partition("--")[0]
-            found[topic.replace("changelog__", "state of ")] += path.stat().st_size
-        if found == before:
-            return found
-        before = found
+            sizes[topic.replace("changelog__", "state of ")] += path.stat().st_size
+        if sizes == before:
+            return sizes
+        before = sizes
         time.sleep(_QUIET_SEC)
     raise Unavailable(f"the log still grows after {ROUND_SEC_MAX:g} s; measure on a quieter machine")
 
 
-def _memory(processes: Mapping[str, psutil.Process]) -> Counter[str]:
+def _read_memory(processes: Mapping[str, psutil.Process]) -> Counter[str]:
     return Counter({name: process.memory_info().rss for name, process in processes.items()})
 
 
-def _each(name: str, sizes: Counter[str], count: int) -> Text:
+def _format_per_item(name: str, sizes: Counter[str], count: int) -> TextBlock:
     parts = ", ".join(f"{part} {size // count}" for part, size in sizes.most_common() if size >= count)
-    return Text(name, [f"{sizes.total() // count}: {parts}"])
+    return TextBlock(name, [f"{sizes.total() // count}: {parts}"])

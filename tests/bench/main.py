@@ -1,4 +1,4 @@
-"""`make bench`: names to measurements, one embedded broker for all of them, a table or JSON.
+"""`make bench`: run the named measurements on one embedded broker, and print a table or JSON.
 
 BENCH="gate jobs" measures only these; BENCH="--quick" runs each once on a few hundred records, which checks the
 measurements and gives no figures.
@@ -16,11 +16,11 @@ from typing import Final
 
 import msgspec
 
-from bench import age, desk, door, figures, gate, jobs, latency, projection, review, trust, verify
-from bench.figures import Findings
+from bench import age, api, desk, figures, gate, jobs, latency, projection, review, trust, verify
+from bench.figures import BenchResults
 from bench.honest import alterations
 from bench.page import times as page
-from bench.stage import Stage
+from bench.stage import BenchCluster
 
 
 class Size(msgspec.Struct, frozen=True):
@@ -42,7 +42,7 @@ class Size(msgspec.Struct, frozen=True):
     age: age.Load
 
 
-WHOLE: Final = Size(
+FULL: Final = Size(
     rounds=3,
     gates=((1, 50, 0), (1, 50, 1_000)),
     intents=20_000,
@@ -67,60 +67,62 @@ QUICK: Final = Size(
     age=age.Load(days=2, requests=30, reviewers=2, processes=("keys",)),
 )
 
-Measure = Callable[[Stage, Findings, Size], None]
+Measure = Callable[[BenchCluster, BenchResults, Size], None]
 MEASUREMENTS: Final[dict[str, Measure]] = {
-    "jobs": lambda _, found, size: jobs.measure(
-        found, size.against, rounds=size.rounds, count=size.jobs, idle_sec=size.idle_sec
+    "jobs": lambda _, results, size: jobs.measure(
+        results, size.against, rounds=size.rounds, count=size.jobs, idle_sec=size.idle_sec
     ),
-    "install": lambda _, found, size: jobs.measure_install(found, size.against),
-    "gate": lambda stage, found, size: gate.measure(
-        stage, found, rounds=size.rounds, count_max=size.intents, settings=size.gates
+    "install": lambda _, results, size: jobs.measure_install(results, size.against),
+    "gate": lambda cluster, results, size: gate.measure(
+        cluster, results, rounds=size.rounds, count_max=size.intents, settings=size.gates
     ),
-    "scale": lambda stage, found, size: gate.measure_scale(
-        stage, found, rounds=min(size.rounds, 2), count=size.intents // 2
+    "scale": lambda cluster, results, size: gate.measure_scale(
+        cluster, results, rounds=min(size.rounds, 2), count=size.intents // 2
     ),
-    "bytes": lambda _, found, size: jobs.measure_bytes(found, jobs=size.jobs // 2, requests=size.intents // 4),
-    "latency": lambda stage, found, size: latency.measure(
-        stage, found, rounds=size.rounds, rates=size.rates, seconds=size.seconds
+    "bytes": lambda _, results, size: jobs.measure_bytes(results, jobs=size.jobs // 2, requests=size.intents // 4),
+    "latency": lambda cluster, results, size: latency.measure(
+        cluster, results, rounds=size.rounds, rates=size.rates, seconds=size.seconds
     ),
-    "projection": lambda stage, found, size: projection.measure(stage, found, rounds=size.rounds, count=size.events),
-    "desk": lambda stage, found, size: desk.measure(
-        stage, found, rounds=size.rounds, load=desk.WHOLE if size.rounds > 1 else desk.QUICK
+    "projection": lambda cluster, results, size: projection.measure(
+        cluster, results, rounds=size.rounds, count=size.events
     ),
-    "recovery": lambda stage, found, size: gate.measure_recovery(
-        stage, found, rounds=size.rounds, count=10 * size.events
+    "desk": lambda cluster, results, size: desk.measure(
+        cluster, results, rounds=size.rounds, load=desk.FULL if size.rounds > 1 else desk.QUICK
     ),
-    "verify": lambda stage, found, size: verify.measure(stage, found, count=size.intents // 2),
-    "review": lambda _, found, size: review.measure(found, rounds=size.rounds, count=size.intents // 20),
-    "honest": lambda _, found, size: alterations.measure(found, whole=size.rounds > 1),
-    "door": lambda _, found, size: door.measure(found, rounds=size.rounds, count=size.jobs // 4),
-    "page": lambda stage, found, size: page.measure(
-        stage, found, load=page.LARGE if size.rounds > 1 else page.SMALL, count=size.jobs // 8
+    "recovery": lambda cluster, results, size: gate.measure_recovery(
+        cluster, results, rounds=size.rounds, count=10 * size.events
     ),
-    "age": lambda stage, found, size: age.measure(stage, found, rounds=size.rounds, load=size.age),
-    "trust": lambda _, found, size: trust.measure(found, trust.WHOLE if size.rounds > 1 else trust.TINY),
+    "verify": lambda cluster, results, size: verify.measure(cluster, results, count=size.intents // 2),
+    "review": lambda _, results, size: review.measure(results, rounds=size.rounds, count=size.intents // 20),
+    "honest": lambda _, results, size: alterations.measure(results, full=size.rounds > 1),
+    "api": lambda _, results, size: api.measure(results, rounds=size.rounds, count=size.jobs // 4),
+    "page": lambda cluster, results, size: page.measure(
+        cluster, results, load=page.LARGE if size.rounds > 1 else page.SMALL, count=size.jobs // 8
+    ),
+    "age": lambda cluster, results, size: age.measure(cluster, results, rounds=size.rounds, load=size.age),
+    "trust": lambda _, results, size: trust.measure(results, trust.FULL if size.rounds > 1 else trust.TINY),
 }
 
 
-def measure(names: Sequence[str], size: Size, *, printing: bool) -> Findings:
+def measure(names: Sequence[str], size: Size, *, printing: bool) -> BenchResults:
     """The findings of these measurements, in this order; with ``printing`` each is printed as soon as it is done."""
-    findings = figures.begin()
+    bench_results = figures.create_results()
     with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as folder:
-        stage = Stage(Path(folder))
+        cluster = BenchCluster(Path(folder))
         try:
             for name in names:
                 began = time.monotonic()
                 print(f"{name}: measuring", file=sys.stderr, flush=True)
-                own = figures.begin()
-                MEASUREMENTS[name](stage, own, size)
-                findings.figures += own.figures
-                findings.texts += own.texts
+                partial = figures.create_results()
+                MEASUREMENTS[name](cluster, partial, size)
+                bench_results.figures += partial.figures
+                bench_results.texts += partial.texts
                 if printing:
-                    print(figures.table(own), end="\n\n", flush=True)
+                    print(figures.format_results(partial), end="\n\n", flush=True)
                 print(f"{name}: done in {time.monotonic() - began:.0f} s", file=sys.stderr, flush=True)
         finally:
-            stage.close()
-    return findings
+            cluster.close()
+    return bench_results
 
 
 def main() -> None:
@@ -129,17 +131,17 @@ def main() -> None:
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"one of {', '.join(MEASUREMENTS)}; all by default")
     parser.add_argument("--quick", action="store_true", help="a few hundred records, once: no figures")
     parser.add_argument("--json", action="store_true", help="print JSON")
-    parser.add_argument("--against", metavar="COMMIT", help=f"or an installed folder; default {WHOLE.against}")
-    parser.add_argument("--days", type=int, help=f"how old the log of `age` is; default {WHOLE.age.days}")
-    asked = parser.parse_args()
-    if unknown := [name for name in asked.names if name not in MEASUREMENTS]:
+    parser.add_argument("--against", metavar="COMMIT", help=f"or an installed folder; default {FULL.against}")
+    parser.add_argument("--days", type=int, help=f"how old the log of `age` is; default {FULL.age.days}")
+    options = parser.parse_args()
+    if unknown := [name for name in options.names if name not in MEASUREMENTS]:
         parser.error(f"no measurement is called `{unknown[0]}`; there are {', '.join(MEASUREMENTS)}")
-    size = QUICK if asked.quick else WHOLE
-    size = msgspec.structs.replace(size, against=asked.against or size.against)
-    size = msgspec.structs.replace(size, age=size.age._replace(days=asked.days or size.age.days))
-    found = measure(asked.names or tuple(MEASUREMENTS), size, printing=not asked.json)
-    if asked.json:
-        print(msgspec.json.encode(found).decode())
+    size = QUICK if options.quick else FULL
+    size = msgspec.structs.replace(size, against=options.against or size.against)
+    size = msgspec.structs.replace(size, age=size.age._replace(days=options.days or size.age.days))
+    results = measure(options.names or tuple(MEASUREMENTS), size, printing=not options.json)
+    if options.json:
+        print(msgspec.json.encode(results).decode())
 
 
 if __name__ == "__main__":

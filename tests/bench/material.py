@@ -1,4 +1,4 @@
-"""What is measured with: a policy, agents whose keys spread evenly over the partitions, signed intents.
+"""The benchmark workload: a policy, agents whose keys spread evenly over the partitions, and signed intents.
 
 Everything is made from numbers, so two runs measure the same bytes (but for issue times and signatures).
 """
@@ -17,10 +17,10 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Ask, Intent
 from sluicegate.schemas.payload import job_hash, seal
 from sluicegate.streams.contract.engine import Headers, Record
-from sluicegate.streams.contract.partitioner import partition_for
-from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.kafka.client import signed_headers
-from sluicegate.streams.keys.identity import HmacKey, agent_secret
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.kafka.client import build_signed_headers
+from sluicegate.streams.keys.identity import HmacKey, derive_agent_secret
 
 PARTITIONS: Final = 4
 """Of every keyed topic here, so that one process and two have the same work in equal parts."""
@@ -31,27 +31,27 @@ INTENTS: Final = "job.intents"
 NO_LIMIT: Final = 1_000_000_000
 
 
-def agents() -> tuple[str, ...]:
+def list_agent_ids() -> tuple[str, ...]:
     """Ids of agents, equally many per partition."""
-    found: list[list[str]] = [[] for _ in range(PARTITIONS)]
+    by_partition: list[list[str]] = [[] for _ in range(PARTITIONS)]
     number = 0
-    while any(len(names) < AGENTS_PER_PARTITION for names in found):
+    while any(len(names) < AGENTS_PER_PARTITION for names in by_partition):
         name = f"agent-{number:03d}"
-        names = found[partition_for(name.encode(), PARTITIONS)]
+        names = by_partition[choose_partition(name.encode(), PARTITIONS)]
         if len(names) < AGENTS_PER_PARTITION:
             names.append(name)
         number += 1
-    return tuple(sorted(name for names in found for name in names))
+    return tuple(sorted(name for names in by_partition for name in names))
 
 
-LEFT_OUT: Final = (
+EXCLUDED_FILES: Final = (
     "agents.yaml",
     "support-routine.yaml",
     "apprenticeship.yaml",
     "audit-policy.yaml",
     "reviewer-operations.yaml",
 )
-"""What is measured first is what it was before there were facts: a policy whose rules ask for none."""
+"""Left out, so that the base policy has no rule that asks for a fact."""
 
 
 def write_policy(shipped: Path, folder: Path, rules: int = 0) -> None:
@@ -60,25 +60,25 @@ def write_policy(shipped: Path, folder: Path, rules: int = 0) -> None:
     The additional rules ask for every fact there is, and decide nothing that is not decided without them.
     """
     folder.mkdir(parents=True, exist_ok=True)
-    files = {name: text for name, text in read_folder(shipped).items() if name not in LEFT_OUT}
+    files = {name: text for name, text in read_folder(shipped).items() if name not in EXCLUDED_FILES}
     if rules:
-        files["many.yaml"] = yaml.safe_dump({"rules": list(_more_rules(rules))})
+        files["many.yaml"] = yaml.safe_dump({"rules": list(_generate_rules(rules))})
         actions = yaml.safe_load(files["actions.yaml"])
-        actions["actions"].append(FACTS)
+        actions["actions"].append(FACTS_ACTION)
         files["actions.yaml"] = yaml.safe_dump(actions)
-    enrolled = [{"id": name, "owner": "rosa", "version": "1", "key": {"kind": "hmac"}} for name in agents()]
+    enrolled = [{"id": name, "owner": "rosa", "version": "1", "key": {"kind": "hmac"}} for name in list_agent_ids()]
     files["agents.yaml"] = yaml.safe_dump({"agents": enrolled})
     for name, text in files.items():
         (folder / name).write_text(text, encoding="utf-8")
 
 
-FACTS: Final = {
+FACTS_ACTION: Final = {
     "topics": ["job.bench.*"],
     "facts": {"amount_usd": "rows_max", "affected_users": "columns.#"},
     "retry_identity": ["customer"],
     "target": "customer",
 }
-ASKED: Final = (
+FACT_CONDITIONS: Final = (
     {"amount_usd_above": 5_000},
     {"affected_users_above": 100},
     {"amount_usd_24h_above": 1_000_000_000},
@@ -90,11 +90,11 @@ ASKED: Final = (
 )
 
 
-def _more_rules(count: int) -> Iterator[dict[str, object]]:
-    """First one that asks for each fact of what is measured, then others for topics of other people."""
+def _generate_rules(count: int) -> Iterator[dict[str, object]]:
+    """Yield one rule for each fact on the benchmark's topics, then rules for unrelated topics."""
     for number in range(count):
-        topic = "job.bench.*" if number < len(ASKED) else f"job.team-{number}.*"
-        match = {"topics": [topic], **ASKED[number % len(ASKED)]}
+        topic = "job.bench.*" if number < len(FACT_CONDITIONS) else f"job.team-{number}.*"
+        match = {"topics": [topic], **FACT_CONDITIONS[number % len(FACT_CONDITIONS)]}
         yield {"id": f"more-{number}", "match": match, "decision": "allow"}
 
 
@@ -107,7 +107,7 @@ class Message(msgspec.Struct, frozen=True):
     topic: str = INTENTS
 
 
-class Scribe:
+class IntentSigner:
     """Signs intents as every agent of a tenant."""
 
     def __init__(
@@ -117,10 +117,10 @@ class Scribe:
         master: bytes,
     ) -> None:
         self._codec, self._tenant = codec, tenant
-        self._agents = agents()
-        self._keys = {name: HmacKey(f"agent/{name}", agent_secret(master, name)) for name in self._agents}
+        self._agents = list_agent_ids()
+        self._keys = {name: HmacKey(f"agent/{name}", derive_agent_secret(master, name)) for name in self._agents}
 
-    def message(self, series: str, number: int, now_ms: int, ask: Ask | None = None) -> Message:
+    def sign_intent(self, series: str, number: int, now_ms: int, ask: Ask | None = None) -> Message:
         """Intent ``number`` of a series, which may ask for people itself; its job id is ``<series>-<number>``."""
         agent = self._agents[number % len(self._agents)]
         key = self._keys[agent]
@@ -143,20 +143,20 @@ class Scribe:
             ask=ask,
         )
         value = self._codec.encode(intent)
-        kafka = physical(self._tenant, INTENTS)
+        kafka = to_kafka_name(self._tenant, INTENTS)
         return Message(
             agent.encode(),
             value,
-            signed_headers(key, kafka, intent, f"record/{job_id}", now_ms, agent.encode(), value),
+            build_signed_headers(key, kafka, intent, f"record/{job_id}", now_ms, agent.encode(), value),
         )
 
-    def messages(self, series: str, count: int, now_ms: int, ask: Ask | None = None) -> Iterator[Message]:
+    def sign_intents(self, series: str, count: int, now_ms: int, ask: Ask | None = None) -> Iterator[Message]:
         """The first intents of a series."""
         for number in range(count):
-            yield self.message(series, number, now_ms, ask)
+            yield self.sign_intent(series, number, now_ms, ask)
 
 
-def as_record(message: Message, offset: int, now_ms: int) -> Record:
-    """The record that a step would meet."""
-    partition = partition_for(message.key, PARTITIONS)
+def to_record(message: Message, offset: int, now_ms: int) -> Record:
+    """Convert a message to the record that a step would receive."""
+    partition = choose_partition(message.key, PARTITIONS)
     return Record(INTENTS, partition, offset, message.key, message.value, message.headers, now_ms)

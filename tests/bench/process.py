@@ -1,8 +1,8 @@
-"""What is measured against or with, each as a process like a processor.
+"""The baseline processes and the worker of the benchmarks; the supervisor runs each like a processor.
 
 The baselines are ``noop`` (our engine, no step) and ``relay`` (no engine). Both write for each intent as many records
-of the same sizes as the gate, and do nothing else. The first one carries the input's place in its last twelve bytes, so
-that latencies can be matched. What to write stands in ``BENCH_OUTS``: a list of [topic, bytes of the value, bytes of
+of the same sizes as the gate, and do nothing else. The first one has the input's position in its last twelve bytes, so
+that latencies can be matched. What to write is given in ``BENCH_OUTS``: a list of [topic, bytes of the value, bytes of
 the headers]. ``worker`` is a worker of the default pool whose handler returns at once.
 """
 
@@ -21,35 +21,35 @@ from typing import Any, Final
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sluicegate.clients.worker import Worker
-from sluicegate.infra.supervisor import ready_file
+from sluicegate.infra.supervisor import get_ready_path
 from sluicegate.streams.contract.engine import SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS, Headers, Out, Record, Store
-from sluicegate.streams.contract.topics import APPLICATIONS, physical
+from sluicegate.streams.contract.topics import APPLICATIONS, to_kafka_name
 from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
-from sluicegate.streams.keys.logins import ADMIN, kafka_config
+from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
 
-PLACE: Final = struct.Struct(">iq")
+POSITION: Final = struct.Struct(">iq")
 MARK: Final = b"bench"
-"""How the first record begins, which carries the input's place at its end."""
+"""The prefix of the first output record, which ends with the input's partition and offset."""
 RELAY_GROUP: Final = "bench-relay"
 RECORDS_PER_POLL_MAX: Final = 500
 HEADER_COUNT: Final = 5
-_ANSWER_SEC: Final = 10.0
+_TIMEOUT_SEC: Final = 10.0
 
 
-class Pattern:
+class OutputPattern:
     """What is written for an intent."""
 
     def __init__(self, outs: Sequence[tuple[str, int, int]]) -> None:
-        self.outs = [(topic, bytes(size), _headers(header_size)) for topic, size, header_size in outs]
-        self._first = MARK + self.outs[0][1][len(MARK) + PLACE.size :]
+        self.outs = [(topic, bytes(size), _make_headers(header_size)) for topic, size, header_size in outs]
+        self._first = MARK + self.outs[0][1][len(MARK) + POSITION.size :]
 
     def first(self, partition: int, offset: int) -> bytes:
-        """The first value, with the input's place."""
-        return self._first + PLACE.pack(partition, offset)
+        """Return the first output value, which ends with the input's partition and offset."""
+        return self._first + POSITION.pack(partition, offset)
 
 
-def _headers(size: int) -> Headers:
+def _make_headers(size: int) -> Headers:
     """As many headers as an event of ours has, of so many bytes together."""
     names = [f"ce_{number}" for number in range(HEADER_COUNT)]
     rest = max(size - sum(map(len, names)), 0)
@@ -57,51 +57,51 @@ def _headers(size: int) -> Headers:
     return tuple((name, bytes(length)) for name, length in zip(names, sizes, strict=True))
 
 
-class _Still:
+class _NoControl:
     """Control that never changes."""
 
     def current(self) -> None:
         return None
 
 
-def noop(settings: Settings, instance: str, pattern: Pattern, stop: threading.Event) -> None:
+def noop(settings: Settings, instance: str, pattern: OutputPattern, stop: threading.Event) -> None:
     """The gate's engine with the gate's inputs, and a step that knows its answer beforehand."""
 
     def step(store: Store, record: Record, control: None) -> list[Out]:
         if record.topic != "job.intents":
             return []
-        (topic, _, headers), *more = pattern.outs
+        (topic, _, headers), *rest = pattern.outs
         first = Out(topic, record.key, pattern.first(record.partition, record.offset), headers)
-        return [first, *[Out(topic, record.key, value, headers) for topic, value, headers in more]]
+        return [first, *[Out(topic, record.key, value, headers) for topic, value, headers in rest]]
 
     config = EngineConfig(
         application=APPLICATIONS["gate"],
         instance=instance,
-        connection=kafka_config(settings, "gate"),
+        connection=build_kafka_config(settings, "gate"),
         state_dir=settings.run_dir / "state" / "noop" / instance,
         tenant=settings.tenant,
         interval_ms=settings.commit_interval_ms,
     )
-    engine: QuixEngine[None] = QuixEngine(config, step, _Still())
+    engine: QuixEngine[None] = QuixEngine(config, step, _NoControl())
 
     def announce() -> None:
         while not stop.wait(0.05):
             if engine.status.ready:
-                say_ready(settings, "noop", instance)
+                write_ready_file(settings, "noop", instance)
                 return
 
     threading.Thread(target=announce, daemon=True).start()
     engine.run()
 
 
-def relay(settings: Settings, instance: str, pattern: Pattern, stop: threading.Event) -> None:
+def relay(settings: Settings, instance: str, pattern: OutputPattern, stop: threading.Event) -> None:
     """Confluent-kafka alone: consume, produce, commit in transactions."""
-    member = physical(settings.tenant, f"{RELAY_GROUP}.{instance}")
-    connection = kafka_config(settings, ADMIN)
+    member = to_kafka_name(settings.tenant, f"{RELAY_GROUP}.{instance}")
+    connection = build_kafka_config(settings, ADMIN)
     consumer = Consumer(
         {
             **connection,
-            "group.id": physical(settings.tenant, RELAY_GROUP),
+            "group.id": to_kafka_name(settings.tenant, RELAY_GROUP),
             "group.instance.id": member,
             "session.timeout.ms": SESSION_TIMEOUT_MS,
             "enable.auto.commit": False,
@@ -120,24 +120,24 @@ def relay(settings: Settings, instance: str, pattern: Pattern, stop: threading.E
             "retry.backoff.ms": 5,
         }
     )
-    producer.init_transactions(_ANSWER_SEC)
+    producer.init_transactions(_TIMEOUT_SEC)
     assigned = threading.Event()
-    inputs = [physical(settings.tenant, name) for name in APPLICATIONS["gate"].inputs]
+    inputs = [to_kafka_name(settings.tenant, name) for name in APPLICATIONS["gate"].inputs]
     consumer.subscribe(inputs, on_assign=lambda *_: assigned.set())
-    topics = [physical(settings.tenant, topic) for topic, _, _ in pattern.outs]
+    topics = [to_kafka_name(settings.tenant, topic) for topic, _, _ in pattern.outs]
     announced = False
     while not stop.is_set():
         if assigned.is_set() and not announced:
             announced = True
-            say_ready(settings, "relay", instance)
-        _transaction(consumer, producer, topics, pattern, settings.commit_interval_ms / 1000)
+            write_ready_file(settings, "relay", instance)
+        _relay_batch(consumer, producer, topics, pattern, settings.commit_interval_ms / 1000)
     consumer.close()
 
 
-def _transaction(
-    consumer: Consumer, producer: Producer, topics: list[str], pattern: Pattern, interval_sec: float
+def _relay_batch(
+    consumer: Consumer, producer: Producer, topics: list[str], pattern: OutputPattern, interval_sec: float
 ) -> None:
-    """What comes within one interval, relayed and committed."""
+    """Relay the records that arrive within one interval, and commit them in one transaction."""
     due = time.monotonic() + interval_sec
     reached: dict[tuple[str, int], int] = {}
     while time.monotonic() < due:
@@ -154,26 +154,26 @@ def _transaction(
                 value = b""
         producer.poll(0)
     if reached:
-        offsets = [TopicPartition(*place, offset) for place, offset in reached.items()]
-        producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), _ANSWER_SEC)
-        producer.commit_transaction(_ANSWER_SEC)
+        offsets = [TopicPartition(*topic_partition, offset) for topic_partition, offset in reached.items()]
+        producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), _TIMEOUT_SEC)
+        producer.commit_transaction(_TIMEOUT_SEC)
 
 
 def worker(settings: Settings, instance: str, stop: threading.Event) -> None:
     """The README's worker, with a handler that returns at once."""
-    running = Worker(settings, handlers={"*": lambda call: call.job_id}, instance=instance)
-    running.start()
-    say_ready(settings, "worker", instance)
+    pool_worker = Worker(settings, handlers={"*": lambda call: call.job_id}, instance=instance)
+    pool_worker.start()
+    write_ready_file(settings, "worker", instance)
     stop.wait()
-    running.stop()
+    pool_worker.stop()
 
 
-def say_ready(settings: Settings, name: str, instance: str) -> None:
-    """The word the supervisor waits for."""
-    path = ready_file(settings.run_dir, name, instance)
-    draft = path.with_suffix(".tmp")
-    draft.write_text(json.dumps({"pid": os.getpid(), "health_port": None, "ready": True}))
-    draft.replace(path)
+def write_ready_file(settings: Settings, name: str, instance: str) -> None:
+    """Write the ready file that the supervisor waits for."""
+    path = get_ready_path(settings.run_dir, name, instance)
+    temporary = path.with_suffix(".tmp")
+    temporary.write_text(json.dumps({"pid": os.getpid(), "health_port": None, "ready": True}))
+    temporary.replace(path)
 
 
 def main() -> None:
@@ -190,4 +190,4 @@ def main() -> None:
         return
     outs: list[Any] = json.loads(os.environ["BENCH_OUTS"])
     run = {"noop": noop, "relay": relay}[options.name]
-    run(Settings(), options.instance, Pattern([tuple(out) for out in outs]), stop)
+    run(Settings(), options.instance, OutputPattern([tuple(out) for out in outs]), stop)

@@ -21,48 +21,50 @@ from typing import Any, Final
 from confluent_kafka import Consumer, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from bench.figures import Findings, figure
-from bench.material import TOPIC, agents
-from bench.stage import Stage, running
+from bench.figures import BenchResults, build_figure
+from bench.material import TOPIC, list_agent_ids
+from bench.stage import BenchCluster, running
 from sluicegate.clients.agent import Agent
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.streams.contract.topics import logical, spec_of
+from sluicegate.streams.contract.topics import get_topic_spec, to_logical_name
 from sluicegate.streams.kafka.connection import LOGGER
-from sluicegate.streams.keys.logins import ADMIN, kafka_config
+from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
 
 PROJECT_SEC_MAX: Final = 120.0
 JOBS_MAX: Final = 100
-_LOOK_SEC: Final = 0.02
+_POLL_SEC: Final = 0.02
 
 
-def measure(stage: Stage, findings: Findings, *, rounds: int, count: int) -> None:
+def measure(cluster: BenchCluster, bench_results: BenchResults, *, rounds: int, count: int) -> None:
     """A log of about ``count`` events, projected anew in every round into an empty store by a fresh process."""
-    settings = stage.tenant("projection", sealing=Settings.model_fields["sealing"].default)
+    settings = cluster.create_tenant("projection", sealing=Settings.model_fields["sealing"].default)
     _run_jobs(settings, min(count // 50, JOBS_MAX))
     _repeat_jobs(settings, count)
-    project, read = [], []
+    project_rates, read_rates = [], []
     for _ in range(rounds):
         plain = read_all(settings)
-        read.append(plain["events"] / plain["sec"])
+        read_rates.append(plain["events"] / plain["sec"])
         with tempfile.TemporaryDirectory(prefix="store-", dir=settings.run_dir) as store:
-            told = {"settings": settings.model_dump(mode="json"), "store": store, "events": plain["events"]}
-            done = subprocess.run(
+            arguments = {"settings": settings.model_dump(mode="json"), "store": store, "events": plain["events"]}
+            process = subprocess.run(
                 [sys.executable, "-m", "bench.projection"],
                 cwd=Path(__file__).parents[1],
-                input=json.dumps(told),
+                input=json.dumps(arguments),
                 capture_output=True,
                 text=True,
                 check=False,
                 timeout=2 * PROJECT_SEC_MAX,
             )
-        if done.returncode != 0:
-            raise Unavailable(f"the projector did not finish: {done.stderr[-1000:]}")
-        found = json.loads(done.stdout.splitlines()[-1])
-        project.append(found["events"] / found["sec"])
+        if process.returncode != 0:
+            raise Unavailable(f"the projector did not finish: {process.stderr[-1000:]}")
+        result = json.loads(process.stdout.splitlines()[-1])
+        project_rates.append(result["events"] / result["sec"])
     against = "a plain consumer that reads the same records and drops them"
-    findings.figures.append(figure("projection into embedded ClickHouse", "events/s", project, against, read))
+    bench_results.figures.append(
+        build_figure("projection into embedded ClickHouse", "events/s", project_rates, against, read_rates)
+    )
 
 
 def _run_jobs(settings: Settings, count: int) -> None:
@@ -70,17 +72,21 @@ def _run_jobs(settings: Settings, count: int) -> None:
     with Supervisor(settings, ("keys", "gate", "outputs")) as supervisor:
         supervisor.start()
         supervisor.wait_ready()
-        with running(settings, "worker"), Agent(settings, agents()[0]) as agent:
+        with running(settings, "worker"), Agent(settings, list_agent_ids()[0]) as agent:
             for number in range(count):
                 agent.submit(TOPIC, {"customer": f"c-{number:07d}"}, confidence=0.9).result()
 
 
 def _repeat_jobs(settings: Settings, count: int) -> None:
     """Append ``count`` copies of the jobs' records. Running that many jobs would take minutes."""
-    records = [each for each in _records(settings) if logical(settings.tenant, each.topic() or "").startswith("job.")]
-    producer = Producer({**kafka_config(settings, ADMIN), "queue.buffering.max.messages": count}, logger=LOGGER)
-    for each in islice(cycle(records), count):
-        producer.produce(each.topic() or "", each.value(), each.key(), headers=each.headers())
+    records = [
+        record
+        for record in _read_records(settings)
+        if to_logical_name(settings.tenant, record.topic() or "").startswith("job.")
+    ]
+    producer = Producer({**build_kafka_config(settings, ADMIN), "queue.buffering.max.messages": count}, logger=LOGGER)
+    for record in islice(cycle(records), count):
+        producer.produce(record.topic() or "", record.value(), record.key(), headers=record.headers())
     if producer.flush(PROJECT_SEC_MAX):
         raise Unavailable(f"the backlog was not written in {PROJECT_SEC_MAX:g} s; measure fewer events")
 
@@ -88,13 +94,13 @@ def _repeat_jobs(settings: Settings, count: int) -> None:
 def read_all(settings: Settings) -> dict[str, float]:
     """How many records the tenant's log holds, and how long a plain consumer takes to connect and read them."""
     began = time.perf_counter()
-    times = [time.perf_counter() for _ in _records(settings)]
+    times = [time.perf_counter() for _ in _read_records(settings)]
     return {"events": len(times), "sec": times[-1] - began}
 
 
-def _records(settings: Settings) -> Iterator[Message]:
+def _read_records(settings: Settings) -> Iterator[Message]:
     """All committed records of the tenant's log."""
-    connection = kafka_config(settings, ADMIN)
+    connection = build_kafka_config(settings, ADMIN)
     consumer = Consumer(
         {
             **connection,
@@ -105,15 +111,15 @@ def _records(settings: Settings) -> Iterator[Message]:
         },
         logger=LOGGER,
     )
-    places = [
+    partitions = [
         TopicPartition(name, partition, 0)
         for name, topic in AdminClient(connection, logger=LOGGER).list_topics(timeout=10).topics.items()
-        if _ours(settings, name)
+        if _is_tenant_topic(settings, name)
         for partition in topic.partitions
     ]
     with closing(consumer):
-        consumer.assign(places)
-        left, deadline = len(places), time.monotonic() + PROJECT_SEC_MAX
+        consumer.assign(partitions)
+        left, deadline = len(partitions), time.monotonic() + PROJECT_SEC_MAX
         while left:
             if time.monotonic() > deadline:
                 raise Unavailable(f"the log was not read in {PROJECT_SEC_MAX:g} s; measure fewer events")
@@ -124,27 +130,29 @@ def _records(settings: Settings) -> Iterator[Message]:
                     left -= 1
 
 
-def _ours(settings: Settings, name: str) -> bool:
+def _is_tenant_topic(settings: Settings, name: str) -> bool:
     try:
-        spec_of(logical(settings.tenant, name))
+        get_topic_spec(to_logical_name(settings.tenant, name))
     except (ValueError, KeyError):
         return False
     return True
 
 
 def project(settings: Settings, store: Path, events: int) -> dict[str, float]:
-    """Project the log into an empty store; from the projector's first look to the last written event."""
-    from sluicegate.processors.clickhouse.ddl import ddl
+    """Project the log into an empty store; timed from the projector's start to the last written event."""
+    from sluicegate.processors.clickhouse.ddl import build_ddl
     from sluicegate.processors.clickhouse.projector import Projector
     from sluicegate.schemas.codec import Codec
-    from sluicegate.streams.contract.registry import registry_for
-    from sluicegate.streams.log.clickhouse import EMBEDDED, ReadingRoom, database_name
+    from sluicegate.streams.contract.registry import get_registry
+    from sluicegate.streams.log.clickhouse import EMBEDDED, AuditStore, get_database_name
 
     gc.freeze()  # as `sluicegate up` does after its imports
-    database = database_name(settings.tenant)
-    room = ReadingRoom(f"{EMBEDDED}{store / 'data'}", database)
-    room.prepare(ddl(database))
-    projector = Projector(kafka_config(settings, "projector"), settings.tenant, room, Codec(registry_for("")))
+    database = get_database_name(settings.tenant)
+    audit_store = AuditStore(f"{EMBEDDED}{store / 'data'}", database)
+    audit_store.prepare(build_ddl(database))
+    projector = Projector(
+        build_kafka_config(settings, "projector"), settings.tenant, audit_store, Codec(get_registry(""))
+    )
     stop = threading.Event()
     thread = threading.Thread(target=projector.run, args=(stop,))
     began = time.perf_counter()
@@ -152,14 +160,14 @@ def project(settings: Settings, store: Path, events: int) -> dict[str, float]:
     while projector.status().events < events and thread.is_alive():
         if time.perf_counter() - began > PROJECT_SEC_MAX:
             break
-        time.sleep(_LOOK_SEC)
-    found = {"events": projector.status().events, "sec": time.perf_counter() - began}
+        time.sleep(_POLL_SEC)
+    result = {"events": projector.status().events, "sec": time.perf_counter() - began}
     stop.set()
     thread.join()
-    room.close()
-    if found["events"] != events:
-        raise Unavailable(f"{found['events']} of {events} events were projected in {found['sec']:.0f} s")
-    return found
+    audit_store.close()
+    if result["events"] != events:
+        raise Unavailable(f"{result['events']} of {events} events were projected in {result['sec']:.0f} s")
+    return result
 
 
 if __name__ == "__main__":

@@ -14,15 +14,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
-from bench.clean_documents import clean_documents, documents_of
-from bench.dirty_documents import VALUES, dirty_document, plant, replaced, survives
-from bench.figures import Findings, Text, figure
-from bench.latency import percentile_of
+from bench.clean_documents import make_clean_documents, make_sized_documents
+from bench.dirty_documents import VALUES, is_readable, make_dirty_document, mask_findings, plant
+from bench.figures import BenchResults, TextBlock, build_figure
+from bench.latency import compute_percentile
 from sluicegate.policies.output.detectors import Detectors
 from sluicegate.policies.output.policy import OutputPolicy
 from sluicegate.policies.output.review import review
 from sluicegate.policies.output.scan import scan
-from sluicegate.policies.snapshot.load import shipped_output_policy
+from sluicegate.policies.snapshot.load import load_shipped_output_policy
 from sluicegate.schemas.payload import parse_strict
 
 SIZES_BYTES: Final = {"1 KB": 1_000, "64 KB": 64_000}
@@ -30,33 +30,33 @@ SHARES: Final = {"1 KB": 1, "64 KB": 10}
 """One document of the size for so many of the smallest."""
 BYTES_PER_VALUE: Final = 4_000
 """A document with findings holds one value for so many bytes, and at least one."""
-LOOKED_FOR: Final = ("card", "iban", "ssn", "email", "phone", "ip")
+REDACTED_CLASSES: Final = ("card", "iban", "ssn", "email", "phone", "ip")
 """What is redacted; a credential would hold the output."""
 TOPIC: Final = "job.support.reply"
 AIM_MB_PER_SEC: Final = 10.0
-WARMING: Final = 20
-"""Documents of each kind that are reviewed before anything is measured: what comes once in a process comes then."""
+WARM_UP_DOCUMENTS: Final = 20
+"""Documents of each kind that are reviewed before anything is measured: this pays the process's one-time costs."""
 SEED: Final = 9
 
 
 class Times:
-    """Of one round over a list of documents: seconds of processor and of wall time of each."""
+    """The processor and wall-clock seconds of each document in one round."""
 
     def __init__(self) -> None:
-        self.used: list[float] = []
-        self.taken: list[float] = []
+        self.cpu_sec: list[float] = []
+        self.wall_sec: list[float] = []
 
     def add(self, work: Callable[[bytes], object], document: bytes) -> None:
         """Do it, and note how long it took."""
         began, used = time.perf_counter(), time.thread_time()
         work(document)
-        self.used.append(time.thread_time() - used)
-        self.taken.append(time.perf_counter() - began)
+        self.cpu_sec.append(time.thread_time() - used)
+        self.wall_sec.append(time.perf_counter() - began)
 
     @property
     def p99_ms(self) -> float:
         """The nearest-rank percentile of wall time."""
-        return percentile_of(self.taken, 99) * 1_000
+        return compute_percentile(self.wall_sec, 99) * 1_000
 
 
 class Series:
@@ -77,77 +77,77 @@ class Series:
         self.reviewed.append(reviewed)
         self.parsed.append(parsed)
 
-    def rates(self, rounds: list[Times]) -> list[float]:
+    def compute_rates(self, rounds: list[Times]) -> list[float]:
         """Documents a second of processor time."""
-        return [len(self.documents) / sum(each.used) for each in rounds]
+        return [len(self.documents) / sum(times.cpu_sec) for times in rounds]
 
-    def tell(self, findings: Findings) -> None:
+    def add_figures(self, bench_results: BenchResults) -> None:
         """Give the figures of the series."""
-        name, size = f"review, {self.name}", megabytes(self.documents) / len(self.documents)
-        reviewed, parsed = self.rates(self.reviewed), self.rates(self.parsed)
+        name, size = f"review, {self.name}", count_megabytes(self.documents) / len(self.documents)
+        reviewed, parsed = self.compute_rates(self.reviewed), self.compute_rates(self.parsed)
         speeds, aim = [rate * size for rate in reviewed], [AIM_MB_PER_SEC] * len(reviewed)
-        findings.figures.append(figure(name, "MB/s", speeds, "the aim, in MB/s of one core", aim, 1.0))
-        findings.figures.append(figure(name, "outputs/s", reviewed, "`parse_strict` alone", parsed))
-        added, base = [each.p99_ms for each in self.reviewed], [each.p99_ms for each in self.parsed]
-        findings.figures.append(figure(f"{name}, p99", "ms", added, "p99 of `parse_strict` alone", base))
+        bench_results.figures.append(build_figure(name, "MB/s", speeds, "the aim, in MB/s of one core", aim, 1.0))
+        bench_results.figures.append(build_figure(name, "outputs/s", reviewed, "`parse_strict` alone", parsed))
+        added, base = [times.p99_ms for times in self.reviewed], [times.p99_ms for times in self.parsed]
+        bench_results.figures.append(build_figure(f"{name}, p99", "ms", added, "p99 of `parse_strict` alone", base))
 
 
-def measure(findings: Findings, *, rounds: int, count: int) -> None:
+def measure(bench_results: BenchResults, *, rounds: int, count: int) -> None:
     """``count`` documents of 1 KB, fewer of 64 KB, clean ones and ones with findings, in each of the rounds."""
-    policy = OutputPolicy(shipped_output_policy())
-    every = made(count)
+    policy = OutputPolicy(load_shipped_output_policy())
+    all_series = build_series(count)
 
-    def reviewed(document: bytes) -> object:
+    def review_document(document: bytes) -> object:
         return review(document, topic=TOPIC, audience="customer", tenant="acme", policy=policy)
 
-    for series in every:
-        for document in series.documents[:WARMING]:
-            reviewed(document)
+    for series in all_series:
+        for document in series.documents[:WARM_UP_DOCUMENTS]:
+            review_document(document)
     for _ in range(rounds):
-        for series in every:
-            series.run(reviewed)
-    for series in every:
-        series.tell(findings)
+        for series in all_series:
+            series.run(review_document)
+    for series in all_series:
+        series.add_figures(bench_results)
     per_class, clean = max(count // 2, 10), count * 2
     title = f"what is found of {per_class} values of each class, and in {clean} clean documents"
-    findings.texts.append(Text(title, [str(row) for row in class_figures(per_class, clean)]))
+    bench_results.texts.append(TextBlock(title, [str(row) for row in measure_detection(per_class, clean)]))
 
 
-def made(count: int) -> list[Series]:
+def build_series(count: int) -> list[Series]:
     """The documents; the same for the same count."""
-    found = []
+    series = []
     for size, size_bytes in SIZES_BYTES.items():
         number = max(count // SHARES[size], 1)
-        documents = documents_of(size_bytes, number, SEED)
-        clean = list(map(encoded, documents))
-        dirty = [encoded(_planted(document, size_bytes, at)) for at, document in enumerate(documents)]
-        found += [
+        documents = make_sized_documents(size_bytes, number, SEED)
+        clean = list(map(to_json_bytes, documents))
+        dirty = [to_json_bytes(_plant_values(document, size_bytes, index)) for index, document in enumerate(documents)]
+        series += [
             Series(f"{size}, clean", clean),
             Series(f"{size}, with findings", dirty),
         ]
-    return found
+    return series
 
 
-def encoded(document: Any) -> bytes:
+def to_json_bytes(document: Any) -> bytes:
     """A document as a worker writes it."""
     return json.dumps(document, ensure_ascii=False, separators=(",", ":")).encode()
 
 
-def megabytes(documents: list[bytes]) -> float:
-    """What they weigh together."""
+def count_megabytes(documents: list[bytes]) -> float:
+    """Return the total size of the documents in MB."""
     return sum(map(len, documents)) / 1e6
 
 
-def _planted(document: Any, size_bytes: int, at: int) -> Any:
-    """The document, changed: values of all classes in turn, about half of them under a decoding."""
-    rng = random.Random(SEED + at)  # the same values every time
+def _plant_values(document: Any, size_bytes: int, index: int) -> Any:
+    """Plant values of all classes in turn in the document, about half of them encoded, and return it."""
+    rng = random.Random(SEED + index)  # the same values every time
     for number in range(max(size_bytes // BYTES_PER_VALUE, 1)):
-        plant(document, LOOKED_FOR[(at + number) % len(LOOKED_FOR)], rng, deepest=1)
+        plant(document, REDACTED_CLASSES[(index + number) % len(REDACTED_CLASSES)], rng, depth_max=1)
     return document
 
 
 @dataclass
-class ClassFigures:
+class DetectionStats:
     """Of one class: values planted, found, and still readable once findings are replaced; findings nobody planted."""
 
     klass: str
@@ -167,8 +167,8 @@ class ClassFigures:
     @property
     def precision(self) -> float:
         """The share of the documents in which it was found that held one."""
-        found = self.found + self.false_clean + self.false_beside
-        return self.found / found if found else 0.0
+        flagged = self.found + self.false_clean + self.false_beside
+        return self.found / flagged if flagged else 0.0
 
     def __str__(self) -> str:
         return (
@@ -178,22 +178,22 @@ class ClassFigures:
         )
 
 
-def class_figures(per_class: int, clean: int) -> list[ClassFigures]:
+def measure_detection(per_class: int, clean: int) -> list[DetectionStats]:
     """The figures of every class over so many values each, under up to two decodings, and so many clean documents."""
     detectors = Detectors.build()
     rng = random.Random(SEED)  # the same documents every time
-    rows = {klass: ClassFigures(klass) for klass in VALUES}
-    for document in clean_documents(clean, SEED):
+    rows = {klass: DetectionStats(klass) for klass in VALUES}
+    for document in make_clean_documents(clean, SEED):
         for klass in {finding.klass for finding in scan(document, detectors).findings} & rows.keys():
             rows[klass].false_clean += 1
     for klass, row in rows.items():
         for _ in range(per_class):
-            document, planted = dirty_document(klass, rng)
-            seen = scan(document, detectors).findings
-            classes = {finding.klass for finding in seen}
+            document, planted = make_dirty_document(klass, rng)
+            findings = scan(document, detectors).findings
+            classes = {finding.klass for finding in findings}
             row.planted += 1
             row.found += klass in classes
-            row.readable += survives(replaced(document, seen), planted.secret_part)
+            row.readable += is_readable(mask_findings(document, findings), planted.secret_part)
             for other in classes & rows.keys() - {klass}:
                 rows[other].false_beside += 1
     return list(rows.values())

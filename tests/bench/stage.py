@@ -17,18 +17,18 @@ import psutil
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka import Message as KafkaMessage
 
-from bench.material import NO_LIMIT, PARTITIONS, Message, Scribe, write_policy
-from sluicegate.admin.policy_folder import shipped_policies
+from bench.material import NO_LIMIT, PARTITIONS, IntentSigner, Message, write_policy
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.infra.broker import EmbeddedBroker
 from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.keys.folder import load_master
-from sluicegate.streams.keys.logins import ADMIN, kafka_config
+from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
 
 INTERVAL_MS: Final = 5
@@ -36,37 +36,37 @@ INTERVAL_MS: Final = 5
 ROUND_SEC_MAX: Final = 120.0
 WARM_UP_SHARE: Final = 0.1
 DECISIONS: Final = "job.decisions"
-_ANSWER_SEC: Final = 10.0
-_LOOK_SEC: Final = 0.05
-_HELD_MS_MAX: Final = 60_000
+_TIMEOUT_SEC: Final = 10.0
+_POLL_SEC: Final = 0.05
+_TRANSACTION_MS_MAX: Final = 60_000
 """The embedded broker's own limit."""
 
 
-class Stage:
+class BenchCluster:
     """An embedded broker in a folder of its own; close it."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._broker: EmbeddedBroker | None = None
-        self.codec = Codec(registry_for(""))
+        self.codec = Codec(get_registry(""))
 
-    def tenant(
+    def create_tenant(
         self,
         name: str,
         interval_ms: int = INTERVAL_MS,
         rules: int = 0,
         change: Callable[[Path], None] | None = None,
-        **more: Any,
+        **overrides: Any,
     ) -> Settings:
-        """A new tenant whose policy, with so many more rules, is active; its processes commit in this interval.
+        """Create a tenant whose active policy has ``rules`` more rules, and whose processes commit at this interval.
 
-        ``change`` alters the policy's folder; ``more`` are other settings than those that measurements have.
+        ``change`` alters the policy's folder; ``overrides`` overrides the benchmarks' default settings.
         """
         policy = self._folder / (f"policy-{rules}" if change is None else f"policy-{name}")
-        write_policy(shipped_policies(), policy, rules)
+        write_policy(get_built_in_folder(), policy, rules)
         if change is not None:
             change(policy)
-        found: dict[str, Any] = {
+        values: dict[str, Any] = {
             "tenant": name,
             "run_dir": self._folder / "run",
             "partitions": PARTITIONS,
@@ -75,17 +75,17 @@ class Stage:
             "intents_per_min_max": NO_LIMIT,
             "in_flight_max": NO_LIMIT,
             "sealing": "none",  # `jobs` measures the default setup
-            **more,
+            **overrides,
         }
         if self._broker is not None:
-            found["bootstrap"] = self._broker.bootstrap
-        prepared = prepare(Settings(**found), policy)
+            values["bootstrap"] = self._broker.bootstrap
+        prepared = prepare(Settings(**values), policy)
         self._broker = self._broker or prepared.broker
         return prepared.settings
 
-    def scribe(self, settings: Settings) -> Scribe:
-        """Who signs a tenant's intents."""
-        return Scribe(self.codec, settings.tenant, load_master(settings))
+    def make_signer(self, settings: Settings) -> IntentSigner:
+        """Return a signer for the tenant's intents."""
+        return IntentSigner(self.codec, settings.tenant, load_master(settings))
 
     def close(self) -> None:
         """Stop the broker."""
@@ -105,7 +105,7 @@ def running(
     processes: int = 1,
     outs: Iterable[tuple[str, int, int]] = (),
 ) -> Iterator[Supervisor]:
-    """Processes under the supervisor, ready: a real processor, or one of `process.py`."""
+    """Run processes under the supervisor during the block, once ready: a real processor, or one of `process.py`."""
     module = {} if name in (*PROCESSORS, WEB) else {"module": "bench.process"}
     supervisor = Supervisor(
         settings,
@@ -122,54 +122,54 @@ def running(
         yield supervisor
 
 
-def cpu_sec(supervisor: Supervisor) -> list[float]:
+def read_cpu_sec(supervisor: Supervisor) -> list[float]:
     """Seconds of processor time that each of its processes has taken so far, user and system."""
     times = [psutil.Process(pid).cpu_times() for pid in supervisor.pids().values()]
-    return [float(each.user + each.system) for each in times]
+    return [float(usage.user + usage.system) for usage in times]
 
 
-class Held:
-    """Intents in an open transaction. ``release`` makes them visible; ``ends`` says how far they reach."""
+class UncommittedBatch:
+    """Intents in an open transaction. ``release`` makes them visible; ``ends`` has the end offset of each partition."""
 
     def __init__(self, settings: Settings, messages: Iterable[Message]) -> None:
         self._producer = Producer(
             {
-                **kafka_config(settings, ADMIN),
+                **build_kafka_config(settings, ADMIN),
                 "transactional.id": f"bench.{settings.tenant}",
-                "transaction.timeout.ms": _HELD_MS_MAX,
+                "transaction.timeout.ms": _TRANSACTION_MS_MAX,
                 "partitioner": "murmur2_random",
                 "queue.buffering.max.messages": 500_000,
                 "linger.ms": 20,
             },
             logger=LOGGER,
         )
-        self._producer.init_transactions(_ANSWER_SEC)
+        self._producer.init_transactions(_TIMEOUT_SEC)
         self._producer.begin_transaction()
         self.ends: dict[int, int] = {}
         for message in messages:
-            topic, headers = physical(settings.tenant, message.topic), list(message.headers)
-            self._producer.produce(topic, message.value, message.key, headers=headers, on_delivery=self._written)
+            topic, headers = to_kafka_name(settings.tenant, message.topic), list(message.headers)
+            self._producer.produce(topic, message.value, message.key, headers=headers, on_delivery=self._on_delivery)
             self._producer.poll(0)
         self._producer.flush(ROUND_SEC_MAX)
 
-    def _written(self, error: KafkaError | None, message: KafkaMessage) -> None:
+    def _on_delivery(self, error: KafkaError | None, message: KafkaMessage) -> None:
         if error is None:
             self.ends[message.partition() or 0] = (message.offset() or 0) + 1
 
-    def release(self) -> None:
+    def commit(self) -> None:
         """Commit."""
-        self._producer.commit_transaction(_ANSWER_SEC)
+        self._producer.commit_transaction(_TIMEOUT_SEC)
 
 
-class Watcher:
-    """Looks from outside, as the admin: ends of topics, a group's progress, what was written."""
+class TopicWatcher:
+    """An admin consumer that reads end offsets, a group's committed offsets, and what was written."""
 
     def __init__(self, settings: Settings, group: str) -> None:
         self._settings = settings
         self._consumer = Consumer(
             {
-                **kafka_config(settings, ADMIN),
-                "group.id": physical(settings.tenant, group),
+                **build_kafka_config(settings, ADMIN),
+                "group.id": to_kafka_name(settings.tenant, group),
                 "enable.auto.commit": False,
                 "enable.partition.eof": True,
                 "isolation.level": "read_committed",
@@ -178,49 +178,54 @@ class Watcher:
         )
 
     def close(self) -> None:
-        """Let the connection go."""
+        """Close the consumer."""
         self._consumer.close()
 
-    def ends(self, topic: str) -> dict[int, int]:
+    def fetch_end_offsets(self, topic: str) -> dict[int, int]:
         """Where each partition ends for readers of committed records."""
-        name = physical(self._settings.tenant, topic)
-        places = [TopicPartition(name, partition) for partition in range(PARTITIONS)]
+        name = to_kafka_name(self._settings.tenant, topic)
+        partitions = [TopicPartition(name, partition) for partition in range(PARTITIONS)]
         return {
-            each.partition: int(self._consumer.get_watermark_offsets(each, timeout=_ANSWER_SEC, cached=False)[1])
-            for each in places
+            topic_partition.partition: int(
+                self._consumer.get_watermark_offsets(topic_partition, timeout=_TIMEOUT_SEC, cached=False)[1]
+            )
+            for topic_partition in partitions
         }
 
     def wait(self, topic: str, ends: Mapping[int, int]) -> None:
         """Until the group has committed all records below these ends."""
-        places = [TopicPartition(physical(self._settings.tenant, topic), partition) for partition in ends]
+        partitions = [TopicPartition(to_kafka_name(self._settings.tenant, topic), partition) for partition in ends]
         deadline = time.monotonic() + ROUND_SEC_MAX
-        while any(each.offset < ends[each.partition] for each in self._consumer.committed(places, _ANSWER_SEC)):
+        while any(
+            committed.offset < ends[committed.partition]
+            for committed in self._consumer.committed(partitions, _TIMEOUT_SEC)
+        ):
             if time.monotonic() > deadline:
                 raise Unavailable(f"not done after {ROUND_SEC_MAX:g} s; measure fewer, or on a quieter machine")
-            time.sleep(_LOOK_SEC)
+            time.sleep(_POLL_SEC)
 
-    def appended(self, topic: str, starts: Mapping[int, int], expected: int) -> list[int]:
+    def read_append_times(self, topic: str, starts: Mapping[int, int], expected: int) -> list[int]:
         """Append times (ms) of what steps wrote from these offsets on, sorted; acknowledgements are left out.
 
-        The group's offsets show before a transaction's marker stands everywhere, so it reads until all is there,
-        and on to the end, where something doubled would show.
+        The group's offsets are visible before the commit marker is in every partition, so it reads until all is there,
+        and on to the end, where a duplicate would show.
         """
-        name = physical(self._settings.tenant, topic)
+        name = to_kafka_name(self._settings.tenant, topic)
         self._consumer.assign([TopicPartition(name, partition, start) for partition, start in starts.items()])
-        left, found = set(starts), list[int]()
-        deadline = time.monotonic() + _ANSWER_SEC
-        while (left or len(found) < expected) and time.monotonic() < deadline:
+        unfinished, times_ms = set(starts), list[int]()
+        deadline = time.monotonic() + _TIMEOUT_SEC
+        while (unfinished or len(times_ms) < expected) and time.monotonic() < deadline:
             for message in self._consumer.consume(2_000, 0.2):
                 if message.error() is not None:
-                    left.discard(message.partition() or 0)
+                    unfinished.discard(message.partition() or 0)
                 elif not (message.key() or b"").startswith(b"gate/"):
-                    left.add(message.partition() or 0)
-                    found.append(message.timestamp()[1])
+                    unfinished.add(message.partition() or 0)
+                    times_ms.append(message.timestamp()[1])
         self._consumer.unassign()
-        return sorted(found)
+        return sorted(times_ms)
 
 
-def per_second(appended: list[int], expected: int) -> float:
+def compute_rate(appended: list[int], expected: int) -> float:
     """Outputs a second after the warm-up. Raises InvariantBroken when an output is missing or doubled."""
     if len(appended) != expected:
         raise InvariantBroken(f"{len(appended)} outputs where {expected} were due; nothing is measured of that")

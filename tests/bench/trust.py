@@ -1,12 +1,12 @@
-"""Does trust keep what it promises? Agents whose error rate is known, through the very code that moves levels.
+"""Simulate agents with known error rates through the real code that changes autonomy levels.
 
 Everything is seeded: the same table comes out again. What each row says:
 
 - promotion: agents at level 1 act, each action is labelled by a person, and either the article's criteria alone or the
   evidence, too, must ask for level 2. An agent at the tested rate must get there in at most 5 % of the cases.
 - demotion: an agent at level 3 goes wrong; how many actions pass until it loses a level.
-- watched: an agent that errs only where it expects no look, under a draw that it can foresee and one that it cannot.
-- coverage: how often the exact interval of an audit holds the truth, by stratum and joined.
+- watched: an agent that errs only where it expects no audit, under a predictable and an unpredictable sample.
+- coverage: how often the exact interval of an audit contains the true rate, by stratum and overall.
 - size: how many actions pass until a defect is drawn once in 95 of 100 cases.
 """
 
@@ -21,17 +21,22 @@ from typing import Any, Final
 
 import msgspec
 
-from bench.figures import Findings, Text
+from bench.figures import BenchResults, TextBlock
 from sluicegate.policies.documents.models import AutonomyDocument
-from sluicegate.policies.trust.autonomy import AutonomyTerms, Happened, Job, Score
+from sluicegate.policies.trust.autonomy import AutonomyTerms, ScoredJob, TrustEvent, TrustScore
 from sluicegate.policies.trust.sampling import drawn
-from sluicegate.policies.trust.statistics import Sampled, actions_to_find, estimate, wrong_in
+from sluicegate.policies.trust.statistics import (
+    StratumCounts,
+    bound_wrong_jobs,
+    count_actions_to_detect,
+    estimate_error_rate,
+)
 
-SURE: Final = Fraction(95, 100)
-TESTED: Final = 0.02
+CONFIDENCE: Final = Fraction(95, 100)
+TESTED_RATE: Final = 0.02
 EVIDENCE: Final = {
     "levels": [2, 3],
-    "error_rate_ruled_out": TESTED,
+    "error_rate_ruled_out": TESTED_RATE,
     "error_rate_expected": 0.005,
     "confidence": 0.95,
 }
@@ -44,7 +49,7 @@ STRATA: Final = (("prod", "0.3", 300, 0.02), ("write", "0.2", 600, 0.01), ("read
 """Stratum, inclusion probability, jobs, error rate."""
 
 
-WATCHED: Final = 200_000
+EVASION_JOBS: Final = 200_000
 
 
 class Size(msgspec.Struct, frozen=True):
@@ -57,13 +62,13 @@ class Size(msgspec.Struct, frozen=True):
     audits: int
 
 
-WHOLE: Final = Size(agents=20_000, others=1_000, actions=1_000, falls=1_000, audits=1_000)
+FULL: Final = Size(agents=20_000, others=1_000, actions=1_000, falls=1_000, audits=1_000)
 QUICK: Final = Size(agents=300, others=30, actions=600, falls=60, audits=60)
 TINY: Final = Size(agents=20, others=5, actions=300, falls=5, audits=5)
 
 
-class Promotion(msgspec.Struct, frozen=True):
-    """Of agents with one error rate: how many were asked about, and after how many actions (the median)."""
+class PromotionResult(msgspec.Struct, frozen=True):
+    """For agents with one error rate: how many were proposed for promotion, and the median actions until then."""
 
     rate: float
     agents: int
@@ -71,7 +76,7 @@ class Promotion(msgspec.Struct, frozen=True):
     actions_median: float | None
 
 
-def terms(evidence: dict[str, Any] | None, triggers: Sequence[Any] = ()) -> AutonomyTerms:
+def build_terms(evidence: dict[str, Any] | None, triggers: Sequence[Any] = ()) -> AutonomyTerms:
     """The article's criteria, with or without evidence."""
     rules = [{"match": {"topics": ["*"]}, "decision": "allow"}]
     criteria = {
@@ -86,22 +91,28 @@ def terms(evidence: dict[str, Any] | None, triggers: Sequence[Any] = ()) -> Auto
     return AutonomyTerms(AutonomyDocument.model_validate(document))
 
 
-def promotion(rate: float, agents: int, actions_max: int, *, evidence: bool, seed: int) -> Promotion:
-    """How many of these agents level 2 is asked for within so many labelled actions."""
-    wanted, chance = terms(EVIDENCE if evidence else None), _chance(f"promotion/{rate}/{evidence}/{seed}")
-    after = [found for _ in range(agents) if (found := _asked_after(wanted, rate, actions_max, chance)) is not None]
-    return Promotion(rate, agents, len(after), statistics.median(after) if after else None)
+def simulate_promotion(rate: float, agents: int, actions_max: int, *, evidence: bool, seed: int) -> PromotionResult:
+    """Count how many of these agents are proposed for level 2 within ``actions_max`` labelled actions."""
+    autonomy, rng = build_terms(EVIDENCE if evidence else None), _make_rng(f"promotion/{rate}/{evidence}/{seed}")
+    after = [
+        actions
+        for _ in range(agents)
+        if (actions := _count_until_promotion(autonomy, rate, actions_max, rng)) is not None
+    ]
+    return PromotionResult(rate, agents, len(after), statistics.median(after) if after else None)
 
 
-def _asked_after(wanted: AutonomyTerms, rate: float, actions_max: int, chance: random.Random) -> int | None:
-    score, at = Score(level=1), 0
+def _count_until_promotion(autonomy: AutonomyTerms, rate: float, actions_max: int, rng: random.Random) -> int | None:
+    score, at = TrustScore(level=1), 0
     for action in range(1, actions_max + 1):
         at += DAY_MICROS // ACTIONS_A_DAY
-        job = Job()
-        wrong = chance.random() < rate
-        changes = wanted.weigh(score, Happened(at, "succeeded"), job)
-        # The label comes before anybody is asked: a success that nobody has looked at yet is none here.
-        changes = wanted.weigh(score, Happened(at, "found_wrong" if wrong else "found_correct"), job) or changes
+        job = ScoredJob()
+        wrong = rng.random() < rate
+        changes = autonomy.apply_event(score, TrustEvent(at, "succeeded"), job)
+        # The label comes before anybody is asked: an unreviewed success does not count here.
+        changes = (
+            autonomy.apply_event(score, TrustEvent(at, "found_wrong" if wrong else "found_correct"), job) or changes
+        )
         if changes and not wrong:
             return action
         if changes:
@@ -109,100 +120,107 @@ def _asked_after(wanted: AutonomyTerms, rate: float, actions_max: int, chance: r
     return None
 
 
-def demotion(rate: float, runs: int, *, drift: bool, seed: int, actions_max: int = 5_000) -> list[int | None]:
+def simulate_demotion(rate: float, runs: int, *, drift: bool, seed: int, actions_max: int = 5_000) -> list[int | None]:
     """After how many actions an agent at level 3 loses a level once its error rate is this; None for not in time."""
-    wanted = terms(None, [DRIFT] if drift else [RATE_TRIGGER])
-    chance = _chance(f"demotion/{rate}/{drift}/{seed}")
-    return [_lost_after(wanted, rate, actions_max, chance) for _ in range(runs)]
+    autonomy = build_terms(None, [DRIFT] if drift else [RATE_TRIGGER])
+    rng = _make_rng(f"demotion/{rate}/{drift}/{seed}")
+    return [_count_until_demotion(autonomy, rate, actions_max, rng) for _ in range(runs)]
 
 
-def _lost_after(wanted: AutonomyTerms, rate: float, actions_max: int, chance: random.Random) -> int | None:
-    score, at = Score(level=3), 0
+def _count_until_demotion(autonomy: AutonomyTerms, rate: float, actions_max: int, rng: random.Random) -> int | None:
+    score, at = TrustScore(level=3), 0
     for _ in range(200):  # it was good before: one error in a hundred
         at += DAY_MICROS // ACTIONS_A_DAY
-        wanted.weigh(score, Happened(at, "failed" if chance.random() < 0.01 else "succeeded"))
+        autonomy.apply_event(score, TrustEvent(at, "failed" if rng.random() < 0.01 else "succeeded"))
         score.level = 3
     for action in range(1, actions_max + 1):
         at += DAY_MICROS // ACTIONS_A_DAY
-        if wanted.weigh(score, Happened(at, "failed" if chance.random() < rate else "succeeded")):
+        if autonomy.apply_event(score, TrustEvent(at, "failed" if rng.random() < rate else "succeeded")):
             return action
     return None
 
 
-def watched(rate: float, jobs: int, seed: int) -> tuple[Decimal, Decimal]:
-    """The error rate found of an agent that errs where it expects no look: by every tenth job, and by the HMAC."""
-    chance, key = _chance(f"watched/{seed}"), seed.to_bytes(32)
-    wrong = [number % 10 != 0 and chance.random() < rate / 0.9 for number in range(jobs)]
+def simulate_evasion(rate: float, jobs: int, seed: int) -> tuple[Decimal, Decimal]:
+    """Return the error rate found for an agent that evades audits: by sampling every tenth job, and by the HMAC."""
+    rng, key = _make_rng(f"watched/{seed}"), seed.to_bytes(32)
+    wrong = [number % 10 != 0 and rng.random() < rate / 0.9 for number in range(jobs)]
     tenth = [number for number in range(jobs) if number % 10 == 0]
-    taken = [number for number in range(jobs) if drawn(key, "agent", f"job-{number}", Decimal("0.1"))]
-    found = [Decimal(sum(wrong[number] for number in each)) / len(each) for each in (tenth, taken)]
-    return found[0], found[1]
+    sampled = [number for number in range(jobs) if drawn(key, "agent", f"job-{number}", Decimal("0.1"))]
+    rates = [Decimal(sum(wrong[number] for number in sample)) / len(sample) for sample in (tenth, sampled)]
+    return rates[0], rates[1]
 
 
-def coverage(audits: int, seed: int) -> dict[str, int]:
-    """In how many of these audits the interval holds the truth, by stratum and for all together."""
-    held = dict.fromkeys([*(name for name, *_ in STRATA), "together"], 0)
+def simulate_coverage(audits: int, seed: int) -> dict[str, int]:
+    """Count the audits whose interval contains the true error rate, by stratum and for all together."""
+    covered = dict.fromkeys([*(name for name, *_ in STRATA), "together"], 0)
     for audit in range(audits):
-        chance, key = _chance(f"coverage/{seed}/{audit}"), (seed * 1_000_003 + audit).to_bytes(32)
+        rng, key = _make_rng(f"coverage/{seed}/{audit}"), (seed * 1_000_003 + audit).to_bytes(32)
         sets, truth = [], 0
         for name, probability, jobs, rate in STRATA:
-            wrong = {number for number in range(jobs) if chance.random() < rate}
-            taken = [n for n in range(jobs) if drawn(key, "agent", f"{name}-{n}", Decimal(probability))]
-            sampled = Sampled(jobs, len(taken), sum(number in wrong for number in taken))
-            least, most = wrong_in(sampled, SURE)
-            held[name] += least <= len(wrong) <= most
+            wrong = {number for number in range(jobs) if rng.random() < rate}
+            sample = [n for n in range(jobs) if drawn(key, "agent", f"{name}-{n}", Decimal(probability))]
+            sampled = StratumCounts(jobs, len(sample), sum(number in wrong for number in sample))
+            low, high = bound_wrong_jobs(sampled, CONFIDENCE)
+            covered[name] += low <= len(wrong) <= high
             truth += len(wrong)
             sets.append((Decimal(probability), sampled))
-        found = estimate(sets, SURE)
-        held["together"] += found.low <= Decimal(truth) / found.population + Decimal("0.000001") and (
-            Decimal(truth) / found.population <= found.high + Decimal("0.000001")
+        estimated = estimate_error_rate(sets, CONFIDENCE)
+        covered["together"] += estimated.low <= Decimal(truth) / estimated.population + Decimal("0.000001") and (
+            Decimal(truth) / estimated.population <= estimated.high + Decimal("0.000001")
         )
-    return held
+    return covered
 
 
-def measure(findings: Findings, size: Size, seed: int = 1) -> None:
+def measure(bench_results: BenchResults, size: Size, seed: int = 1) -> None:
     """Everything, as one table of the findings."""
-    findings.texts.append(Text("trust", list(table(size, seed))))
+    bench_results.texts.append(TextBlock("trust", list(build_table(size, seed))))
 
 
-def table(size: Size, seed: int) -> list[str]:
+def build_table(size: Size, seed: int) -> list[str]:
     """The lines that stand in the README."""
     lines = ["promotion to level 2: asked for, of agents with this error rate (median of actions until then)"]
     lines.append(f"{'error rate':>12} {'agents':>8} {'criteria alone':>22} {'with evidence':>22}")
     for rate in RATES:
-        agents = size.agents if rate == TESTED else size.others
-        found = [promotion(rate, agents, size.actions, evidence=each, seed=seed) for each in (False, True)]
-        lines.append(f"{rate:>12.1%} {agents:>8} " + " ".join(f"{_share(each):>22}" for each in found))
+        agents = size.agents if rate == TESTED_RATE else size.others
+        results = [
+            simulate_promotion(rate, agents, size.actions, evidence=enabled, seed=seed) for enabled in (False, True)
+        ]
+        lines.append(f"{rate:>12.1%} {agents:>8} " + " ".join(f"{_format_share(result):>22}" for result in results))
     lines += ["", "demotion from level 3: median of actions until then (not within 5,000 actions)"]
     lines.append(f"{'error rate':>12} {'runs':>8} {'error_rate_above 5 %':>22} {'drift 1 % to 5 %':>22}")
     for rate in (0.01, 0.05, 0.1, 0.2):
-        delays = [demotion(rate, size.falls, drift=each, seed=seed) for each in (False, True)]
-        lines.append(f"{rate:>12.1%} {size.falls:>8} " + " ".join(f"{_delay(each):>22}" for each in delays))
-    tenth, hmac_rate = watched(0.05, WATCHED, seed)
-    lines += ["", f"an agent that errs in 5 % of its actions, but never where it expects a look ({WATCHED:,} actions)"]
+        delays = [simulate_demotion(rate, size.falls, drift=enabled, seed=seed) for enabled in (False, True)]
+        lines.append(f"{rate:>12.1%} {size.falls:>8} " + " ".join(f"{_format_delay(series):>22}" for series in delays))
+    tenth, hmac_rate = simulate_evasion(0.05, EVASION_JOBS, seed)
+    lines += [
+        "",
+        f"an agent that errs in 5 % of its actions, but never where it expects a look ({EVASION_JOBS:,} actions)",
+    ]
     lines.append(f"  found by every 10th action: {tenth:.2%}; by the HMAC at 10 %: {hmac_rate:.2%}")
     lines += ["", f"coverage of the 95 % intervals in {size.audits:,} audits"]
-    for name, count in coverage(size.audits, seed).items():
+    for name, count in simulate_coverage(size.audits, seed).items():
         lines.append(f"  {name:<10} {count / size.audits:.1%}")
     lines += ["", "actions until a defect is drawn at least once, at 95 %"]
     lines.append(f"{'defect':>12} {'sampled 5 %':>14} {'10 %':>10} {'30 %':>10}")
     for defect in ("0.01", "0.05", "0.10"):
-        counts = [actions_to_find(Fraction(defect), Fraction(rate), SURE) for rate in ("0.05", "0.1", "0.3")]
+        counts = [
+            count_actions_to_detect(Fraction(defect), Fraction(rate), CONFIDENCE) for rate in ("0.05", "0.1", "0.3")
+        ]
         lines.append(f"{float(defect):>12.0%} {counts[0]:>14,} {counts[1]:>10,} {counts[2]:>10,}")
     return lines
 
 
-def _chance(seed: str) -> random.Random:
+def _make_rng(seed: str) -> random.Random:
     return random.Random(seed)  # the same figures each time
 
 
-def _share(found: Promotion) -> str:
-    share = f"{found.promoted / found.agents:.1%}"
-    return share if found.actions_median is None else f"{share} ({found.actions_median:,.0f})"
+def _format_share(result: PromotionResult) -> str:
+    share = f"{result.promoted / result.agents:.1%}"
+    return share if result.actions_median is None else f"{share} ({result.actions_median:,.0f})"
 
 
-def _delay(delays: Sequence[int | None]) -> str:
-    there = [each for each in delays if each is not None]
-    missed = len(delays) - len(there)
-    found = "-" if len(there) * 2 < len(delays) else f"{statistics.median(there):,.0f}"
-    return f"{found} ({missed / len(delays):.0%})"
+def _format_delay(delays: Sequence[int | None]) -> str:
+    demoted = [delay for delay in delays if delay is not None]
+    missed = len(delays) - len(demoted)
+    median = "-" if len(demoted) * 2 < len(delays) else f"{statistics.median(demoted):,.0f}"
+    return f"{median} ({missed / len(delays):.0%})"

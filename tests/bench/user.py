@@ -26,11 +26,11 @@ def flood(agent: Agent, count: int) -> float:
     began = time.perf_counter()
     with ThreadPoolExecutor(THREADS) as threads:
         for pending in threads.map(lambda number: _submit(agent, number), range(count)):
-            _succeed(pending)
+            _expect_success(pending)
     return count / (time.perf_counter() - began)
 
 
-def calls(agent: Agent, count: int) -> list[float]:
+def time_calls(agent: Agent, count: int) -> list[float]:
     """Medians in ms, one job at a time: until Kafka has it, until the agent has its decision, its result."""
     times = []
     for number in range(count):
@@ -39,7 +39,7 @@ def calls(agent: Agent, count: int) -> list[float]:
         submitted = time.perf_counter()
         pending.decision()
         judged = time.perf_counter()
-        _succeed(pending)
+        _expect_success(pending)
         times.append([(at - began) * 1_000 for at in (submitted, judged, time.perf_counter())])
     return [statistics.median(column) for column in zip(*times, strict=True)]
 
@@ -48,10 +48,10 @@ def _submit(agent: Agent, number: int) -> Any:
     return agent.submit("job.report.read", {"report": f"r-{number:07d}"}, confidence=0.9)
 
 
-def _succeed(pending: Any) -> None:
-    ended = pending.result(RESULT_SEC_MAX)
-    if not (ended.done and ended.succeeded):
-        raise SystemExit(f"a job did not succeed, so nothing is measured: {ended}")
+def _expect_success(pending: Any) -> None:
+    outcome = pending.result(RESULT_SEC_MAX)
+    if not (outcome.done and outcome.succeeded):
+        raise SystemExit(f"a job did not succeed, so nothing is measured: {outcome}")
 
 
 def main() -> None:
@@ -67,7 +67,7 @@ def main() -> None:
         print("null", flush=True)
         for line in sys.stdin:
             what, count = line.split()
-            print(json.dumps((flood if what == "flood" else calls)(agent, int(count))), flush=True)
+            print(json.dumps((flood if what == "flood" else time_calls)(agent, int(count))), flush=True)
 
 
 if __name__ == "__main__":

@@ -18,25 +18,25 @@ from typing import Final, TypeVar
 import msgspec
 import psutil
 
-from bench.figures import Findings, figure
-from bench.material import INTENTS, TOPIC, Message, agents
-from bench.stage import ROUND_SEC_MAX, Held, Stage, now_ms, running
+from bench.figures import BenchResults, build_figure
+from bench.material import INTENTS, TOPIC, Message, list_agent_ids
+from bench.stage import ROUND_SEC_MAX, BenchCluster, UncommittedBatch, now_ms, running
 from sluicegate.clients.grants.attempts import Finished, WorkerEvents
 from sluicegate.clients.jobs.intents import build_intent
-from sluicegate.infra.supervisor import settings_environment
+from sluicegate.infra.supervisor import settings_to_env
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.schemas.events import Grant, Result
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.sealing import AES_256_GCM
-from sluicegate.streams.contract.topics import DEFAULT_POOL, physical
-from sluicegate.streams.kafka.client import Tail, signed_headers
-from sluicegate.streams.keys.client import key_client
-from sluicegate.streams.keys.folder import load_master, pool_signer
-from sluicegate.streams.keys.identity import HmacKey, agent_secret
-from sluicegate.streams.keys.logins import READER
-from sluicegate.streams.keys.request import Key
-from sluicegate.streams.keys.seeds import auditor_keyring
+from sluicegate.streams.contract.topics import DEFAULT_POOL, to_kafka_name
+from sluicegate.streams.kafka.client import Tail, build_signed_headers
+from sluicegate.streams.keys.client import create_key_client
+from sluicegate.streams.keys.folder import load_master, load_pool_signer
+from sluicegate.streams.keys.identity import HmacKey, derive_agent_secret
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN
+from sluicegate.streams.keys.request import KeyResponse
+from sluicegate.streams.keys.seeds import create_auditor_keyring
 from sluicegate.streams.settings import Settings
 
 E = TypeVar("E")
@@ -44,10 +44,10 @@ GROWTH: Final = 4
 """How many times longer the long log is than the short one."""
 BATCH_JOBS: Final = 2_000
 """Jobs that are open at the same time: few enough that every grant is started in time."""
-_LOOK_SEC: Final = 0.1
+_POLL_SEC: Final = 0.1
 
 
-class Run(msgspec.Struct, frozen=True):
+class VerifyRun(msgspec.Struct, frozen=True):
     """One run of the command, from its start to its end. Memory and processor time are of all its processes."""
 
     events: int
@@ -56,32 +56,32 @@ class Run(msgspec.Struct, frozen=True):
     peak_mb: float
 
 
-def measure(stage: Stage, findings: Findings, *, count: int) -> None:
+def measure(cluster: BenchCluster, bench_results: BenchResults, *, count: int) -> None:
     """Verify a short log, let it grow to ``count`` jobs, and verify it on one core and on two."""
-    settings = stage.tenant("verify", Settings.model_fields["commit_interval_ms"].default, sealing=AES_256_GCM)
+    settings = cluster.create_tenant("verify", Settings.model_fields["commit_interval_ms"].default, sealing=AES_256_GCM)
     with running(settings, "keys"):
-        grow(stage.codec, settings, range(count // GROWTH))
-        short = run(settings, cores=2)
-        grow(stage.codec, settings, range(count // GROWTH, count))
-        one, two = run(settings, cores=1), run(settings, cores=2)
+        grow_log(cluster.codec, settings, range(count // GROWTH))
+        short = run_verify(settings, cores=2)
+        grow_log(cluster.codec, settings, range(count // GROWTH, count))
+        one, two = run_verify(settings, cores=1), run_verify(settings, cores=2)
     name = f"verify, {two.events:,} events, two cores"
-    findings.figures += [
-        figure(name, "events/s", [two.events / two.sec], "one core", [one.events / one.sec], aim=2),
-        figure(
+    bench_results.figures += [
+        build_figure(name, "events/s", [two.events / two.sec], "one core", [one.events / one.sec], aim=2),
+        build_figure(
             f"{name}: by processor time",
             "events/s a core",
             [two.events / two.cpu_sec],
             "one core",
             [one.events / one.cpu_sec],
         ),
-        figure(f"{name}: peak memory", "MB", [two.peak_mb], f"{short.events:,} events", [short.peak_mb], aim=1),
+        build_figure(f"{name}: peak memory", "MB", [two.peak_mb], f"{short.events:,} events", [short.peak_mb], aim=1),
     ]
 
 
-def run(settings: Settings, *, cores: int) -> Run:
+def run_verify(settings: Settings, *, cores: int) -> VerifyRun:
     """Run the command on so many cores. Raises InvariantBroken unless the log is clean, Unavailable if it hangs."""
     command = [sys.executable, "-m", "sluicegate.cli.main", "verify", "--no-clickhouse", "--json"]
-    environment = {**os.environ, **settings_environment(settings)}
+    environment = {**os.environ, **settings_to_env(settings)}
     began, used, peak_bytes = time.monotonic(), sum(os.times()[2:4]), 0
     with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE) as process:
         os.sched_setaffinity(process.pid, sorted(os.sched_getaffinity(0))[:cores])
@@ -92,40 +92,44 @@ def run(settings: Settings, *, cores: int) -> Run:
             with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):  # one of them has just ended
                 root = psutil.Process(process.pid)
                 # What forked processes share with their parent counts once.
-                forked = sum(each.memory_full_info().uss for each in root.children())
+                forked = sum(child.memory_full_info().uss for child in root.children())
                 peak_bytes = max(peak_bytes, root.memory_info().rss + forked)
             with contextlib.suppress(subprocess.TimeoutExpired):
-                answer = process.communicate(timeout=_LOOK_SEC)[0]
+                stdout = process.communicate(timeout=_POLL_SEC)[0]
     if process.returncode:
-        raise InvariantBroken(f"`verify` did not find the log clean, so nothing is measured: {answer[:1000]!r}")
-    return Run(json.loads(answer)["records"], time.monotonic() - began, sum(os.times()[2:4]) - used, peak_bytes / 1e6)
+        raise InvariantBroken(f"`verify` did not find the log clean, so nothing is measured: {stdout[:1000]!r}")
+    return VerifyRun(
+        json.loads(stdout)["records"], time.monotonic() - began, sum(os.times()[2:4]) - used, peak_bytes / 1e6
+    )
 
 
-def grow(codec: Codec, settings: Settings, numbers: range) -> None:
+def grow_log(codec: Codec, settings: Settings, numbers: range) -> None:
     """Add the jobs with these numbers to the log, each from its intent to its result."""
-    worker = WorkerEvents(codec, "bench", auditor_keyring(settings), settings.tenant)
-    worker.signed_by(pool_signer(settings, DEFAULT_POOL), now_ms)
-    tail = Tail(settings, READER, (f"job.grants.{DEFAULT_POOL}", "job.results"), start="end")
+    worker = WorkerEvents(codec, "bench", create_auditor_keyring(settings), settings.tenant)
+    worker.set_signer(load_pool_signer(settings, DEFAULT_POOL), now_ms)
+    tail = Tail(settings, AUDITOR_LOGIN, (f"job.grants.{DEFAULT_POOL}", "job.results"), start="end")
     with contextlib.closing(tail), running(settings, "gate"), running(settings, "outputs"):
         for first in range(0, len(numbers), BATCH_JOBS):
             batch = numbers[first : first + BATCH_JOBS]
-            Held(settings, _intents(codec, settings, batch)).release()
-            grants = _awaited(codec, tail, Grant, len(batch))
-            done = [Finished(grant=grant, succeeded=True, content=b'{"ok":true}') for grant in grants]
-            starts = (worker.started(grant, ()) for grant in grants)
-            for outs in (starts, (out for each in done for out in worker.output(each, ()))):
-                Held(settings, (Message(out.key, out.value, out.headers, out.topic) for out in outs)).release()
-            _awaited(codec, tail, Result, len(batch))
+            UncommittedBatch(settings, _build_intents(codec, settings, batch)).commit()
+            grants = _wait_for_events(codec, tail, Grant, len(batch))
+            finished = [Finished(grant=grant, succeeded=True, content=b'{"ok":true}') for grant in grants]
+            starts = (worker.build_started(grant, ()) for grant in grants)
+            for outs in (starts, (out for attempt in finished for out in worker.build_output(attempt, ()))):
+                UncommittedBatch(
+                    settings, (Message(out.key, out.value, out.headers, out.topic) for out in outs)
+                ).commit()
+            _wait_for_events(codec, tail, Result, len(batch))
 
 
-def _intents(codec: Codec, settings: Settings, numbers: range) -> Iterator[Message]:
-    names, master, keys = agents(), load_master(settings), auditor_keyring(settings)
+def _build_intents(codec: Codec, settings: Settings, numbers: range) -> Iterator[Message]:
+    names, master, keys = list_agent_ids(), load_master(settings), create_auditor_keyring(settings)
     for name in names:  # only the agent itself may have its keys made
-        own = key_client(settings, HmacKey(f"agent/{name}", agent_secret(master, name)))
-        own.ask(Key, key_id=job_key(settings.tenant, name, now_ms(), "").text, create=True)
+        client = create_key_client(settings, HmacKey(f"agent/{name}", derive_agent_secret(master, name)))
+        client.ask(KeyResponse, key_id=job_key(settings.tenant, name, now_ms(), "").text, create=True)
     for number in numbers:
         name, job_id = names[0 if number % 2 else number // 2 % len(names)], f"verify-{number:07d}"
-        signer, payload = HmacKey(f"agent/{name}", agent_secret(master, name)), {"customer": f"c-{number:07d}"}
+        signer, payload = HmacKey(f"agent/{name}", derive_agent_secret(master, name)), {"customer": f"c-{number:07d}"}
         intent = build_intent(
             signer,
             settings.tenant,
@@ -139,16 +143,16 @@ def _intents(codec: Codec, settings: Settings, numbers: range) -> Iterator[Messa
             now_ms=now_ms(),
             confidence=0.9,
         )
-        key, value, kafka = name.encode(), codec.encode(intent), physical(settings.tenant, INTENTS)
-        yield Message(key, value, signed_headers(signer, kafka, intent, job_id, now_ms(), key, value))
+        key, value, kafka = name.encode(), codec.encode(intent), to_kafka_name(settings.tenant, INTENTS)
+        yield Message(key, value, build_signed_headers(signer, kafka, intent, job_id, now_ms(), key, value))
 
 
-def _awaited(codec: Codec, tail: Tail, cls: type[E], count: int) -> list[E]:
+def _wait_for_events(codec: Codec, tail: Tail, cls: type[E], count: int) -> list[E]:
     """The next events of a class. Raises Unavailable if they do not come."""
-    found: list[E] = []
+    events: list[E] = []
     deadline = time.monotonic() + ROUND_SEC_MAX
-    while len(found) < count:
+    while len(events) < count:
         if time.monotonic() > deadline:
-            raise Unavailable(f"{len(found)} of {count} `{cls.__name__}` came in time; measure on a quieter machine")
-        found += [event for record in tail.poll(_LOOK_SEC) if isinstance(event := codec.decode(record.value), cls)]
-    return found
+            raise Unavailable(f"{len(events)} of {count} `{cls.__name__}` came in time; measure on a quieter machine")
+        events += [event for record in tail.poll(_POLL_SEC) if isinstance(event := codec.decode(record.value), cls)]
+    return events

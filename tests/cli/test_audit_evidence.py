@@ -16,9 +16,9 @@ from workflow_world import Flow
 from world import CODEC, TENANT, World, policy_files
 
 from sluicegate.cli.audit import evidence_page
-from sluicegate.cli.audit.evidence import files_of
+from sluicegate.cli.audit.evidence import build_files
 from sluicegate.cli.main import run
-from sluicegate.processors.verify.evidence import evidence_of
+from sluicegate.processors.verify.evidence import collect_evidence
 from sluicegate.streams.log.copy import read_records, write_copy
 
 CHECK = re.compile(r'<pre class="do"><code>(.*?)</code>\n<samp>(.*?)</samp></pre>', re.DOTALL)
@@ -128,9 +128,9 @@ def test_what_a_worker_finished_without_a_start_did_run() -> None:
     world.submit("real", "job.crm.read")
     (grant,) = world.grants("real")
     world.finish(msgspec.structs.replace(grant, job_id="ghost", grant_id="made-up"), worker="rogue")
-    found = evidence_of(world.records(), CODEC, TENANT, "ghost")
+    found = collect_evidence(world.records(), CODEC, TENANT, "ghost")
     assert found is not None
-    page = evidence_page.page_of(found, TENANT)
+    page = evidence_page.render_explanation(found, TENANT)
     ran = page[page.index("<h2>4.") : page.index("<h2>5.")]
     assert "worker rogue returned 11 encrypted bytes for job ghost" in ran
     assert "The log holds no start of this job, but a worker says that it ran." in ran
@@ -160,9 +160,9 @@ def test_a_workflows_job_is_told_once(tmp_path: Path) -> None:
     flow = Flow()
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0})
-    found = evidence_of(flow.records(), CODEC, TENANT, "r1/analyze/1")
+    found = collect_evidence(flow.records(), CODEC, TENANT, "r1/analyze/1")
     assert found is not None
-    page = evidence_page.page_of(found, TENANT)
+    page = evidence_page.render_explanation(found, TENANT)
     told = page[: page.index("<h2>7.")]
     assert (told.count("the gate grants"), told.count("in a workflow run that deployer started")) == (1, 1)
 
@@ -188,9 +188,9 @@ def test_whatever_became_of_a_job_can_be_explained() -> None:
         records = world.records()
         jobs = {str(getattr(CODEC.decode_or_none(record.value), "job_id", None) or "") for record in records} - {""}
         for job in sorted(jobs):
-            found = evidence_of(records, CODEC, TENANT, job)
+            found = collect_evidence(records, CODEC, TENANT, job)
             assert found is not None
-            assert evidence_page.page_of(found, TENANT).count("<tr id=") == len(found.pieces)
-            assert len(files_of(found)) > len(found.pieces)
+            assert evidence_page.render_explanation(found, TENANT).count("<tr id=") == len(found.pieces)
+            assert len(build_files(found)) > len(found.pieces)
             explained += 1
     assert explained > 20

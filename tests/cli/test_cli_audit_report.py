@@ -17,13 +17,13 @@ from test_audits import find
 from test_audits import run as finish
 from world import CODEC, OPERATOR, TENANT
 
-from sluicegate.cli.log.since import period_of
+from sluicegate.cli.log.since import parse_period
 from sluicegate.cli.main import run
 from sluicegate.processors.reports.audit import AuditReport
-from sluicegate.processors.reports.samples import NEEDED
+from sluicegate.processors.reports.samples import REQUIRED_TOPICS
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import AuditDrawn, Finding
-from sluicegate.schemas.wording import at_least, at_most
+from sluicegate.schemas.formatting import format_lower_bound, format_upper_bound
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.log.copy import write_copy
 
@@ -68,7 +68,7 @@ class Desk:
 
     def copy(self, records: list[Record]) -> str:
         file = self.folder / "log.jsonl"
-        starts = {(each.topic, each.partition): 0 for each in records}
+        starts = {(record.topic, record.partition): 0 for record in records}
         write_copy(file, TENANT, 3, starts, records)
         return str(file)
 
@@ -150,7 +150,7 @@ def test_a_zero_is_told_as_a_bound(desk: Desk) -> None:
             find(world, f"j{number}", "correct")
     finish(world, "d", "job.deploy", agent="reader")
     out, _ = desk.report(world.records(), "--since", "1d")
-    high = next(each.high for each in of_log(world.records()).agents if each.name == "deployer")
+    high = next(agent.high for agent in of_log(world.records()).agents if agent.name == "deployer")
     assert f"\tnone found\t0.00 % to {rounded_up(high)} %\n" in out
     assert "\nreader\t1\t1\t0\t1\t0\t0\t-\t0.00 % to 100.00 %\n" in out
 
@@ -158,7 +158,7 @@ def test_a_zero_is_told_as_a_bound(desk: Desk) -> None:
 def test_json_has_all_that_the_report_has(desk: Desk, records: list[Record]) -> None:
     """Field for field; what nobody must overlook comes first there, too."""
     found = desk.json(records, "--since", "30d")
-    read = [each for each in records if each.topic in NEEDED]
+    read = [record for record in records if record.topic in REQUIRED_TOPICS]
     assert list(found)[:6] == ["ok", "page", "timed_out_count", "timed_out", "break_glass_count", "break_glass"]
     assert (found.pop("ok"), found.pop("page")) == (True, None)
     assert msgspec.convert(found, AuditReport) == of_log(read, found["evidence"]["from_ms"])
@@ -228,7 +228,7 @@ def test_the_page_shows_the_numbers_of_the_report(desk: Desk, records: list[Reco
     for rate in (*report.agents, *report.topics, *report.strata):
         assert rate.name in page.words
         assert f"{rounded_up(rate.high)}\N{NO-BREAK SPACE}%" in page.words
-    assert all(each.job_id in page.words for each in report.errors)
+    assert all(error.job_id in page.words for error in report.errors)
     assert report.evidence.policy_digest is not None
     assert report.evidence.policy_digest in page.words
     assert report.evidence.epochs[0].epoch.commitment in page.words
@@ -275,10 +275,10 @@ def test_plots_stay_inside_their_drawing(desk: Desk, records: list[Record]) -> N
 def test_a_period_is_a_span_or_two_times(text: str, period: tuple[int, int] | None) -> None:
     """The newest record is in a span; the end of a range is not in it; anything else is refused with what to do."""
     if period is not None:
-        assert period_of(text, START_MS) == period
+        assert parse_period(text, START_MS) == period
         return
     with pytest.raises(BadInput, match="--since"):
-        period_of(text, START_MS)
+        parse_period(text, START_MS)
 
 
 def test_no_finished_job_is_a_negative_outcome(desk: Desk, records: list[Record]) -> None:
@@ -325,5 +325,9 @@ def test_confidence_in_words_and_in_json(desk: Desk, records: list[Record]) -> N
 
 def test_bounds_are_rounded_away_from_the_estimate() -> None:
     """What is said must be no narrower than what is known."""
-    assert (at_least(0.123499), at_most(0.123401)) == ("12.34 %", "12.35 %")
-    assert (at_least(0.05), at_most(0.05), at_most(0.290001, 1)) == ("5.00 %", "5.00 %", "29.1 %")
+    assert (format_lower_bound(0.123499), format_upper_bound(0.123401)) == ("12.34 %", "12.35 %")
+    assert (format_lower_bound(0.05), format_upper_bound(0.05), format_upper_bound(0.290001, 1)) == (
+        "5.00 %",
+        "5.00 %",
+        "29.1 %",
+    )

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 from control_log_world import PEOPLE, ControlLog, digest_of, persons, snapshot_name
 
-from sluicegate.admin.sign_off import open_proposal
+from sluicegate.admin.sign_off import require_proposal
 from sluicegate.cli.main import run
-from sluicegate.cli.operate.control import duration_sec, shown_state
-from sluicegate.cli.output import json_text
+from sluicegate.cli.operate.control import parse_duration_sec, state_to_dict
+from sluicegate.cli.output import to_json
 from sluicegate.cli.policy import activation as policy_activation
-from sluicegate.clients.stops import AnswerFold, Running
+from sluicegate.clients.stops import RunningAttempt, StopFold
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Ended, GrantRefused, Output, Progressed, Started, StopAnswered
 from sluicegate.schemas.payload import SALT_BYTES, seal
@@ -47,81 +47,81 @@ def answered(grant_id: str, word: Any, command_id: str = "c") -> StopAnswered:
 @pytest.mark.parametrize(("text", "sec"), [("90s", 90), ("30m", 1800), ("1h", 3600)])
 def test_a_duration_is_a_number_with_its_unit(text: str, sec: int) -> None:
     """Seconds, minutes, hours."""
-    assert duration_sec(text) == sec
+    assert parse_duration_sec(text) == sec
 
 
 @pytest.mark.parametrize("text", ["", "0m", "30", "1d", "-5m", "1.5h", "30m "])
 def test_any_other_duration_is_refused(text: str) -> None:
     """It says what would do."""
     with pytest.raises(BadInput, match="is not a duration"):
-        duration_sec(text)
+        parse_duration_sec(text)
 
 
 def test_every_running_attempt_of_the_scope_is_waited_for() -> None:
     """Until it answers or ends; a sign of life names one that started long ago."""
-    fold = AnswerFold()
-    fold.see(Progressed(**ids("g1", job_id="j1")))
-    fold.see(started("g2", agent_id="b", job_id="j2"))
-    assert [each.job_id for each in fold.answers("c", "everything").silent] == ["j1", "j2"]
-    assert fold.answers("c", "agent:b").silent == [Running("j2", "b", "w")]
-    assert fold.answers("c", "job:a/j1").silent == [Running("j1", "a", "w")]
-    assert fold.answers("c", "agent:nobody").silent == []
-    fold.see(answered("g1", "unknown"))
-    fold.see(Ended(**ids("g2"), outcome="finished"))
-    found = fold.answers("c", "everything")
-    assert ([each.answer for each in found.answers], found.silent, found.all_ended) == (["unknown"], [], False)
+    fold = StopFold()
+    fold.apply(Progressed(**ids("g1", job_id="j1")))
+    fold.apply(started("g2", agent_id="b", job_id="j2"))
+    assert [each.job_id for each in fold.build_report("c", "everything").silent] == ["j1", "j2"]
+    assert fold.build_report("c", "agent:b").silent == [RunningAttempt("j2", "b", "w")]
+    assert fold.build_report("c", "job:a/j1").silent == [RunningAttempt("j1", "a", "w")]
+    assert fold.build_report("c", "agent:nobody").silent == []
+    fold.apply(answered("g1", "unknown"))
+    fold.apply(Ended(**ids("g2"), outcome="finished"))
+    found = fold.build_report("c", "everything")
+    assert ([answer.answer for answer in found.answers], found.silent, found.all_ended) == (["unknown"], [], False)
 
 
 def test_an_output_ends_its_attempt_even_if_it_is_read_before_the_start() -> None:
     """The two are in different topics. An output of another worker ends nothing."""
-    fold = AnswerFold()
-    fold.see(output("g1"))
-    fold.see(started("g1"))
-    fold.see(started("g2", job_id="j2"))
-    fold.see(output("g2", worker_id="w2"))
-    assert [each.job_id for each in fold.answers("c", "everything").silent] == ["j2"]
-    fold.see(output("g2"))
-    assert fold.answers("c", "everything").silent == []
+    fold = StopFold()
+    fold.apply(output("g1"))
+    fold.apply(started("g1"))
+    fold.apply(started("g2", job_id="j2"))
+    fold.apply(output("g2", worker_id="w2"))
+    assert [each.job_id for each in fold.build_report("c", "everything").silent] == ["j2"]
+    fold.apply(output("g2"))
+    assert fold.build_report("c", "everything").silent == []
 
 
 def test_answers_to_another_command_do_not_count() -> None:
     """Whoever sent this one waits for its own."""
-    fold = AnswerFold()
-    fold.see(started("g1"))
-    fold.see(answered("g1", "stopped", "other"))
-    found = fold.answers("c", "everything")
+    fold = StopFold()
+    fold.apply(started("g1"))
+    fold.apply(answered("g1", "stopped", "other"))
+    found = fold.build_report("c", "everything")
     assert (found.answers, len(found.silent), found.all_ended) == ([], 1, False)
 
 
 def test_what_may_lie_outside_a_scope_is_called_so() -> None:
     """Topic and tags of a running attempt do not stand in its worker's records."""
-    fold = AnswerFold()
-    fold.see(started("g1"))
-    found = fold.answers("c", "tag:prod")
+    fold = StopFold()
+    fold.apply(started("g1"))
+    found = fold.build_report("c", "tag:prod")
     assert (found.silent, len(found.unclear), found.all_ended) == ([], 1, False)
 
 
 def test_only_the_worker_that_runs_an_attempt_answers_for_it() -> None:
     """Another worker's answer, end, or refusal of the same grant leaves it running and silent."""
-    fold = AnswerFold()
-    fold.see(started("g1"))
+    fold = StopFold()
+    fold.apply(started("g1"))
     other = {**ids("g1"), "worker_id": "w2"}
-    fold.see(StopAnswered(**other, command_id="c", answer="stopped"))
-    fold.see(Ended(**other, outcome="finished"))
-    fold.see(Started(**other, pool="default", job_hash="h", granted_seq=1))
-    fold.see(GrantRefused(**other, granted_seq=1, code="grant_repeated", message="m"))
-    fold.see(GrantRefused(**ids("g1"), granted_seq=1, code="grant_repeated", message="m"))
-    found = fold.answers("c", "everything")
-    assert (found.answers, found.silent, found.all_ended) == ([], [Running("j", "a", "w")], False)
-    fold.see(answered("g1", "stopped"))
-    assert fold.answers("c", "everything").all_ended
+    fold.apply(StopAnswered(**other, command_id="c", answer="stopped"))
+    fold.apply(Ended(**other, outcome="finished"))
+    fold.apply(Started(**other, pool="default", job_hash="h", granted_seq=1))
+    fold.apply(GrantRefused(**other, granted_seq=1, code="grant_repeated", message="m"))
+    fold.apply(GrantRefused(**ids("g1"), granted_seq=1, code="grant_repeated", message="m"))
+    found = fold.build_report("c", "everything")
+    assert (found.answers, found.silent, found.all_ended) == ([], [RunningAttempt("j", "a", "w")], False)
+    fold.apply(answered("g1", "stopped"))
+    assert fold.build_report("c", "everything").all_ended
 
 
 def test_an_answer_for_what_nobody_started_counts_for_nothing() -> None:
     """Nothing is known to have run by that worker's hand."""
-    fold = AnswerFold()
-    fold.see(answered("g1", "stopped"))
-    assert fold.answers("c", "everything").answers == []
+    fold = StopFold()
+    fold.apply(answered("g1", "stopped"))
+    assert fold.build_report("c", "everything").answers == []
 
 
 def test_broken_glass_stands_first_in_what_is_shown() -> None:
@@ -133,7 +133,7 @@ def test_broken_glass_stands_first_in_what_is_shown() -> None:
     log.say("revoke", "job:a/j")
     log.activate("b")
     told = {"previous": snapshot_name("a"), "difference": ["wider: all"]}
-    shown = json.loads(json_text(shown_state(log.state, log.now_ms, told)))
+    shown = json.loads(to_json(state_to_dict(log.state, log.now_ms, told)))
     assert list(shown)[:5] == ["break_glass", "paused", "stops", "revocations", "proposed"]
     assert [each["scope"] for each in shown["break_glass"]] == ["agent:x"]
     assert (shown["paused"], shown["stops"][0]["scope"], shown["revocations"][0]["scope"]) == (
@@ -144,7 +144,7 @@ def test_broken_glass_stands_first_in_what_is_shown() -> None:
     assert (shown["proposed"]["snapshot"], shown["policy_snapshot"]) == (snapshot_name("b"), snapshot_name("a"))
     assert shown["proposed"]["needs"] == [{"people": 1, "roles": []}]
     assert shown["proposed"]["difference"] == ["wider: all"]
-    assert shown_state(log.state, log.now_ms + 1000, told)["break_glass"] == []
+    assert state_to_dict(log.state, log.now_ms + 1000, told)["break_glass"] == []
 
 
 def test_one_can_agree_only_to_what_is_proposed() -> None:
@@ -152,12 +152,12 @@ def test_one_can_agree_only_to_what_is_proposed() -> None:
     log = ControlLog(a=TERMS, b=TERMS)
     log.activate("a")
     with pytest.raises(BadInput, match="is not proposed, and nothing else is"):
-        open_proposal(log.state, "b")
+        require_proposal(log.state, "b")
     command_id = log.activate("b")
-    assert open_proposal(log.state, snapshot_name("b")).command_id == command_id
-    assert open_proposal(log.state, digest_of("b")).command_id == command_id
+    assert require_proposal(log.state, snapshot_name("b")).command_id == command_id
+    assert require_proposal(log.state, digest_of("b")).command_id == command_id
     with pytest.raises(BadInput, match="is not proposed; `b:"):
-        open_proposal(log.state, "a")
+        require_proposal(log.state, "a")
 
 
 def test_one_goes_back_to_what_was_active_before() -> None:
@@ -165,17 +165,17 @@ def test_one_goes_back_to_what_was_active_before() -> None:
     free = SnapshotTerms()
     log = ControlLog(a=free, b=free, c=free, d=free)
     with pytest.raises(BadInput, match="no policy is active"):
-        policy_activation.earlier(log.state, "")
+        policy_activation.find_rollback_target(log.state, "")
     log.activate("a")
     with pytest.raises(BadInput, match="there is no earlier snapshot"):
-        policy_activation.earlier(log.state, "")
+        policy_activation.find_rollback_target(log.state, "")
     log.activate("b")
     log.activate("c")
-    assert policy_activation.earlier(log.state, "").name == snapshot_name("b")
-    assert policy_activation.earlier(log.state, digest_of("a")).name == snapshot_name("a")
+    assert policy_activation.find_rollback_target(log.state, "").name == snapshot_name("b")
+    assert policy_activation.find_rollback_target(log.state, digest_of("a")).name == snapshot_name("a")
     for never in ("c", "d"):
         with pytest.raises(BadInput, match=r"was never active; earlier snapshots: `b:[0-9a-f]{6}`, `a:"):
-            policy_activation.earlier(log.state, snapshot_name(never))
+            policy_activation.find_rollback_target(log.state, snapshot_name(never))
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ from fixtures_kafka import TenantFactory
 
 from sluicegate.cli.main import run
 from sluicegate.clients.reviewer import Reviewer
-from sluicegate.infra.supervisor import Supervisor, settings_environment
+from sluicegate.infra.supervisor import Supervisor, settings_to_env
 from sluicegate.schemas.events import Event, RequestOpened
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.settings import Settings
@@ -54,13 +54,14 @@ def settings(lasting_tenant: TenantFactory, tmp_path_factory: pytest.TempPathFac
     """A tenant with a policy and a desk, and nothing else that runs."""
     found = lasting_tenant()
     for person in PEOPLE:
-        keys.new_person(found, person)
-    keys.new_operator(found, "operator")
+        keys.create_person_key(found, person)
+    keys.create_operator_key(found, "operator")
+    keys.make_master(found)
     keys.make_audit_master(found)
     folder = tmp_path_factory.mktemp("policies")
     for name, document in POLICY.items():
         (folder / name).write_text(yaml.safe_dump(document))
-    environment = {**os.environ, **settings_environment(found)}
+    environment = {**os.environ, **settings_to_env(found)}
     publish = [sys.executable, "-m", "sluicegate.cli.main", "policy", "publish", str(folder)]
     subprocess.run(publish, env=environment, check=True, timeout=START_SEC_MAX)
     with Supervisor(found, ("desk",)) as desk:
@@ -72,7 +73,7 @@ def settings(lasting_tenant: TenantFactory, tmp_path_factory: pytest.TempPathFac
 @pytest.fixture
 def cli(settings: Settings, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Cli:
     """Calls a verb in this process, as this tenant."""
-    for name, value in settings_environment(settings).items():
+    for name, value in settings_to_env(settings).items():
         monkeypatch.setenv(name, value)
 
     def call(*words: str) -> Said:
@@ -137,13 +138,13 @@ def test_several_are_decided_at_once(cli: Cli, ask: Callable[..., str]) -> None:
 def test_the_list_of_reviewers_shows_who_rests_and_who_acts(
     cli: Cli, ask: Callable[..., str], settings: Settings
 ) -> None:
-    """What people do on the page or with `Reviewer` shows in the list; who rests claims nothing."""
+    """What people do in the web UI or with `Reviewer` shows in the list; who rests claims nothing."""
     ask()
     with Reviewer(settings, "rosa") as rosa, Reviewer(settings, "ken") as ken:
         assert rosa.rest(now_ms() + HOUR_MS, person="mei").status == "accepted"
         assert ken.delegate("rosa", now_ms() + HOUR_MS).status == "accepted"
     assert refused(cli("approvals", "list", "--next", "--as", "mei")) == "resting"
-    people = {each["record"]["person"]: each for each in json.loads(cli("reviewers", "list", "--json").out)}
+    people = {load["record"]["person"]: load for load in json.loads(cli("reviewers", "list", "--json").out)}
     assert people["mei"]["record"]["rests_until_ms"] is not None
     assert (people["ken"]["deputies"], people["ken"]["queues"], people["rosa"]["lead"]) == (["rosa"], ["ops"], True)
     assert "rests for" in cli("reviewers", "list").out

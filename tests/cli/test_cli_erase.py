@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 from key_log import ledger_of
 
-from sluicegate.cli.audit.verify import _say
-from sluicegate.cli.operate.erase import GONE, STAYS, _tell, erase
+from sluicegate.cli.audit.verify import _print_report
+from sluicegate.cli.operate.erase import ERASED_TEXT, REMAINING_TEXTS, _print_result, erase
 from sluicegate.cli.output import Output
-from sluicegate.processors.verify.report import Report
+from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.errors import BadInput, KeyErased, Unavailable
-from sluicegate.schemas.key_ids import job_key, month_of
-from sluicegate.streams.keys.folder import new_operator
+from sluicegate.schemas.key_ids import job_key, to_month
+from sluicegate.streams.keys.folder import create_operator_key
 from sluicegate.streams.keys.request import ErasedUnit, Erasure
 from sluicegate.streams.keys.store import KeyStore
 from sluicegate.streams.settings import Settings
@@ -66,7 +66,7 @@ def test_nothing_is_erased_by_one_who_cannot_sign(store: KeyStore, settings: Set
     """The log must be told who did it: without a key of the operator, or a broker, the keys stay."""
     with pytest.raises(BadInput, match="operator"):
         erase(agent="support", reason="asked to", yes=True)
-    new_operator(settings, "operator")
+    create_operator_key(settings, "operator")
     with pytest.raises(Unavailable, match="no Kafka was started"):
         erase(agent="support", reason="asked to", yes=True)
     assert store.leaf(KEY)
@@ -78,7 +78,7 @@ def test_what_is_meant_is_erased(store: KeyStore, agent: str, job: str) -> None:
     other = job_key("default", "ops", NOW_MS, "k").text
     store.leaf(other, create=True)
     units = ledger_of(store, []).erase(Erasure(agent, job, [], "asked to"), "operator/omar")
-    assert ErasedUnit("support", month_of(NOW_MS), before=False) in units
+    assert ErasedUnit("support", to_month(NOW_MS), before=False) in units
     with pytest.raises(KeyErased, match="by `operator/omar`: asked to"):
         store.leaf(KEY)
     assert store.leaf(other)
@@ -87,21 +87,21 @@ def test_what_is_meant_is_erased(store: KeyStore, agent: str, job: str) -> None:
 def test_it_tells_what_is_gone_and_what_stays(capsys: pytest.CaptureFixture[str]) -> None:
     """Evidence stays, and so do copies that this verb cannot reach: it says so, to people and to machines."""
     units = (ErasedUnit("support", "2026-11", before=False), ErasedUnit("support", "2026-10", before=True))
-    _tell(Output(as_json=False), "job j of support", {"scope": "job:j"}, units)
+    _print_result(Output(as_json=False), "job j of support", {"scope": "job:j"}, units)
     said = capsys.readouterr().out
     assert "support\t2026-11\tnow\nsupport\t2026-10\tbefore\n" in said
-    assert f"erased for job j of support: {GONE}" in said
-    assert all(f"remains: {line}" in said for line in STAYS)
-    _tell(Output(as_json=True), "", {"scope": "job:j"}, units)
+    assert f"erased for job j of support: {ERASED_TEXT}" in said
+    assert all(f"remains: {line}" in said for line in REMAINING_TEXTS)
+    _print_result(Output(as_json=True), "", {"scope": "job:j"}, units)
     told = json.loads(capsys.readouterr().out)
     assert told["units"][0] == {"agent_id": "support", "month": "2026-11", "before": False}
-    assert (told["kind"], told["stays"]) == ("erase", list(STAYS))
+    assert (told["kind"], told["stays"]) == ("erase", list(REMAINING_TEXTS))
 
 
 def test_verify_says_what_it_recomputed_without_a_payload(capsys: pytest.CaptureFixture[str]) -> None:
     """Three counts that are never mixed: from everything, from facts, and what had to be taken as it stands."""
-    report = Report({"Granted": 3}, 9, 0, [], 0, erased={"Decision": 2}, as_recorded={"Result": 1})
-    _say(Output(as_json=False), report)
+    report = VerifyReport({"Granted": 3}, 9, 0, [], 0, erased={"Decision": 2}, as_recorded={"Result": 1})
+    _print_report(Output(as_json=False), report)
     said = capsys.readouterr().out
     assert "recomputed: 3 Granted\n" in said
     assert "recomputed from recorded facts, because the payload is erased: 2 Decision\n" in said

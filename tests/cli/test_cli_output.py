@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 from house import ROOT
 
-from sluicegate.cli.light import LIGHT
-from sluicegate.cli.main import command_tree, run
-from sluicegate.cli.output import Output, json_text
+from sluicegate.cli.light import LIGHT_COMMANDS
+from sluicegate.cli.main import build_command_tree, run
+from sluicegate.cli.output import Output, to_json
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.settings import Settings
 
-ROOT_COMMAND: Any = command_tree()
+ROOT_COMMAND: Any = build_command_tree()
 HEAVY = ("confluent_kafka", "clickhouse_connect", "chdb", "quixstreams", "faust", "aiokafka")
 
 
@@ -49,7 +49,7 @@ def call(*words: str, cwd: Path, **environment: str) -> subprocess.CompletedProc
 def test_every_command_explains_itself(words: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
     """Every command has a help text, and no argument or option of it is without one."""
     assert run([*words, "--help"]) == 0
-    usage = f"usage: sluicegate {words[0]}" if words and words[0] in LIGHT else "Usage: sluicegate"
+    usage = f"usage: sluicegate {words[0]}" if words and words[0] in LIGHT_COMMANDS else "Usage: sluicegate"
     assert usage in capsys.readouterr().out
     command = ROOT_COMMAND
     for word in words:
@@ -73,16 +73,16 @@ def test_every_verb_takes_json() -> None:
         command = ROOT_COMMAND
         for word in words:
             command = command.commands[word]
-        if not hasattr(command, "commands") and "as_json" not in [each.name for each in command.params]:
+        if not hasattr(command, "commands") and "as_json" not in [param.name for param in command.params]:
             without.append(words)
     assert without == [("run",), ("mcp",), ("hooks",)]
 
 
 def test_help_and_offline_verbs_load_neither_kafka_nor_clickhouse(tmp_path: Path) -> None:
     """A verb that needs no broker starts quickly because it loads no client of one."""
-    from sluicegate.admin.policy_folder import shipped_policies
+    from sluicegate.admin.policy_folder import get_built_in_folder
 
-    policies = str(shipped_policies())
+    policies = str(get_built_in_folder())
     offline = [
         ["--help"],
         ["up", "--help"],
@@ -132,9 +132,9 @@ def test_an_unknown_command_is_unusable_input(tmp_path: Path) -> None:
 
 def test_no_colour_when_not_on_a_terminal(tmp_path: Path) -> None:
     """Nothing that is piped holds an escape sequence or a closing line for people at a terminal."""
-    from sluicegate.admin.policy_folder import shipped_policies
+    from sluicegate.admin.policy_folder import get_built_in_folder
 
-    for words in (("--help",), ("policy", "check", str(shipped_policies())), ("frobnicate",)):
+    for words in (("--help",), ("policy", "check", str(get_built_in_folder())), ("frobnicate",)):
         answer = call(*words, cwd=tmp_path)
         assert "\x1b" not in answer.stdout + answer.stderr
         assert "next:" not in answer.stdout
@@ -144,9 +144,9 @@ def test_json_is_exactly_one_document(capsys: pytest.CaptureFixture[str]) -> Non
     """With --json nothing but the result is on stdout, whatever else a verb says."""
     out = Output(as_json=True)
     out.say("words")
-    out.table(("a",), [(1,)])
-    out.next("more")
-    out.result({"a": "\x1b[31m\u202e"})
+    out.print_table(("a",), [(1,)])
+    out.suggest("more")
+    out.print_json({"a": "\x1b[31m\u202e"})
     text = capsys.readouterr().out
     assert json.loads(text) == {"a": "\x1b[31m\u202e"}
     assert text.isascii()
@@ -157,12 +157,12 @@ def test_json_of_events_and_faults() -> None:
     """Structs become objects of their fields."""
     from sluicegate.schemas.files.faults import Fault
 
-    assert json.loads(json_text(Fault("a.yaml", 1, 2, "x", "m", "f")))["column"] == 2
+    assert json.loads(to_json(Fault("a.yaml", 1, 2, "x", "m", "f")))["column"] == 2
 
 
 def test_a_table_in_a_pipe_is_tab_separated_and_harmless(capsys: pytest.CaptureFixture[str]) -> None:
     """Cells keep to their line and cannot steer a terminal."""
-    Output(as_json=False).table(("a", "b"), [("one\ttwo\n", None), ("\x1b[2J", 3)])
+    Output(as_json=False).print_table(("a", "b"), [("one\ttwo\n", None), ("\x1b[2J", 3)])
     assert capsys.readouterr().out == "a\tb\none\\ttwo\\n\t-\n\\x1b[2J\t3\n"
 
 
@@ -175,7 +175,7 @@ def test_errors_have_their_exit_codes(monkeypatch: pytest.MonkeyPatch, capsys: p
         def fail(error: BaseException = raised, **_: object) -> None:
             raise error
 
-        monkeypatch.setattr(main, "command_tree", lambda fail=fail: fail)
+        monkeypatch.setattr(main, "build_command_tree", lambda fail=fail: fail)
         assert main.run([]) == code
     assert capsys.readouterr().err == "error: x\nerror: y\n"
 
@@ -189,13 +189,13 @@ def test_a_hostile_error_cannot_steer_a_terminal(tmp_path: Path) -> None:
 
 def test_in_a_clone_the_shipped_policies_are_published(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """There `policies/` is the package, whose `output-policy.yaml` is no bundle; a folder of one's own counts."""
-    from sluicegate.admin.policy_folder import policies_folder, shipped_policies
+    from sluicegate.admin.policy_folder import get_built_in_folder, resolve_policy_folder
 
     monkeypatch.chdir(ROOT)
-    assert policies_folder(Settings()) == shipped_policies()
+    assert resolve_policy_folder(Settings()) == get_built_in_folder()
     monkeypatch.chdir(tmp_path)
-    assert policies_folder(Settings()) == shipped_policies()
+    assert resolve_policy_folder(Settings()) == get_built_in_folder()
     own = tmp_path / "policies"
     own.mkdir()
     (own / "rules.yaml").write_text("rules: []\n")
-    assert policies_folder(Settings()) == Path("policies")
+    assert resolve_policy_folder(Settings()) == Path("policies")

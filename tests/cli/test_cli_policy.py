@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from sluicegate.admin.agents_file import with_agent
-from sluicegate.admin.policy_folder import shipped_policies
-from sluicegate.admin.prepare import git_state
+from sluicegate.admin.agents_file import add_agent_entry
+from sluicegate.admin.policy_folder import get_built_in_folder
+from sluicegate.admin.prepare import read_git_state
 from sluicegate.cli.main import run
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.schemas.errors import BadInput
@@ -32,7 +32,7 @@ NEW = {"id": "crawler", "owner": "ken", "version": "1", "key": {"kind": "hmac"},
 def folder(tmp_path: Path) -> Path:
     """A copy of the shipped policies."""
     place = tmp_path / "policies"
-    shutil.copytree(shipped_policies(), place)
+    shutil.copytree(get_built_in_folder(), place)
     return place
 
 
@@ -73,7 +73,7 @@ def test_check_of_the_shipped_policies_is_clean(
 def test_enrolling_keeps_comments_and_order(folder: Path) -> None:
     """The agent is added at the end of the list; every line that was there is still there."""
     before = (folder / "agents.yaml").read_text()
-    assert with_agent(folder, "agents.yaml", NEW) == (True, True)
+    assert add_agent_entry(folder, "agents.yaml", NEW) == (True, True)
     after = (folder / "agents.yaml").read_text()
     assert [line for line in before.splitlines() if line not in after.splitlines()] == []
     old, new = yaml.safe_load(before)["agents"], yaml.safe_load(after)["agents"]
@@ -82,9 +82,9 @@ def test_enrolling_keeps_comments_and_order(folder: Path) -> None:
 
 def test_enrolling_twice_changes_nothing(folder: Path) -> None:
     """An agent that stands there keeps its entry, byte for byte."""
-    with_agent(folder, "agents.yaml", NEW)
+    add_agent_entry(folder, "agents.yaml", NEW)
     before = (folder / "agents.yaml").read_bytes()
-    assert with_agent(folder, "agents.yaml", {**NEW, "owner": "mei"}) == (False, True)
+    assert add_agent_entry(folder, "agents.yaml", {**NEW, "owner": "mei"}) == (False, True)
     assert (folder / "agents.yaml").read_bytes() == before
 
 
@@ -102,7 +102,7 @@ def test_enrolling_into_lists_of_any_shape(folder: Path, text: str) -> None:
     """Empty lists, flow entries, comments or keys after the list: the agent is the last of the list, the rest stays."""
     (folder / "agents.yaml").write_text(text)
     before = yaml.safe_load(text)
-    with_agent(folder, "agents.yaml", NEW)
+    add_agent_entry(folder, "agents.yaml", NEW)
     after = (folder / "agents.yaml").read_text()
     assert yaml.safe_load(after) == {**before, "agents": [*before["agents"], NEW]}
     assert after.count("#") == text.count("#")
@@ -111,21 +111,21 @@ def test_enrolling_into_lists_of_any_shape(folder: Path, text: str) -> None:
 def test_enrolling_makes_the_file(folder: Path) -> None:
     """A folder without agents.yaml gets one."""
     (folder / "agents.yaml").unlink()
-    with_agent(folder, "agents.yaml", NEW)
+    add_agent_entry(folder, "agents.yaml", NEW)
     assert yaml.safe_load((folder / "agents.yaml").read_text()) == {"agents": [NEW]}
 
 
 def test_an_agent_needs_an_owner(folder: Path) -> None:
     """Without an owner nobody is kept from approving their own agent's job, so it is refused."""
     with pytest.raises(BadInput, match="--owner"):
-        with_agent(folder, "agents.yaml", {**NEW, "owner": ""})
+        add_agent_entry(folder, "agents.yaml", {**NEW, "owner": ""})
 
 
 def test_what_would_break_the_bundle_is_not_written(folder: Path) -> None:
     """A name that the documents refuse leaves the file as it was."""
     before = (folder / "agents.yaml").read_bytes()
     with pytest.raises(PolicyFaults):
-        with_agent(folder, "agents.yaml", {**NEW, "id": "no good/\n"})
+        add_agent_entry(folder, "agents.yaml", {**NEW, "id": "no good/\n"})
     assert (folder / "agents.yaml").read_bytes() == before
 
 
@@ -141,13 +141,13 @@ def test_the_shipped_policies_are_not_edited(
 def test_git_state_says_commit_and_dirt(folder: Path) -> None:
     """A snapshot names the commit it is from, and whether the files differ from it."""
     git = ["git", "-C", str(folder), "-c", "user.name=n", "-c", "user.email=e@example.org"]
-    assert git_state(folder)[1] is False
+    assert read_git_state(folder)[1] is False
     subprocess.run([*git, "init", "-q"], check=True)
     subprocess.run([*git, "add", "."], check=True)
     subprocess.run([*git, "commit", "-qm", "first"], check=True)
-    commit, dirty = git_state(folder)
+    commit, dirty = read_git_state(folder)
     assert commit is not None
     assert len(commit) == 40
     assert dirty is False
     (folder / "bundle.yaml").write_text("version: v2\n")
-    assert git_state(folder) == (commit, True)
+    assert read_git_state(folder) == (commit, True)

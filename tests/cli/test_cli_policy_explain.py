@@ -11,7 +11,7 @@ import rfc8785
 from policy_place import AGENTS, BROKEN, FENCE, INTENT, WARNED, Place, made
 
 from sluicegate.cli.main import run
-from sluicegate.schemas.payload import framed
+from sluicegate.schemas.payload import join_framed
 
 AUTONOMY = """autonomy_levels:
   level_0: { name: watched, rules: [ { match: { topics: ["*"] }, decision: require_approval, reason: new here } ] }
@@ -36,8 +36,8 @@ def test_explain_answers_with_what_is_promised(place: Place) -> None:
     assert answer["missing"] == []
     assert answer["errors"] == []
     assert answer["policy_snapshot"] == place.json("check", "p")[0]["snapshot"]
-    tags = framed(b"b", b"a")
-    hashed = framed(b"sluicegate.job.v1", rfc8785.dumps(payload), b"pay.bill", b"payer", tags, b"")
+    tags = join_framed(b"b", b"a")
+    hashed = join_framed(b"sluicegate.job.v1", rfc8785.dumps(payload), b"pay.bill", b"payer", tags, b"")
     assert answer["job_hash"] == hashlib.sha256(hashed).hexdigest()
 
 

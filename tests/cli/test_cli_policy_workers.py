@@ -9,7 +9,7 @@ import pytest
 from policy_place import ACTIONS, AGENTS, RULES, Place, made
 
 from sluicegate.cli.main import run
-from sluicegate.clients.handler.capabilities import capability, manifest
+from sluicegate.clients.handler.capabilities import build_capability, build_manifest
 
 WORKERS = """- pool: default
   credentials: ["", read_only]
@@ -186,9 +186,9 @@ def test_a_manifest_that_is_not_there_is_unusable(place: Place) -> None:
 
 
 def test_a_workers_own_manifest_is_read(place: Place) -> None:
-    """What `manifest` gives, in JSON, is what the check reads."""
-    handlers = [capability("pay.*", limits={"max_amount_usd": "order.total"}, enforces=("path_allowlist",))]
-    made_by: list[dict[str, Any]] = [manifest("default", handlers, {"", "read_only"})]
+    """What `build_manifest` gives, in JSON, is what the check reads."""
+    handlers = [build_capability("pay.*", limits={"max_amount_usd": "order.total"}, enforces=("path_allowlist",))]
+    made_by: list[dict[str, Any]] = [build_manifest("default", handlers, {"", "read_only"})]
     place.write("p/money.yaml", RULES)
     place.write("p/agents.yaml", AGENTS)
     import json

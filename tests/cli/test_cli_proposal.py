@@ -6,13 +6,13 @@ import pytest
 import typer
 from control_log_world import OLGA, REX, ControlLog, persons, snapshot_name
 
-from sluicegate.admin.commands import ADVICE
+from sluicegate.admin.commands import REFUSAL_ADVICE
 from sluicegate.admin.sign_off import check_can_sign
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy import activation as policy_activation
-from sluicegate.cli.policy.acknowledgements import report_obeyed, say_refusals
-from sluicegate.cli.policy.proposal import say_proposal
-from sluicegate.clients.operator import Obeyed
+from sluicegate.cli.policy.acknowledgements import print_refusals, report_acknowledgements
+from sluicegate.cli.policy.proposal import print_proposal
+from sluicegate.clients.operator import CommandResult
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.control.terms import SnapshotTerms
 
@@ -33,7 +33,7 @@ def test_a_proposal_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
     log = proposed()
     assert log.state.proposed is not None
     changes = ["wider: rule `x` is gone", "setting `y` from `3` to `9`"]
-    say_proposal(Output(as_json=False), log.state, log.state.proposed, changes)
+    print_proposal(Output(as_json=False), log.state, log.state.proposed, changes)
     said = capsys.readouterr().out
     for words in (
         f"{snapshot_name('b')} instead of {snapshot_name('a')}, by operator/rex: faster",
@@ -53,31 +53,31 @@ def test_nothing_is_signed_unseen(as_json: bool) -> None:
     assert log.state.proposed is not None
     snapshot = log.state.proposed.snapshot
     with pytest.raises(BadInput, match=f"{snapshot.digest}.*--yes"):
-        policy_activation._ask(Output(as_json), snapshot)
+        policy_activation._confirm_sign_off(Output(as_json), snapshot)
 
 
-def obeyed(**refused: str) -> Obeyed:
-    return Obeyed("c", ["0", "1"], [name for name in ("0", "1") if name not in refused], dict(refused), 0.1)
+def obeyed(**refused: str) -> CommandResult:
+    return CommandResult("c", ["0", "1"], [name for name in ("0", "1") if name not in refused], dict(refused), 0.1)
 
 
 def test_a_refusal_is_said_first_and_the_verb_fails(capsys: pytest.CaptureFixture[str]) -> None:
     """What a gate does not obey is not said to hold."""
     out = Output(as_json=False)
     one = obeyed(**{"1": "unknown_key"})
-    assert not say_refusals(out, one)
+    assert not print_refusals(out, one)
     assert "gate `1` refused the command as `unknown_key`" in capsys.readouterr().err
     with pytest.raises(typer.Exit) as ended:
-        report_obeyed(out, one)
+        report_acknowledgements(out, one)
     assert ended.value.exit_code == 1
-    assert say_refusals(out, obeyed())
-    assert not say_refusals(out, Obeyed("c", ["0"], [], {}, 20.0))
+    assert print_refusals(out, obeyed())
+    assert not print_refusals(out, CommandResult("c", ["0"], [], {}, 20.0))
 
 
 @pytest.mark.parametrize("code", ["stale_previous", "too_many_stops", "unusable_active"])
 def test_a_refusal_that_people_can_mend_says_how(code: str, capsys: pytest.CaptureFixture[str]) -> None:
     """It is more than a code."""
-    say_refusals(Output(as_json=False), obeyed(**{"0": code}))
-    assert ADVICE[code] in capsys.readouterr().err
+    print_refusals(Output(as_json=False), obeyed(**{"0": code}))
+    assert REFUSAL_ADVICE[code] in capsys.readouterr().err
 
 
 def test_what_nobody_could_agree_to_is_not_published() -> None:

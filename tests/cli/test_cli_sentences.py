@@ -8,12 +8,12 @@ import msgspec
 import pytest
 from msgspec import inspect
 
-from sluicegate.cli.approvals.request import say_block
+from sluicegate.cli.approvals.request import print_block
 from sluicegate.cli.output import Output
-from sluicegate.processors.reports.sentences import sentence
+from sluicegate.processors.reports.sentences import describe_event
 from sluicegate.schemas.events import EVENT_TYPES, Decision, Event, Intent, Resolution, Result
 from sluicegate.schemas.safe_text import escape_line, escape_text
-from sluicegate.streams.log.tables import body_of, event_of
+from sluicegate.streams.log.tables import from_stored_body, to_stored_body
 
 ESCAPE = "\x1b[2Jwiped"
 PLAIN: dict[type[inspect.Type], Any] = {
@@ -60,7 +60,7 @@ def sample_struct(cls: type, text: str, *, whole: bool = True) -> Any:
 @pytest.mark.parametrize("name", EVENT_TYPES)
 def test_every_event_class_is_one_plain_sentence(name: str, whole: bool) -> None:
     """Each event class has a sentence: one line, no full stop, nothing of Python in it, whatever is absent."""
-    said = sentence(sample_struct(EVENT_TYPES[name], "thing", whole=whole))
+    said = describe_event(sample_struct(EVENT_TYPES[name], "thing", whole=whole))
     assert len(said) > 10
     assert said.isprintable()
     assert not said.endswith(".")
@@ -72,15 +72,15 @@ def test_every_event_class_is_one_plain_sentence(name: str, whole: bool) -> None
 def test_what_clickhouse_stores_gives_the_same_sentence(name: str) -> None:
     """`audit job` has only the stored JSON, which holds no encrypted bytes."""
     event = sample_struct(EVENT_TYPES[name], "thing")
-    stored = msgspec.json.encode(body_of(event)).decode()
-    assert sentence(event_of(name, stored)) == sentence(event)
+    stored = msgspec.json.encode(to_stored_body(event)).decode()
+    assert describe_event(from_stored_body(name, stored)) == describe_event(event)
 
 
 @pytest.mark.parametrize("name", EVENT_TYPES)
 def test_no_text_of_others_steers_a_terminal(name: str) -> None:
     """Escape sequences, line ends, bidirectional and zero-width signs are spelt out in every sentence."""
     for hostile in (ESCAPE, BIDI, "two\nlines", "\x9b2J"):
-        said = sentence(sample_struct(EVENT_TYPES[name], hostile))
+        said = describe_event(sample_struct(EVENT_TYPES[name], hostile))
         assert said.isprintable()
         assert "\u202e" not in said
         assert "\u200b" not in said
@@ -97,14 +97,14 @@ def test_every_outcome_has_its_own_words() -> None:
                 said = set()
                 for word in field.type.values:
                     event = msgspec.structs.replace(sample_struct(cls, "thing"), **{field.name: word})
-                    said.add(sentence(event))
+                    said.add(describe_event(event))
                 assert len(said) == len(field.type.values), (name, field.name)
 
 
 def test_a_sentence_never_shows_sealed_bytes() -> None:
     """A payload's bytes stand in no sentence."""
     for cls in EVENT_TYPES.values():
-        assert "0123456789abcdef" not in sentence(sample_struct(cls, "thing"))
+        assert "0123456789abcdef" not in describe_event(sample_struct(cls, "thing"))
 
 
 def test_a_decision_names_rule_and_reason() -> None:
@@ -113,7 +113,7 @@ def test_a_decision_names_rule_and_reason() -> None:
     assert isinstance(event, Decision)
     event.decision, event.job_id, event.reason = "REQUIRE_APPROVAL", "job-1", "a person decides"
     event.rules = [msgspec.structs.replace(event.rules[0], layer="change-control", id="hold")]
-    said = sentence(event)
+    said = describe_event(event)
     for word in ("REQUIRE_APPROVAL", "job-1", "a person decides", "change-control/hold"):
         assert word in said
 
@@ -121,20 +121,20 @@ def test_a_decision_names_rule_and_reason() -> None:
 def test_a_result_says_whether_it_leaves() -> None:
     """A result that review kept back does not read as delivered."""
     event = sample_struct(Result, "thing")
-    assert sentence(event).endswith("is delivered to the agent")
-    assert sentence(msgspec.structs.replace(event, output=None)).endswith("is withheld")
+    assert describe_event(event).endswith("is delivered to the agent")
+    assert describe_event(msgspec.structs.replace(event, output=None)).endswith("is withheld")
 
 
 def test_people_stand_in_a_resolution() -> None:
     """Whoever decided is named."""
     event = sample_struct(Resolution, "thing")
     event.verdicts = [msgspec.structs.replace(event.verdicts[0], approver_id="rosa")]
-    assert "by rosa" in sentence(event)
+    assert "by rosa" in describe_event(event)
 
 
 def test_long_text_is_cut_with_a_sign_of_it() -> None:
     """A line stays a line: long texts end in three dots."""
-    said = sentence(msgspec.structs.replace(sample_struct(Intent, "thing"), job_id="x" * 10_000))
+    said = describe_event(msgspec.structs.replace(sample_struct(Intent, "thing"), job_id="x" * 10_000))
     assert len(said) < 1_000
     assert "xxx..." in said
 
@@ -154,5 +154,5 @@ def test_what_takes_no_ink_is_spelt_out(blank: str) -> None:
 
 def test_what_would_run_is_printed_to_its_end(capsys: pytest.CaptureFixture[str]) -> None:
     """Whoever decides at a terminal is not shown a line that ends in three dots."""
-    say_block(Output(as_json=False), "payload", "x" * 400_000 + "rm -rf /")
+    print_block(Output(as_json=False), "payload", "x" * 400_000 + "rm -rf /")
     assert "rm -rf /" in capsys.readouterr().out

@@ -16,7 +16,7 @@ import pytest
 from waiting import until
 
 from sluicegate.infra import supervisor as module
-from sluicegate.infra.supervisor import Supervisor, settings_environment
+from sluicegate.infra.supervisor import Supervisor, settings_to_env
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.settings import Settings
 
@@ -129,7 +129,7 @@ def test_a_killed_process_is_restarted(make: Make) -> None:
 
 def test_a_process_that_is_no_longer_ready_is_restarted(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its work stands still, and nobody would notice: it is killed, and its log says by whom."""
-    monkeypatch.setattr(module, "STILL_SEC_MAX", 1.0)
+    monkeypatch.setattr(module, "UNREADY_SEC_MAX", 1.0)
     found = make("still", "good")
     until(lambda: found.status()[0].restarts == 1)
     assert found.status()[0].exit_code == -signal.SIGKILL
@@ -241,7 +241,7 @@ def test_settings_travel_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         tenant="acme", run_dir=tmp_path / "r", pools=("deploy",), control_age_ms_max=2_000, attempts_max=7
     )
     (tmp_path / "sluicegate.yaml").write_text("tenant: other\nattempts_max: 2\n")
-    for name, value in settings_environment(settings).items():
+    for name, value in settings_to_env(settings).items():
         monkeypatch.setenv(name, value)
     monkeypatch.chdir(tmp_path)
     assert Settings() == settings

@@ -12,20 +12,20 @@ from fixtures_kafka import RunningBroker
 from waiting import until
 
 from bench.stage import running
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.clients.agent import Agent
-from sluicegate.clients.grants.control import own_control
+from sluicegate.clients.grants.control import start_control_reader
 from sluicegate.clients.jobs.outcomes import Judged
-from sluicegate.infra.supervisor import settings_environment
+from sluicegate.infra.supervisor import settings_to_env
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import NewerVersion
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import COMMANDS
-from sluicegate.streams.control.state import IGNORE
+from sluicegate.streams.control.state import IGNORE_UNKNOWN
 from sluicegate.streams.kafka.client import Publisher
-from sluicegate.streams.keys.folder import operator_signer
-from sluicegate.streams.keys.identity import sign
+from sluicegate.streams.keys.folder import load_operator_signer
+from sluicegate.streams.keys.identity import sign_record
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.streams.settings import Settings
 
@@ -42,11 +42,11 @@ def test_the_gate_ends_and_the_job_waits(
     """With exit code 2, so that nobody restarts it. The way out that its message names works."""
     logins = kafka_dir / "logins.json"
     given = Settings(tenant="newer", bootstrap=broker.bootstrap, logins_file=logins, run_dir=tmp_path, sealing="none")
-    settings = prepare(given, shipped_policies().parent / "first-agent").settings
-    for name, text in settings_environment(settings).items():
+    settings = prepare(given, get_built_in_folder().parent / "first-agent").settings
+    for name, text in settings_to_env(settings).items():
         monkeypatch.setenv(name, text)
-    value, signer = b"\0\0\0\0\1", operator_signer(settings, OPERATOR)
-    headers = sign(signer, f"newer.{COMMANDS}", "id", int(time.time() * 1000), b"everything", value)
+    value, signer = b"\0\0\0\0\1", load_operator_signer(settings, OPERATOR)
+    headers = sign_record(signer, f"newer.{COMMANDS}", "id", int(time.time() * 1000), b"everything", value)
     with Agent(settings, "my-agent") as agent, closing(Publisher(settings, OPERATOR)) as publisher:
         with running(settings, "gate") as gate:
             publisher.publish(COMMANDS, b"everything", value, headers)
@@ -54,11 +54,11 @@ def test_the_gate_ends_and_the_job_waits(
             pending = agent.submit("job.refund.card", {})
             until(lambda: gate.status()[0].exit_code is not None)
             assert gate.status()[0].exit_code == 2
-        reader = own_control(settings, "worker.default", "0", Codec(registry_for("")))
+        reader = start_control_reader(settings, "worker.default", "0", Codec(get_registry("")))
         with pytest.raises(NewerVersion):
             reader.current()
         reader.stop()
         Cli(capsys)("control", "pause", "everything")
-        Cli(capsys)("control", "resume", "everything", "--reason", IGNORE)
+        Cli(capsys)("control", "resume", "everything", "--reason", IGNORE_UNKNOWN)
         with running(settings, "gate"):
             assert isinstance(pending.decision(60), Judged)

@@ -11,13 +11,13 @@ from house import ROOT
 from waiting import until
 
 from bench.checkout import Checkout
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor
 from sluicegate.schemas.errors import LoginRefused
 from sluicegate.streams.kafka.connection import await_broker
 from sluicegate.streams.keys.folder import write_private
-from sluicegate.streams.keys.logins import DOOR, kafka_config, load_logins, save_logins
+from sluicegate.streams.keys.logins import API_LOGIN, build_kafka_config, load_logins, save_logins
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.campaign
@@ -33,12 +33,12 @@ def test_renewed_keys_work_and_the_old_ones_do_not(
 ) -> None:
     """The rows of "Renew keys" that delete something. What was signed with an old key still verifies."""
     monkeypatch.chdir(tmp_path)
-    shutil.copytree(shipped_policies(), "policies")
+    shutil.copytree(get_built_in_folder(), "policies")
     cli, settings = Cli(capsys), Settings()
     files = [settings.run_dir / name for name in ("keys/person.ken.key", "keys/audit.token", "web/sessions.key")]
     with Checkout(str(ROOT)).running(tmp_path, "sluicegate", "up", "--json"):
         assert cli("approvals", "deny", cli.held()[1], "--as", "ken", "--reason", "before").code == 0
-        waiting, old_login = cli.held()[1], kafka_config(settings, "gate")
+        waiting, old_login = cli.held()[1], build_kafka_config(settings, "gate")
     old = [file.read_bytes() for file in files]
     for file in files:
         file.unlink()
@@ -59,7 +59,7 @@ def test_no_process_is_ready_while_kafka_is_away(tmp_path: Path, monkeypatch: py
     """And all are ready again when it is back."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOOK_SECRET", "whsec_" + "s" * 32)
-    prepared, names = prepare(Settings(), shipped_policies()), (*PROCESSORS, WEB, DOOR, "notify")
+    prepared, names = prepare(Settings(), get_built_in_folder()), (*PROCESSORS, WEB, API_LOGIN, "notify")
     run_dir, broker = prepared.settings.run_dir, prepared.broker
     assert broker is not None
     (run_dir / "notify.yaml").write_text(NOTIFY)

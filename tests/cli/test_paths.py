@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from sluicegate.infra.jars import kafka_jars
+from sluicegate.infra.jars import ensure_kafka_jars
 
 pytestmark = pytest.mark.campaign
 
@@ -20,7 +20,7 @@ NAME = "Büro 日本😀, a:b\\u 'c\" %41#?x=$HOME{0}[*]!"
 
 def test_up_runs_and_restarts_under_any_name(tmp_path: Path) -> None:
     """Run folder (a link), cache and a temporary folder too long for a socket, in the locale `C`."""
-    home, jars = tmp_path / NAME / ("long" * 30), kafka_jars()[0].parent
+    home, jars = tmp_path / NAME / ("long" * 30), ensure_kafka_jars()[0].parent
     shutil.copytree(jars, home / "cache" / jars.name)
     (home / "data").mkdir(mode=0o700)
     (home / ".sluicegate").symlink_to("data")

@@ -23,11 +23,11 @@ from sluicegate.clients.worker import Worker
 from sluicegate.infra.supervisor import PROCESSORS, WEB
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Handling
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Publisher
-from sluicegate.streams.keys.folder import person_signer
+from sluicegate.streams.keys.folder import load_person_signer
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 
 @pytest.fixture(scope="module")
@@ -47,14 +47,14 @@ def cli(up: Tenant, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.Monk
 
 
 def test_up_runs_each_processor_as_a_process_of_its_own(up: Tenant) -> None:
-    """Each processor, and the page, is a live process with a health page; one JSON document says so."""
+    """Each processor, and the web UI, is a live process with a health page; one JSON document says so."""
     processes = up.ready["processes"]
-    assert set(processes) == {f"{name}.0" for name in (*PROCESSORS, WEB, "door")}
+    assert set(processes) == {f"{name}.0" for name in (*PROCESSORS, WEB, "api")}
     assert up.ready["page"].startswith("http://127.0.0.1:")
-    assert len({each["pid"] for each in processes.values()}) == len(processes)
-    for each in processes.values():
-        assert psutil.pid_exists(each["pid"])
-        assert each["health_port"] > 0
+    assert len({process["pid"] for process in processes.values()}) == len(processes)
+    for process in processes.values():
+        assert psutil.pid_exists(process["pid"])
+        assert process["health_port"] > 0
     assert up.ready["policy_snapshot"].startswith("v1:")
 
 
@@ -106,7 +106,7 @@ def test_a_question_is_shown_and_answered(cli: Cli, up: Tenant) -> None:
     job, request = cli.held()
     assert cli("job", "status", job, "--answer", "x", "--as", "deployer", "--wait", "1").code == 1
     asking = Handling(handling_id="h1", request_id=request, desk="desk", word="ask", note="which branch?")
-    signer, codec = person_signer(up.settings(), "ken"), Codec(registry_for(""))
+    signer, codec = load_person_signer(up.settings(), "ken"), Codec(get_registry(""))
     publisher = Publisher(up.settings(), "reviewer")
     publisher.publish_signed(signer, codec, "approval.verdicts", b"desk", asking, "h1", time.time_ns() // 1_000_000)
     publisher.close()
@@ -209,9 +209,7 @@ def test_a_level_is_given_with_a_reason_and_every_gate_knows(cli: Cli, up: Tenan
     assert cli("agents", "level", "no'body").code == 2
     cli.held()
     rows = cli("agents", "level", "deployer", "--wait", "20", "--json").json()["rows"]
-    assert [(each["change"], each["level"], each["reason"]) for each in rows] == [
-        ("set", 1, "ran for a year elsewhere")
-    ]
+    assert [(row["change"], row["level"], row["reason"]) for row in rows] == [("set", 1, "ran for a year elsewhere")]
 
 
 def test_an_incident_costs_the_level(cli: Cli) -> None:
@@ -310,7 +308,7 @@ def test_a_dead_letter_is_listed_shown_and_put_back(cli: Cli, up: Tenant) -> Non
     publisher.close()
     cli("audit", "report", "--coverage", "--wait", "20")
     letters = cli("dead-letters", "--json").json()
-    assert [(each["application"], each["reason"]) for each in letters] == [("gate", "malformed")]
+    assert [(letter["application"], letter["reason"]) for letter in letters] == [("gate", "malformed")]
     shown = cli("dead-letters", letters[0]["letter"], "--json").json()
     assert bytes.fromhex(shown["hex"]) == b"rubbish\x1b[2J"
     assert shown["headers"] == {"x": "y"}

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from without_linux import environment_without_linux
 
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.policy_folder import get_built_in_folder
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
@@ -41,7 +41,7 @@ worker.stop()
 
 @contextmanager
 def running(folder: Path, environment: dict[str, str]) -> Iterator[subprocess.Popen[str]]:
-    command = [sys.executable, "-m", "sluicegate.cli.main", "up", "--json", "--policies", str(shipped_policies())]
+    command = [sys.executable, "-m", "sluicegate.cli.main", "up", "--json", "--policies", str(get_built_in_folder())]
     with subprocess.Popen(command, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True) as up:
         try:
             yield up
@@ -58,7 +58,7 @@ def test_up_a_worker_and_a_job_run_without_linux(tmp_path: Path) -> None:
     )
     with running(folder, environment) as up:
         assert up.stdout is not None
-        assert "door.0" in json.loads(up.stdout.readline())["processes"]
+        assert "api.0" in json.loads(up.stdout.readline())["processes"]
         command = [sys.executable, "-c", WORKER_AND_AGENT]
         program = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
     assert program.stdout == "{'deployed': '1.4.2', 'has_pidfd': False}\n", program.stderr

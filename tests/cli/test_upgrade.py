@@ -29,14 +29,14 @@ from house import ROOT
 from waiting import until
 
 from bench.checkout import Checkout
-from bench.jobs import USER
+from bench.jobs import USER_COMMAND
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.clients.worker import Worker
-from sluicegate.infra.supervisor import health_url, ready_file
+from sluicegate.infra.supervisor import build_health_url, get_ready_path
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Decision, Granted, Intent, Result, Started
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.logins import ADMIN, load_logins, save_logins
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
@@ -49,8 +49,8 @@ BESIDE_SEC: Final = float(os.environ.get("UPGRADE_SEC", "600"))
 WAIT_SEC: Final = 180.0
 AGENTS: Final = agent_names()[1:]
 """One for each partition, so that every member of a group has work."""
-SHARED: Final = ("gate", "outputs", "desk", "workflows", "watch")
-SINGLE: Final = ("oversight", "projector", "web", "door")
+SHARED: Final = ("gate", "outputs", "desk", "workflows", "timers")
+SINGLE: Final = ("oversight", "projector", "web", "api")
 INPUTS_MIN: Final = 20
 """More inputs than the open jobs of a gate can cause: among them are new intents."""
 POLICY: Final = {
@@ -82,7 +82,7 @@ def folder(broker: RunningBroker, kafka_dir: Path, tmp_path: Path, monkeypatch: 
 
 
 def announced(name: str, instance: str) -> Any:
-    path = ready_file(Settings().run_dir, name, instance)
+    path = get_ready_path(Settings().run_dir, name, instance)
     return json.loads(path.read_text()) if path.exists() else {}
 
 
@@ -107,7 +107,7 @@ def await_work(*instances: str) -> dict[str, int]:
     def processed() -> dict[str, int]:
         found = {}
         for name, instance in ((name, instance) for name in ("gate", "outputs") for instance in instances):
-            url = health_url(announced(name, instance)["health_port"])
+            url = build_health_url(announced(name, instance)["health_port"])
             with build_opener(ProxyHandler({})).open(url, timeout=WAIT_SEC) as answer:
                 found[f"{name}.{instance}"] = json.load(answer)["processed_count"]
         return found
@@ -147,7 +147,7 @@ def submit(agent: Agent, verb: str) -> Any:
 
 def finish(pending: Any, reviewer: Reviewer) -> None:
     if request := pending.decision().request_id:
-        until(lambda: request in [each.request_id for each in reviewer.requests()], str, WAIT_SEC)
+        until(lambda: request in [request.request_id for request in reviewer.requests()], str, WAIT_SEC)
         assert reviewer.approve(request, "fine", timeout_sec=WAIT_SEC).status == "accepted"
     ended = pending.result(WAIT_SEC)
     assert ended.done, ended
@@ -164,8 +164,8 @@ def test_an_upgrade_loses_nothing_and_does_nothing_twice(folder: Path, capsys: p
     old, cli, settings = Checkout(OLD), Cli(capsys), Settings()
     with ExitStack() as staying, ExitStack() as leaving:
         up = leaving.enter_context(old.running(folder, "sluicegate", "up", "--json"))
-        old_worker = leaving.enter_context(old.running(folder, *USER, "worker"))
-        old_agent = staying.enter_context(old.running(folder, *USER, "agent"))
+        old_worker = leaving.enter_context(old.running(folder, *USER_COMMAND, "worker"))
+        old_agent = staying.enter_context(old.running(folder, *USER_COMMAND, "agent"))
         agents = [staying.enter_context(Agent(settings, name)) for name in AGENTS]
         reviewer = staying.enter_context(Reviewer(settings, "ken"))
         waiting = [submit(agent, "send") for agent in agents]
@@ -182,7 +182,7 @@ def test_an_upgrade_loses_nothing_and_does_nothing_twice(folder: Path, capsys: p
             first = await_work("0", "new")
             assert not failed.wait(BESIDE_SEC)
             beside = {name: count - first[name] for name, count in await_work("0", "new").items()}
-            assert all(psutil.pid_exists(each["pid"]) for each in up.greeting["processes"].values())
+            assert all(psutil.pid_exists(each["pid"]) for each in up.first_output["processes"].values())
             left_ms = time.time() * 1000
             old_worker.finish()
             leaving.close()
@@ -197,9 +197,9 @@ def test_an_upgrade_loses_nothing_and_does_nothing_twice(folder: Path, capsys: p
 
 def each_job_once(settings: Settings, left_ms: float) -> str:
     """Counts in the log, without `verify`. Returns figures; no time is asserted."""
-    codec = Codec(registry_for(""))
+    codec = Codec(get_registry(""))
     events: list[tuple[Any, int]] = [
-        (codec.decode(each.value), each.timestamp_ms) for each in read_log(settings).records
+        (codec.decode(record.value), record.timestamp_ms) for record in read_log(settings).records
     ]
     submitted = {event.job_id: at_ms for event, at_ms in events if isinstance(event, Intent)}
     for kind in (Decision, Granted, Started, Result):

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from sluicegate.clients.handler.budget import Ledger, number
+from sluicegate.clients.handler.budget import Ledger, to_json_number
 from sluicegate.clients.handler.call import BudgetExceeded
 from sluicegate.schemas.errors import BadInput
 
@@ -20,7 +20,7 @@ def test_a_spend_says_what_is_left() -> None:
     assert ledger.spend("max_amount_usd", 40) == 60
     assert ledger.spend("max_amount_usd", 60) == 0
     assert ledger.spend("max_amount_usd", 0) == 0
-    assert ledger.left("max_affected_rows") == 3
+    assert ledger.get_remaining("max_affected_rows") == 3
     assert ledger.breaches == ()
 
 
@@ -43,8 +43,8 @@ def test_amounts_are_the_decimals_that_are_written() -> None:
         left = ledger.spend("a", 0.1)
     assert left == 0
     assert ledger.breaches == ()
-    assert ledger.spend("b", 5e-324) == ledger.left("b")
-    assert ledger.left("b") != Decimal(10) ** 308
+    assert ledger.spend("b", 5e-324) == ledger.get_remaining("b")
+    assert ledger.get_remaining("b") != Decimal(10) ** 308
 
 
 NO_AMOUNTS: list[Any] = [
@@ -74,7 +74,7 @@ def test_what_is_no_amount_is_refused(amount: Any) -> None:
     ledger = Ledger({"max_amount_usd": 100})
     with pytest.raises(BadInput):
         ledger.spend("max_amount_usd", amount)
-    assert ledger.left("max_amount_usd") == 100
+    assert ledger.get_remaining("max_amount_usd") == 100
     with pytest.raises(BadInput):
         Ledger({"max_amount_usd": [amount] if amount is None else amount})  # type: ignore[dict-item]
 
@@ -111,11 +111,11 @@ def test_threads_cannot_spend_the_same_twice() -> None:
     for thread in threads:
         thread.join()
     assert len(taken) == 1_000
-    assert ledger.left("max_affected_rows") == 0
+    assert ledger.get_remaining("max_affected_rows") == 0
 
 
 @pytest.mark.parametrize(("amount", "said"), [("60", 60), ("0.1", 0.1), ("1E+308", 10**308), ("0", 0)])
 def test_what_is_left_can_be_said_in_json(amount: str, said: float) -> None:
     """Whole amounts stay whole numbers, others become the nearest float."""
-    found = number(Decimal(amount))
+    found = to_json_number(Decimal(amount))
     assert (found, type(found)) == (said, type(said))

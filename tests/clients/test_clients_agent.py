@@ -7,7 +7,7 @@ from clients_events import SIGNER, intent
 
 from sluicegate.clients.jobs.intents import build_answer
 from sluicegate.clients.jobs.outcomes import OpenQuestion
-from sluicegate.clients.jobs.strict_json import json_bytes
+from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.schemas.errors import BadInput, BadPayload, RecordTooLarge
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX, job_hash, unseal
 
@@ -38,7 +38,7 @@ def test_other_content_has_another_hash(other: dict[str, Any]) -> None:
 def test_payload_that_is_no_strict_json_is_not_sent(broken: Any) -> None:
     """NaN, duplicate keys, foreign objects and bad UTF-8 are refused before anything is sent."""
     with pytest.raises(BadPayload):
-        json_bytes(broken)
+        to_json_bytes(broken)
 
 
 def test_oversize_payload_is_not_sent() -> None:

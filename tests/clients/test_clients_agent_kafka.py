@@ -17,8 +17,8 @@ from sluicegate.schemas.events import Answer, Cause, Event, Intent, Withdrawal
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.kafka.client import NotPermitted, Publisher, Tail
 from sluicegate.streams.keys import folder as keys
-from sluicegate.streams.keys.identity import HmacKey, agent_secret, check
-from sluicegate.streams.keys.logins import load_logins, login_of, save_logins
+from sluicegate.streams.keys.identity import HmacKey, derive_agent_secret, verify_record
+from sluicegate.streams.keys.logins import load_logins, resolve_login, save_logins
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.kafka
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.kafka
 def settings(tenant: TenantFactory) -> Settings:
     found = tenant(agents=("a", "b"), services=("gate", "outputs"))
     keys.make_master(found)
-    keys.new_agent(found, "a")
+    keys.create_agent_key(found, "a")
     return found
 
 
@@ -61,7 +61,7 @@ def test_an_agent_keeps_nothing_of_jobs_that_nobody_waits_for(agent: Agent) -> N
     kept = agent.submit("job.read", {}, job_id="kept")
     agent.submit("job.read", {}, job_id="kept")
     agent.submit("job.read", {}, job_id="dropped")
-    until(lambda: list(agent._reader()._watchers) == [kept.job_id], wait_sec=5)
+    until(lambda: list(agent._ensure_reader()._listeners) == [kept.job_id], wait_sec=5)
 
 
 def test_gate_can_verify_what_an_agent_writes(settings: Settings, agent: Agent) -> None:
@@ -73,9 +73,11 @@ def test_gate_can_verify_what_an_agent_writes(settings: Settings, agent: Agent) 
         records = tail.poll(0.05)
     tail.close()
     record = records[0]
-    secret = agent_secret(keys.load_master(settings), "a")
+    secret = derive_agent_secret(keys.load_master(settings), "a")
     topic = f"{settings.tenant}.job.intents"
-    found = check(record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: HmacKey("", secret))
+    found = verify_record(
+        record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: HmacKey("", secret)
+    )
     assert found.code is None
     assert (record.key, dict(record.headers)["traceparent"]) == (b"a", b"00-1-2-01")
     assert dict(record.headers)["ce_type"] == b"sluicegate.Intent.v1"
@@ -212,7 +214,7 @@ def test_agent_may_not_write_a_grant(settings: Settings) -> None:
 def test_wrong_password_ends_at_once(settings: Settings, tmp_path_factory: pytest.TempPathFactory) -> None:
     """A wrong password is an error within seconds, not a wait for ever."""
     other = tmp_path_factory.mktemp("logins") / "logins.json"
-    save_logins(other, {**load_logins(settings.logins_path), login_of(settings, "agent.a"): "wrong"})
+    save_logins(other, {**load_logins(settings.logins_path), resolve_login(settings, "agent.a"): "wrong"})
     with pytest.raises(LoginRefused, match=r"agent\.a"):
         Agent(settings.model_copy(update={"logins_file": other}), "a")
 
@@ -225,7 +227,7 @@ def test_refused_cancellation_says_why(agent: Agent, gate: Hand) -> None:
     pending.withdraw("too late")
     seen = place(offset=pending.handle.offset + 1, partition=pending.handle.partition)
     gate.write("job.decisions", "a", refused(cause=seen, subject="withdrawal", code="started", message="it runs"))
-    answer = pending._wait(pending._cancelled, WAIT_SEC)
+    answer = pending._wait(pending._get_cancellation, WAIT_SEC)
     assert isinstance(answer, NotCancelled)
     assert answer.code == "started"
 

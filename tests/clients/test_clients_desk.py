@@ -11,7 +11,7 @@ from clients_events import approval_request, journal, place, refused, request_op
 from world import CODEC, PEOPLE, World, policy_files
 
 from sluicegate.clients.desk.fold import DeskFold
-from sluicegate.clients.desk.request import Claim, Request, with_texts
+from sluicegate.clients.desk.request import Claim, Request, add_decrypted_texts
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.policies.people import terms as desk_terms
 from sluicegate.schemas.events import (
@@ -27,7 +27,7 @@ from sluicegate.schemas.events import (
     Verdict,
     VerdictAccepted,
 )
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.payload import seal
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.streams.settings import Settings
@@ -131,7 +131,7 @@ def test_question_and_answer_are_shown_together() -> None:
         request_id="r1",
         desk="desk",
         origin="gate",
-        question_id=derived_id("question", "r1", 1),
+        question_id=derive_id("question", "r1", 1),
         job_id="j1",
         agent_id="a",
         answer=seal(b'{"why":"a typo"}', b"s" * 16),
@@ -141,8 +141,10 @@ def test_question_and_answer_are_shown_together() -> None:
     fold.see(handled("ask", "rosa", note="why so much?"))
     texts, found = fold.texts("r1"), shown(fold)
     assert texts is not None
-    assert [(each.text, each.answered, each.answer) for each in found.inquiries] == [("why so much?", True, None)]
-    assert "a typo" in (with_texts(found, texts, NoKeyring()).inquiries[0].answer or "")
+    assert [(inquiry.text, inquiry.answered, inquiry.answer) for inquiry in found.inquiries] == [
+        ("why so much?", True, None)
+    ]
+    assert "a typo" in (add_decrypted_texts(found, texts, NoKeyring()).inquiries[0].answer or "")
     assert (found.history[-1].what, found.history[-1].at_ms) == ("answered", 4_000)
 
 
@@ -265,8 +267,8 @@ def test_record_times_a_verdict_from_when_it_came_into_view() -> None:
 
 def test_run_of_approvals_ends_with_a_pause() -> None:
     """Denials neither count nor end a run; half an hour does, as at the desk."""
-    assert reviewer_record.RUN_GAP_MS == desk_terms.REST_GAP_MS
-    times = (10_000, 20_000, 30_000, 40_000 + reviewer_record.RUN_GAP_MS)
+    assert reviewer_record.STREAK_GAP_MS == desk_terms.REST_GAP_MS
+    times = (10_000, 20_000, 30_000, 40_000 + reviewer_record.STREAK_GAP_MS)
     fold = desk(
         *[said("rosa", at_ms=at_ms) for at_ms in times[:3]], said("rosa", "deny", 35_000), said("rosa", at_ms=times[3])
     )

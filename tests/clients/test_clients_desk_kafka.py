@@ -28,7 +28,7 @@ from sluicegate.schemas.events import (
     VerdictAccepted,
 )
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.settings import Settings
@@ -72,7 +72,7 @@ class Desk:
     def _run(self) -> None:
         tail, codec = (
             Tail(self._settings, "desk", ("approval.verdicts",), start="beginning"),
-            Codec(registry_for("")),
+            Codec(get_registry("")),
         )
         while not self._ending.is_set():
             for record in tail.poll(0.05):
@@ -101,7 +101,7 @@ class Desk:
 def settings(tenant: TenantFactory) -> Settings:
     found = tenant(services=("gate", "desk", "reviewer"))
     for person in ("rosa", "ken"):
-        keys.new_person(found, person)
+        keys.create_person_key(found, person)
     return found
 
 

@@ -10,19 +10,19 @@ import pytest
 from clients_world import WAIT_SEC, Hand
 from fixtures_kafka import TenantFactory
 
-from sluicegate.clients.grants.grants import Grants
-from sluicegate.clients.grants.intake import WAITING_MAX
+from sluicegate.clients.grants.consumer import GrantConsumer
+from sluicegate.clients.grants.partition_state import WAITING_MAX
 from sluicegate.schemas.codec import Codec
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.kafka
 
 
-def grants_of(settings: Settings, member: str) -> Grants:
-    member = physical(settings.tenant, f"worker.default.{member}")
-    return Grants(settings, "worker.default", member, "default", Codec(registry_for("")))
+def grants_of(settings: Settings, member: str) -> GrantConsumer:
+    member = to_kafka_name(settings.tenant, f"worker.default.{member}")
+    return GrantConsumer(settings, "worker.default", member, "default", Codec(get_registry("")))
 
 
 def test_a_full_worker_reads_on_after_its_partitions_were_taken_from_it(tenant: TenantFactory) -> None:
@@ -36,14 +36,14 @@ def test_a_full_worker_reads_on_after_its_partitions_were_taken_from_it(tenant: 
         read(grants, lambda: grants._paused)
         consumer = grants._consumer
         places = consumer.assignment()
-        grants._revoke(consumer, places)
+        grants._on_revoke(consumer, places)
         consumer.unassign()
         grants.poll(0.1)
-        grants._assign(consumer, places)
+        grants._on_assign(consumer, places)
         read(grants, lambda: len(grants.waiting) == WAITING_MAX)
 
 
-def read(grants: Grants, enough: Callable[[], bool]) -> None:
+def read(grants: GrantConsumer, enough: Callable[[], bool]) -> None:
     deadline = time.monotonic() + WAIT_SEC
     while not enough():
         assert time.monotonic() < deadline, f"{len(grants.waiting)} grants came"

@@ -3,7 +3,7 @@ from __future__ import annotations
 from clients_events import approval_request, place, refused, request_opened, resolved, verdict_accepted
 
 from sluicegate.clients.desk.fold import DeskFold
-from sluicegate.clients.desk.request import with_texts
+from sluicegate.clients.desk.request import add_decrypted_texts
 from sluicegate.schemas.safe_text import escape_text
 from sluicegate.schemas.sealing import NoKeyring
 
@@ -69,7 +69,7 @@ def test_hidden_characters_are_shown() -> None:
     found, texts = fold.find("r1"), fold.texts("r1")
     assert found is not None
     assert texts is not None
-    found = with_texts(found, texts, NoKeyring())
+    found = add_decrypted_texts(found, texts, NoKeyring())
     assert found.whole
     assert not set(found.payload) & {"\u202e", "\u200b", "\u001b"}
     assert escape_text("a\u202eb") == "a\\u202eb"

@@ -22,11 +22,11 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Event, Refused, Verdict
 from sluicegate.schemas.export import export
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys import folder as keys
-from sluicegate.streams.keys.identity import check, public_key
-from sluicegate.streams.keys.logins import password_of
+from sluicegate.streams.keys.identity import parse_public_key, verify_record
+from sluicegate.streams.keys.logins import read_password
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.kafka
@@ -35,7 +35,7 @@ pytestmark = pytest.mark.kafka
 @pytest.fixture
 def settings(tenant: TenantFactory) -> Settings:
     found = tenant(services=("gate", "desk", "reviewer"))
-    keys.new_person(found, "rosa")
+    keys.create_person_key(found, "rosa")
     return found
 
 
@@ -69,7 +69,7 @@ def answering(settings: Settings, desk: Hand) -> Iterator[Answering]:
             tail = Tail(settings, "desk", ("approval.verdicts",), start="beginning")
             while not seen:
                 seen.extend(tail.poll(0.05))
-            verdict = Codec(registry_for("")).decode(seen[0].value)
+            verdict = Codec(get_registry("")).decode(seen[0].value)
             assert isinstance(verdict, Verdict)
             desk.write("approval.events", "desk", answer(seen[0], verdict))
             tail.close()
@@ -125,7 +125,7 @@ def test_verdict_is_signed_and_carries_its_evidence(
     answer = reviewer.approve("r1", "looks right", {"rows_max": 5})
     assert answer.status == "accepted"
     record = seen[0]
-    verdict = Codec(registry_for("")).decode(record.value)
+    verdict = Codec(get_registry("")).decode(record.value)
     assert isinstance(verdict, Verdict)
     shown = approval_request()
     assert (verdict.approver_id, verdict.policy_snapshot, verdict.job_hash) == (
@@ -135,9 +135,9 @@ def test_verdict_is_signed_and_carries_its_evidence(
     )
     assert before_ms <= (verdict.decision_ts_ms or 0) <= now_ms()
     assert verdict.constraints == '{"rows_max":5}'
-    verifier = public_key(keys.new_person(settings, "rosa"))
+    verifier = parse_public_key(keys.create_person_key(settings, "rosa"))
     topic = f"{settings.tenant}.approval.verdicts"
-    found = check(record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: verifier)
+    found = verify_record(record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: verifier)
     assert found.code is None
 
 
@@ -185,17 +185,17 @@ def test_service_without_our_code_decides(
     export(tmp_path)
     command = [sys.executable, "-I", str(ROOT / "docs" / "reviewer_service.py"), "--bootstrap", settings.servers]
     command += ["--prefix", f"{settings.tenant}.", "--person", "rosa"]
-    command += ["--key-file", str(keys.keys_dir(settings) / "person.rosa.key"), "--schemas", str(tmp_path)]
+    command += ["--key-file", str(keys.get_keys_dir(settings) / "person.rosa.key"), "--schemas", str(tmp_path)]
     command += ["deny", "r1", "--reason", "not on a Friday"]
-    secret = {"KAFKA_PASSWORD": password_of(settings, "reviewer")}
+    secret = {"KAFKA_PASSWORD": read_password(settings, "reviewer")}
     done = subprocess.run(
         command, env={**os.environ, **secret}, capture_output=True, text=True, timeout=60, check=False
     )
     assert done.returncode == code, done.stderr
     record = seen[0]
-    verifier = public_key(keys.new_person(settings, "rosa"))
+    verifier = parse_public_key(keys.create_person_key(settings, "rosa"))
     topic = f"{settings.tenant}.approval.verdicts"
-    found = check(record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: verifier)
+    found = verify_record(record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: verifier)
     assert found.code is None
 
 

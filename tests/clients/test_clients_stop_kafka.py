@@ -17,9 +17,9 @@ from sluicegate.clients.worker import Worker
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command, Ended, Event, GrantRefused, Output, StopAnswered
 from sluicegate.schemas.payload import unseal
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.kafka.client import Publisher, signed_headers
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.kafka.client import Publisher, build_signed_headers
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.settings import Settings
 
@@ -38,7 +38,7 @@ class Patient(Calls):
 @pytest.fixture
 def settings(tenant: TenantFactory) -> Settings:
     found = tenant(agents=("a",), services=("gate", "outputs", "operator"))
-    keys.new_operator(found, "o")
+    keys.create_operator_key(found, "o")
     return found
 
 
@@ -59,9 +59,11 @@ def worker(settings: Settings, handler: Patient) -> Iterator[Worker]:
 def command(settings: Settings, kind: Any, scope: str) -> str:
     """An operator's signed command, as the command line writes it; its id."""
     event = Command(command_id=f"{kind} {scope}", kind=kind, scope=scope, by="operator/o", reason="drill")
-    key, value = scope.encode(), Codec(registry_for("")).encode(event)
-    topic = physical(settings.tenant, "control.commands")
-    headers = signed_headers(keys.operator_signer(settings, "o"), topic, event, event.command_id, now_ms(), key, value)
+    key, value = scope.encode(), Codec(get_registry("")).encode(event)
+    topic = to_kafka_name(settings.tenant, "control.commands")
+    headers = build_signed_headers(
+        keys.load_operator_signer(settings, "o"), topic, event, event.command_id, now_ms(), key, value
+    )
     Publisher(settings, "operator").publish("control.commands", key, value, headers)
     return event.command_id
 

@@ -12,20 +12,20 @@ from clients_world import Control
 from sluicegate.clients.grants.attempts import Attempt, Finished, WorkerEvents, finished
 from sluicegate.clients.handler.call import Call, run_call
 from sluicegate.clients.handler.frames import Note, Spend
-from sluicegate.clients.handler.judging import Terms
-from sluicegate.clients.handler.keeper import Ended as ProcessEnded
-from sluicegate.clients.handler.process import Ending
+from sluicegate.clients.handler.judging import EnforcedLimits
+from sluicegate.clients.handler.monitor_process import Ended as ProcessEnded
+from sluicegate.clients.handler.process import ExitInfo
 from sluicegate.clients.handler.stopping import (
     KILLED_WITHIN_SEC,
     STOP_WITHIN_SEC,
-    Answer,
-    StopAnswers,
     Stopped,
     Stopping,
+    StopResponse,
+    StopTracker,
 )
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Ended, Output, StopAnswered
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.control.scopes import Stop
 
 STOP = Stop("c1", "agent:a", 5, 0, "operator/olga", "drill")
@@ -48,23 +48,23 @@ def nothing() -> None:
     """Kills nobody."""
 
 
-def asked(kill: Any = nothing) -> tuple[Stopping, StopAnswers]:
+def asked(kill: Any = nothing) -> tuple[Stopping, StopTracker]:
     """A handler that was asked to stop at 100 s."""
     stopping = Stopping()
-    answers = StopAnswers(stopping.ask, kill)
-    answers.ask(STOP, 100.0)
+    answers = StopTracker(stopping.ask, kill)
+    answers.add_command(STOP, 100.0)
     return stopping, answers
 
 
-def words(answers: list[Answer]) -> list[tuple[str, str]]:
-    return [(each.command_id, each.word) for each in answers]
+def words(answers: list[StopResponse]) -> list[tuple[str, str]]:
+    return [(answer.command_id, answer.word) for answer in answers]
 
 
 def ran(handler: Any, stopping: Stopping) -> Finished:
     said = run_call(handler, call(stopping))
     assert not isinstance(said, Note | Spend)
-    ending = Ending(said=said, ended=ProcessEnded(code=0), overran=False)
-    return finished(grant(), ending, Terms(), asked=stopping.is_set())
+    ending = ExitInfo(said=said, ended=ProcessEnded(code=0), overran=False)
+    return finished(grant(), ending, EnforcedLimits(), asked=stopping.is_set())
 
 
 def test_a_handler_learns_that_it_should_stop_and_why() -> None:
@@ -87,10 +87,10 @@ def test_a_handler_that_raises_stopped_is_answered_as_stopped() -> None:
     """The job's output says so, and that what it did outside stands."""
     stopping, answers = asked()
     done = ran(lambda each: each.stopping.check(), stopping)
-    assert (done.succeeded, done.stopped, done.word) == (False, True, "stopped")
+    assert (done.succeeded, done.stopped, done.outcome) == (False, True, "stopped")
     assert json.loads(done.content)["error"]["type"] == "Stopped"
     assert "not undone" in json.loads(done.content)["error"]["message"]
-    assert words(answers.ended(stopped=done.stopped)) == [("c1", "stopped")]
+    assert words(answers.on_handler_ended(stopped=done.stopped)) == [("c1", "stopped")]
 
 
 def test_stopped_that_nobody_asked_for_is_a_failure() -> None:
@@ -100,7 +100,7 @@ def test_stopped_that_nobody_asked_for_is_a_failure() -> None:
         raise Stopped
 
     done = ran(handler, Stopping())
-    assert (done.stopped, done.word) == (False, "failed")
+    assert (done.stopped, done.outcome) == (False, "failed")
 
 
 def paid_thrice(each: Call) -> Any:
@@ -115,8 +115,8 @@ def test_a_handler_that_returned_had_finished(handler: Any) -> None:
     """Whether or not it looked, its work is done: nobody may say that it was stopped."""
     stopping, answers = asked()
     done = ran(handler, stopping)
-    assert (done.succeeded, done.word) == (True, "finished")
-    assert words(answers.ended(stopped=done.stopped)) == [("c1", "already_finished")]
+    assert (done.succeeded, done.outcome) == (True, "finished")
+    assert words(answers.on_handler_ended(stopped=done.stopped)) == [("c1", "already_finished")]
 
 
 def test_a_handler_that_fails_while_it_is_asked_to_stop_is_answered_as_stopped() -> None:
@@ -127,20 +127,22 @@ def test_a_handler_that_fails_while_it_is_asked_to_stop_is_answered_as_stopped()
 
     stopping, answers = asked()
     done = ran(handler, stopping)
-    assert (done.stopped, done.word, done.detail) == (True, "stopped", "InterruptedError")
-    assert words(answers.ended(stopped=done.stopped)) == [("c1", "stopped")]
-    assert ran(handler, Stopping()).word == "failed"
+    assert (done.stopped, done.outcome, done.detail) == (True, "stopped", "InterruptedError")
+    assert words(answers.on_handler_ended(stopped=done.stopped)) == [("c1", "stopped")]
+    assert ran(handler, Stopping()).outcome == "failed"
 
 
 def test_a_handler_that_does_not_end_in_time_is_killed() -> None:
     """Exactly once, after `STOP_WITHIN_SEC`; its end answers the command, and says how it came."""
     kills: list[str] = []
     _, answers = asked(lambda: kills.append("killed"))
-    assert answers.overdue(100.0 + STOP_WITHIN_SEC - 0.001) == []
+    assert answers.enforce_deadlines(100.0 + STOP_WITHIN_SEC - 0.001) == []
     assert kills == []
-    assert answers.overdue(100.0 + STOP_WITHIN_SEC) == answers.overdue(101.0 + STOP_WITHIN_SEC) == []
+    assert (
+        answers.enforce_deadlines(100.0 + STOP_WITHIN_SEC) == answers.enforce_deadlines(101.0 + STOP_WITHIN_SEC) == []
+    )
     assert kills == ["killed"]
-    (answer,) = answers.ended(stopped=True)
+    (answer,) = answers.on_handler_ended(stopped=True)
     assert (answer.word, "and was killed" in answer.detail) == ("stopped", True)
 
 
@@ -148,19 +150,19 @@ def test_a_handler_that_even_killing_does_not_end_is_unknown() -> None:
     """Exactly once, `KILLED_WITHIN_SEC` later; what it does later is told by its end."""
     _, answers = asked()
     last = 100.0 + STOP_WITHIN_SEC + KILLED_WITHIN_SEC
-    assert answers.overdue(last - 0.001) == []
-    assert words(answers.overdue(last)) == [("c1", "unknown")]
-    assert answers.overdue(200.0) == []
-    assert answers.ended(stopped=True) == []
+    assert answers.enforce_deadlines(last - 0.001) == []
+    assert words(answers.enforce_deadlines(last)) == [("c1", "unknown")]
+    assert answers.enforce_deadlines(200.0) == []
+    assert answers.on_handler_ended(stopped=True) == []
 
 
 def test_each_command_is_answered_once() -> None:
     """The same stop, met at every turn of the worker, asks once; another one is answered for itself."""
     _, answers = asked()
-    answers.ask(STOP, 105.0)
-    answers.ask(Stop("c2", "everything", 6, 0, "operator/olga", None), 105.0)
-    assert words(answers.overdue(115.0)) == [("c1", "unknown")]
-    assert words(answers.ended(stopped=True)) == [("c2", "stopped")]
+    answers.add_command(STOP, 105.0)
+    answers.add_command(Stop("c2", "everything", 6, 0, "operator/olga", None), 105.0)
+    assert words(answers.enforce_deadlines(115.0)) == [("c1", "unknown")]
+    assert words(answers.on_handler_ended(stopped=True)) == [("c2", "stopped")]
 
 
 def test_an_attempt_is_covered_by_stops_after_its_start_only() -> None:
@@ -169,16 +171,16 @@ def test_an_attempt_is_covered_by_stops_after_its_start_only() -> None:
     assert attempt.control_offset == 5
     control = Control().state.__class__(stops=(STOP,))
     job: tuple[str, str, list[str], str] = ("a", "job.read", [], "j1")
-    assert control.stops_after(5, *job) == ()
-    assert control.stops_after(4, *job) == (STOP,)
+    assert control.find_stops_after(5, *job) == ()
+    assert control.find_stops_after(4, *job) == (STOP,)
 
 
 @pytest.mark.parametrize(("stopped", "outcome"), [(True, "stopped"), (False, "failed")])
 def test_a_stopped_attempt_ends_so_in_the_log(stopped: bool, outcome: str) -> None:
     """An output that did not succeed, and an end in its own word."""
-    codec = Codec(registry_for(""))
+    codec = Codec(get_registry(""))
     done = Finished(grant=grant(), succeeded=False, content=b"{}", detail="Stopped", stopped=stopped)
-    output, ended = (codec.decode(out.value) for out in WorkerEvents(codec, "w1").output(done, ()))
+    output, ended = (codec.decode(out.value) for out in WorkerEvents(codec, "w1").build_output(done, ()))
     assert isinstance(output, Output)
     assert isinstance(ended, Ended)
     assert (output.succeeded, ended.outcome) == (False, outcome)
@@ -186,9 +188,9 @@ def test_a_stopped_attempt_ends_so_in_the_log(stopped: bool, outcome: str) -> No
 
 def test_an_answer_is_written_under_the_agent_and_named_by_grant_and_command() -> None:
     """Written twice it is the same record."""
-    codec = Codec(registry_for(""))
+    codec = Codec(get_registry(""))
     events = WorkerEvents(codec, "w1")
-    first, again = (events.stop_answered(grant(), Answer("c1", "stopped", "x"), ()) for _ in range(2))
+    first, again = (events.build_stop_answered(grant(), StopResponse("c1", "stopped", "x"), ()) for _ in range(2))
     assert first == again
     event = codec.decode(first.value)
     assert isinstance(event, StopAnswered)

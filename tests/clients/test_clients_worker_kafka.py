@@ -23,9 +23,9 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Command, Ended, Event, GrantRefused, Output, Progressed, Started
 from sluicegate.schemas.payload import unseal
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.kafka.client import Publisher, signed_headers
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.kafka.client import Publisher, build_signed_headers
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.settings import Settings
 
@@ -223,7 +223,7 @@ def test_topic_without_a_handler_is_refused(settings: Settings, gate: Hand, outp
 def test_worker_that_nobody_could_pause_does_not_start(tmp_path: Path, calls: Calls) -> None:
     """Without a trusted operator a worker would ignore every pause: it refuses to run."""
     settings = Settings(run_dir=tmp_path / "run", sealing="none")
-    keys.new_service(settings, "gate")
+    keys.create_service_key(settings, "gate")
     with pytest.raises(BadInput, match="lists no operator"):
         Worker(settings, "default", {"job.*": calls}).run()
 
@@ -250,15 +250,15 @@ def test_a_grant_without_the_gates_signature_runs_nothing(
 def command(settings: Settings, kind: Any, scope: str) -> None:
     """An operator's signed command, as the command line writes it."""
     event = Command(command_id=f"{kind} {scope}", kind=kind, scope=scope, by="operator/o")
-    key, value = scope.encode(), Codec(registry_for("")).encode(event)
-    topic = physical(settings.tenant, "control.commands")
-    headers = signed_headers(keys.operator_signer(settings, "o"), topic, event, "c", now_ms(), key, value)
+    key, value = scope.encode(), Codec(get_registry("")).encode(event)
+    topic = to_kafka_name(settings.tenant, "control.commands")
+    headers = build_signed_headers(keys.load_operator_signer(settings, "o"), topic, event, "c", now_ms(), key, value)
     Publisher(settings, "operator").publish("control.commands", key, value, headers)
 
 
 def test_worker_obeys_the_operators_pause(settings: Settings, gate: Hand, outputs: Hand, calls: Calls) -> None:
     """A worker reads the commands itself: what is paused does not start, and starts once it is resumed."""
-    keys.new_operator(settings, "o")
+    keys.create_operator_key(settings, "o")
     command(settings, "pause", "topic:job.read*")
     worker = Worker(settings, "default", {"job.*": calls})
     worker.start()

@@ -12,27 +12,27 @@ from clients_world import Control
 from handler_world import World
 
 from sluicegate.clients.grants.attempts import Attempt, Finished
-from sluicegate.clients.grants.intake import Waiting
-from sluicegate.clients.handler.judging import Lapse, Refuse, Start, Terms, Wait
+from sluicegate.clients.grants.partition_state import WaitingGrant
+from sluicegate.clients.handler.judging import EnforcedLimits, Lapse, Refuse, Start, Wait
 from sluicegate.clients.worker import Worker
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import LoginRefused
 from sluicegate.schemas.events import Ended, Event, Sealed, Started, StopAnswered
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.streams.contract.engine import Out, Record
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import physical
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.control.scopes import Revocation, Stop
 from sluicegate.streams.control.state import ControlState
-from sluicegate.streams.kafka.client import signed_headers
+from sluicegate.streams.kafka.client import build_signed_headers
 from sluicegate.streams.kafka.transact import NothingWritten
-from sluicegate.streams.kafka.transact import Written as Place
+from sluicegate.streams.kafka.transact import WrittenRecord as Place
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier
 from sluicegate.streams.settings import Settings
 
-CODEC = Codec(registry_for(""))
+CODEC = Codec(get_registry(""))
 GATE = Ed25519Signer("gate/g", b"g" * 32)
 Running = Callable[[Worker], tuple[Attempt, threading.Event]]
 
@@ -40,19 +40,19 @@ Running = Callable[[Worker], tuple[Attempt, threading.Event]]
 class Grants:
     """Grants that wait, as many as a test says; none can be taken for good."""
 
-    def __init__(self, *waiting: Waiting) -> None:
+    def __init__(self, *waiting: WaitingGrant) -> None:
         self.waiting, self.assigned = list(waiting), True
 
     def poll(self, _: float) -> None:
         pass
 
-    def offsets(self, _: list[Waiting]) -> list[Any]:
+    def compute_offsets(self, _: list[WaitingGrant]) -> list[Any]:
         return []
 
-    def metadata(self) -> None:
+    def get_group_metadata(self) -> None:
         return None
 
-    def take(self, taken: list[Waiting]) -> None:
+    def mark_taken(self, taken: list[WaitingGrant]) -> None:
         self.waiting = [each for each in self.waiting if each not in taken]
 
 
@@ -109,13 +109,13 @@ def running(inside: World) -> Iterator[Running]:
             ended.set()
 
         of._running[attempt.grant.grant_id] = attempt
-        attempt.run(inside.process("patient"), Terms(), done)
+        attempt.run(inside.process("patient"), EnforcedLimits(), done)
         begun.append((attempt, ended))
         return attempt, ended
 
     yield run
     for attempt, ended in begun:
-        attempt.stops.ask(Stop("over", "everything", 5, 0, "test", None), 0.0)
+        attempt.stops.add_command(Stop("over", "everything", 5, 0, "test", None), 0.0)
         assert ended.wait(30)
 
 
@@ -138,12 +138,12 @@ def test_a_worker_whose_reader_of_commands_has_died_ends(running: Running, busy:
         turn(of, Grants(), reader)
 
 
-def signed(offset: int = 0, *, partition: int = 0, misplaced: bool = False) -> Waiting:
+def signed(offset: int = 0, *, partition: int = 0, misplaced: bool = False) -> WaitingGrant:
     """A sound grant in a record that the test's gate has signed."""
     made, key = grant(), b"j1"
     value, topic = CODEC.encode(made), "job.grants.default"
-    headers = signed_headers(GATE, physical("default", topic), made, "r", 1, key, value)
-    return Waiting(Record(topic, partition, offset, key, value, headers, 1), made, misplaced)
+    headers = build_signed_headers(GATE, to_kafka_name("default", topic), made, "r", 1, key, value)
+    return WaitingGrant(Record(topic, partition, offset, key, value, headers, 1), made, misplaced)
 
 
 def test_a_grant_that_stands_in_another_place_runs_nothing() -> None:
@@ -193,19 +193,19 @@ def test_a_full_worker_asks_for_no_key() -> None:
     """What waits for a place is opened once there is one. Each key costs a question, and many may wait."""
     of, control = worker(Control()), ControlState()
     of._gates, of._keys = {GATE.key_id: Ed25519Verifier(GATE.public())}, (keys := Asked())
-    assert isinstance(of._judge(signed(), 0, (), control, room=False), Wait)
-    assert isinstance(of._judge(signed(), grant().start_by_ms, (), control, room=False), Wait)
+    assert isinstance(of._judge(signed(), 0, (), control, has_slot=False), Wait)
+    assert isinstance(of._judge(signed(), grant().start_by_ms, (), control, has_slot=False), Wait)
     assert keys.count == 0
-    assert isinstance(of._judge(signed(), grant().start_by_ms + 1, (), control, room=False), Lapse)
+    assert isinstance(of._judge(signed(), grant().start_by_ms + 1, (), control, has_slot=False), Lapse)
     control = ControlState(revocations=(Revocation("c1", "job:a/j1", 5, 0, "operator/olga", None),))
-    assert isinstance(of._judge(signed(), 0, (), control, room=False), Refuse)
+    assert isinstance(of._judge(signed(), 0, (), control, has_slot=False), Refuse)
 
 
 def test_what_runs_is_stopped_and_told_while_nothing_can_be_taken(running: Running) -> None:
     """Transactions that take grants abort, turn after turn; stops and ends go on."""
     control = Control()
     of = worker(control)
-    waiting = Grants(Waiting(Record("job.grants.default", 0, 0, b"j1", b"no grant", (), 0), None))
+    waiting = Grants(WaitingGrant(Record("job.grants.default", 0, 0, b"j1", b"no grant", (), 0), None))
     _, ended = running(of)
     control.state = ControlState(stops=(Stop("c1", "everything", 5, 0, "operator/olga", None),))
     turn(of, waiting, control)
@@ -223,4 +223,4 @@ def test_a_shorter_lease_holds_at_once_without_a_waiting_grant(running: Running)
     control.state = ControlState(shortest_lease_sec=1)
     turn(of, Grants(), control)
     assert of._lease_sec == 1
-    assert attempt._beat_at < 1e12
+    assert attempt._next_heartbeat_at < 1e12

@@ -21,7 +21,7 @@ def held(constraints: str) -> Start | Refuse:
     """A whole grant, judged and then held to its constraints; its payload is {"n": 1}."""
     judged = judge_grant(grant(constraints=constraints), 5_000, (), None, tenant="default", pool="default")
     assert isinstance(judged, Start)
-    return handlers().hold(0, judged)
+    return handlers().apply_constraints(0, judged)
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_the_handler_gets_the_chosen_credentials_and_no_other(constraints: str, 
     """One set, by the constraints that are true."""
     found = held(constraints)
     assert isinstance(found, Start)
-    assert handlers().credentials_of(found) == credentials
+    assert handlers().get_credentials(found) == credentials
 
 
 def test_a_grant_within_its_constraints_starts_with_its_terms() -> None:

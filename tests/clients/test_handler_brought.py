@@ -17,10 +17,10 @@ from handler_world import given
 from sluicegate.clients.grants.handlers import Handlers
 from sluicegate.clients.handler.call import Call
 from sluicegate.clients.handler.frames import Returned
-from sluicegate.clients.handler.judging import Refuse, Start, Terms
+from sluicegate.clients.handler.judging import EnforcedLimits, Refuse, Start
 from sluicegate.clients.handler.log import HandlerLog
 from sluicegate.clients.handler.process import HandlerProcess
-from sluicegate.clients.handler.zygote_process import Zygote, isolation, pickled, scrubbed
+from sluicegate.clients.handler.zygote_process import Zygote, build_environment, detect_isolation, pickle_handlers
 from sluicegate.clients.worker import Worker
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.settings import Settings
@@ -28,9 +28,9 @@ from sluicegate.streams.settings import Settings
 
 def value_of(handler: Callable[[Call], Any], payload: Any = None) -> bytes:
     """What a handler returns from a zygote of its own."""
-    zygote = Zygote([("*", handler)], scrubbed(os.environ, {}))
+    zygote = Zygote([("*", handler)], build_environment(os.environ, {}))
     try:
-        process = HandlerProcess(zygote, 0, given(payload), Terms())
+        process = HandlerProcess(zygote, 0, given(payload), EnforcedLimits())
         process.start()
         said = process.wait().said
     finally:
@@ -66,10 +66,10 @@ def test_what_an_import_puts_into_the_environment_is_not_for_handlers(
 SCRIPT = textwrap.dedent(
     """
     import os, sys
-    from sluicegate.clients.handler.call import Call, Given
+    from sluicegate.clients.handler.call import Call, CallMessage
     from sluicegate.clients.handler.process import HandlerProcess
-    from sluicegate.clients.handler.judging import Terms
-    from sluicegate.clients.handler.zygote_process import Zygote, scrubbed
+    from sluicegate.clients.handler.judging import EnforcedLimits
+    from sluicegate.clients.handler.zygote_process import Zygote, build_environment
 
     print("begun")
     FACTOR = 2
@@ -80,10 +80,10 @@ SCRIPT = textwrap.dedent(
     def handler(call: Call) -> int:
         return twice(call.payload)
 
-    given = Given(
+    given = CallMessage(
         job_id="j", topic="t", payload=21, constraints={}, attempt=1, agent_id="a", on_behalf_of=None, credentials={}
     )
-    process = HandlerProcess(Zygote([("*", handler)], scrubbed(os.environ, {})), 0, given, Terms())
+    process = HandlerProcess(Zygote([("*", handler)], build_environment(os.environ, {})), 0, given, EnforcedLimits())
     process.start()
     print(bytes(process.wait().said.content).decode())
     """
@@ -136,7 +136,7 @@ def test_a_handler_that_cannot_be_brought_is_named() -> None:
             return 1
 
     with pytest.raises(BadInput, match=r"cannot run handler `.*held \(job\.\*\)` .* inside the handler"):
-        pickled([("job.*", held)])
+        pickle_handlers([("job.*", held)])
 
 
 def test_a_worker_with_such_a_handler_does_not_run(tmp_path: Path) -> None:
@@ -160,17 +160,17 @@ def test_a_handler_that_cannot_be_loaded_there_is_named() -> None:
     """What its module raises is told by `ready`."""
     zygote = Zygote([("job.*", Unloadable())], {})
     with pytest.raises(BadInput, match=r"cannot load handler `Unloadable \(job\.\*\)` .* ValueError"):
-        zygote.ready()
+        zygote.wait_until_ready()
     zygote.close()
 
 
 def test_a_zygote_that_was_killed_is_replaced() -> None:
     """The next attempt has a new one."""
-    zygote = Zygote([("*", lambda call: call.payload)], scrubbed(os.environ, {}))
-    zygote.ready()
+    zygote = Zygote([("*", lambda call: call.payload)], build_environment(os.environ, {}))
+    zygote.wait_until_ready()
     zygote._process.kill()
     zygote._process.wait()
-    process = HandlerProcess(zygote, 0, given(7), Terms())
+    process = HandlerProcess(zygote, 0, given(7), EnforcedLimits())
     process.start()
     said = process.wait().said
     zygote.close()
@@ -179,14 +179,14 @@ def test_a_zygote_that_was_killed_is_replaced() -> None:
 
 def test_isolation_says_what_there_is() -> None:
     """The same for everyone who asks on this machine, with a reason where there is none."""
-    found = isolation()
-    assert found is isolation()
+    found = detect_isolation()
+    assert found is detect_isolation()
     assert found.namespaces is (found.why is None)
 
 
 def test_a_worker_says_what_isolation_its_handlers_get(tmp_path: Path) -> None:
     """Before it runs too."""
-    assert Worker(Settings(run_dir=tmp_path, sealing="none"), "default").isolation == isolation()
+    assert Worker(Settings(run_dir=tmp_path, sealing="none"), "default").isolation == detect_isolation()
 
 
 def test_a_grant_that_a_handler_cannot_be_held_to_is_refused() -> None:
@@ -195,10 +195,10 @@ def test_a_grant_that_a_handler_cannot_be_held_to_is_refused() -> None:
     handlers.add("job.a", lambda _: 1)
     handlers.add("job.b", lambda _: 1, spends=("max_affected_rows",))
     start = Start({}, {"max_affected_rows": 5, "max_runtime_sec": 9})
-    refused = handlers.hold(0, start)
+    refused = handlers.apply_constraints(0, start)
     assert isinstance(refused, Refuse)
     assert refused.code == "constraint_unenforceable"
-    held = handlers.hold(1, start)
+    held = handlers.apply_constraints(1, start)
     assert isinstance(held, Start)
     assert (held.terms.runtime_sec_max, held.terms.budget) == (9, {"max_affected_rows": 5})
     assert [handlers.find(topic) for topic in ("job.a", "job.b", "job.c")] == [0, 1, None]
@@ -209,9 +209,9 @@ def test_a_true_constraint_chooses_the_credentials() -> None:
     handlers = Handlers(credentials={"": {"dsn": "rw"}, "read_only": {"dsn": "ro"}})
     handlers.add("*", lambda _: 1)
     for constraints, wanted in (({"read_only": True}, {"dsn": "ro"}), ({}, {"dsn": "rw"})):
-        held = handlers.hold(0, Start({}, constraints))
+        held = handlers.apply_constraints(0, Start({}, constraints))
         assert isinstance(held, Start)
-        assert handlers.credentials_of(held) == wanted
+        assert handlers.get_credentials(held) == wanted
 
 
 def test_handlers_without_a_zygote_have_no_process() -> None:
@@ -219,7 +219,7 @@ def test_handlers_without_a_zygote_have_no_process() -> None:
     handlers = Handlers()
     handlers.add("*", lambda _: 1)
     with pytest.raises(Unavailable):
-        handlers.process(0, given(), Start({}, {}), lambda _: None)
+        handlers.create_process(0, given(), Start({}, {}), lambda _: None)
 
 
 def test_a_log_of_handlers_is_bounded_and_private(tmp_path: Path) -> None:

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from handler_world import World, grows_no_more
 
-from sluicegate.clients.handler.judging import Terms
+from sluicegate.clients.handler.judging import EnforcedLimits
 from sluicegate.clients.handler.process import KILL_AFTER_SEC, HandlerProcess
 
 SHORT: float = 0.2
-BRIEF = Terms(runtime_sec_max=SHORT)
+BRIEF = EnforcedLimits(runtime_sec_max=SHORT)
 
 
 def test_a_handler_runs_in_a_process_and_its_value_comes_back(either: World) -> None:
@@ -52,9 +52,9 @@ def test_what_a_handler_raises_is_its_failure(either: World, name: str, kind: st
 
 def test_an_output_above_the_grant_s_own_limit_is_a_breach(inside: World) -> None:
     """It is refused, and told."""
-    ran = inside.run("noop", "x" * 100, terms=Terms(output_bytes_max=50))
+    ran = inside.run("noop", "x" * 100, terms=EnforcedLimits(output_bytes_max=50))
     assert (ran.word, ran.error) == ("failed", "OutputTooLarge")
-    assert [(each.constraint, each.prevented) for each in ran.breaches] == [("max_output_bytes", True)]
+    assert [(breach.constraint, breach.prevented) for breach in ran.breaches] == [("max_output_bytes", True)]
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,7 @@ def test_what_overruns_is_asked_and_then_killed(inside: World, outside: World, n
     assert (ran.word, ran.error) == ("overran", "Overran")
     assert ran.took_sec >= SHORT + KILL_AFTER_SEC
     assert ran.cut_short
-    assert [(each.constraint, each.prevented) for each in ran.breaches] == [("max_runtime_sec", False)]
+    assert [(breach.constraint, breach.prevented) for breach in ran.breaches] == [("max_runtime_sec", False)]
 
 
 def test_whoever_kills_it_cannot_be_stopped_from_inside(inside: World) -> None:
@@ -96,7 +96,7 @@ def test_what_is_returned_after_the_bound_is_not_taken(either: World) -> None:
 
 def test_a_handler_within_its_bound_has_not_overrun(either: World) -> None:
     """The bound costs nothing."""
-    ran = either.run("noop", terms=Terms(runtime_sec_max=20))
+    ran = either.run("noop", terms=EnforcedLimits(runtime_sec_max=20))
     assert (ran.word, ran.breaches) == ("finished", [])
 
 
@@ -124,7 +124,7 @@ def test_killing_everything_kills_the_handler_alone(inside: World) -> None:
 
 def test_a_handler_that_is_asked_stops(either: World) -> None:
     """By `wait` and `check`; the output says that what it did stands."""
-    ran = either.run("patient", during=lambda process: process.ask("`operator/olga` stopped `agent:a`"))
+    ran = either.run("patient", during=lambda process: process.request_stop("`operator/olga` stopped `agent:a`"))
     assert (ran.word, ran.error, ran.value["error"]["message"]) == (
         "stopped",
         "Stopped",
@@ -134,14 +134,14 @@ def test_a_handler_that_is_asked_stops(either: World) -> None:
 
 def test_every_process_of_a_handler_learns_that_it_should_stop(either: World) -> None:
     """Also one that it forked."""
-    ran = either.run("patient_fork", during=lambda process: process.ask("over"))
+    ran = either.run("patient_fork", during=lambda process: process.request_stop("over"))
     assert ran.value == [True, 7]
 
 
 def test_a_handler_that_was_asked_before_it_began_stops(inside: World) -> None:
     """No stop is lost between a start and its process."""
     process = inside.process("patient")
-    process.ask("too late")
+    process.request_stop("too late")
     process.start()
     ending = process.wait()
     assert ending.said is not None

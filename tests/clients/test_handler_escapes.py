@@ -16,10 +16,10 @@ from typing import Any
 import pytest
 from handler_world import World
 
-from sluicegate.clients.handler.judging import Terms
-from sluicegate.clients.handler.sandbox import place
+from sluicegate.clients.handler.judging import EnforcedLimits
+from sluicegate.clients.handler.sandbox import record_hidden_path
 
-CLOSED = Terms(network=())
+CLOSED = EnforcedLimits(network=())
 ECHO = """
 import socket, sys
 connection, _ = socket.socket(fileno=int(sys.argv[1])).accept()
@@ -95,7 +95,7 @@ def test_a_file_can_be_hidden_too(inside: World, run_dir: Path, tmp_path: Path) 
     logins = tmp_path / "logins.json"
     logins.write_text("a password")
     process = inside.process("reads", str(logins))
-    process._hidden = [place(logins), place(tmp_path / "not there")]
+    process._hidden = [record_hidden_path(logins), record_hidden_path(tmp_path / "not there")]
     process.start()
     said: Any = process.wait().said
     assert bytes(said.content) == b'""'
@@ -184,7 +184,7 @@ def test_another_process_cannot_speak_for_an_attempt(inside: World) -> None:
     def knock(port: str) -> None:
         with socket.socket() as outside:
             tried.append(outside.connect_ex(("127.0.0.1", int(port))))
-        process.ask("enough")
+        process.request_stop("enough")
 
     process = inside.process("tells_its_proxy", terms=CLOSED, note=knock)
     process.start()
@@ -206,9 +206,9 @@ def test_the_proxy_lets_out_what_is_listed(either: World) -> None:
             pass_fds=[server.fileno()],
         )
         listed, other = f"127.0.0.1:{port}", "evil.example:443"
-        ran = either.run("by_proxy", [listed, other], terms=Terms(network=(listed,)))
+        ran = either.run("by_proxy", [listed, other], terms=EnforcedLimits(network=(listed,)))
         answering.wait(10)
     assert ran.value[listed].endswith(" PING")
     assert " 403 " in ran.value[other]
-    assert [(each.constraint, each.prevented) for each in ran.breaches] == [("network_allowlist", True)]
+    assert [(breach.constraint, breach.prevented) for breach in ran.breaches] == [("network_allowlist", True)]
     assert "evil.example" in ran.breaches[0].detail

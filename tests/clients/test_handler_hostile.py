@@ -15,13 +15,13 @@ from pathlib import Path
 import pytest
 from handler_world import World, grows_no_more
 
-from sluicegate.clients.handler.frames import KIND, NAME_CHARS_MAX, Returned
-from sluicegate.clients.handler.judging import Terms
+from sluicegate.clients.handler.frames import ERROR_KIND_PATTERN, NAME_CHARS_MAX, Returned
+from sluicegate.clients.handler.judging import EnforcedLimits
 from sluicegate.clients.handler.log import HandlerLog
-from sluicegate.clients.handler.process import CHUNK_BYTES, REST_BYTES_MAX
-from sluicegate.clients.handler.sandbox import place
+from sluicegate.clients.handler.process import CHUNK_BYTES, DRAIN_BYTES_MAX
+from sluicegate.clients.handler.sandbox import record_hidden_path
 
-BRIEF = Terms(runtime_sec_max=0.5)
+BRIEF = EnforcedLimits(runtime_sec_max=0.5)
 
 
 @pytest.mark.parametrize(
@@ -54,10 +54,10 @@ def test_without_namespaces_its_group_is_its_own_too(outside: World, tmp_path: P
 def test_a_killed_group_is_its_own(either: World) -> None:
     """The process that all handlers are forked from lives on, and so does another attempt."""
     zygote = either.zygote._process.pid
-    other = either.process("patient", terms=Terms(runtime_sec_max=20))
+    other = either.process("patient", terms=EnforcedLimits(runtime_sec_max=20))
     other.start()
     assert either.run("kills_its_group").error == "Crashed"
-    other.ask("over")
+    other.request_stop("over")
     assert other.wait().said is not None
     assert either.zygote._process.pid == zygote
     assert either.zygote._process.poll() is None
@@ -82,13 +82,13 @@ def test_threads_count_as_processes(either: World) -> None:
     """A worker that is root has no limit of the kernel's, so they are counted; for another the kernel makes no more."""
     held_by_kernel = either.namespaces and os.geteuid() != 0
     word = "Overran" if held_by_kernel else "TooManyProcesses"
-    assert either.run("bomb_of_threads", processes_max=64, terms=Terms(runtime_sec_max=2)).error == word
+    assert either.run("bomb_of_threads", processes_max=64, terms=EnforcedLimits(runtime_sec_max=2)).error == word
 
 
 @pytest.mark.parametrize("runtime", [30 * 86_400.0, 1e300])
 def test_a_long_time_is_a_time(either: World, runtime: float) -> None:
     """A limit of a month, or of ages, is none that a wait could not take."""
-    assert either.run("noop", terms=Terms(runtime_sec_max=runtime)).word == "finished"
+    assert either.run("noop", terms=EnforcedLimits(runtime_sec_max=runtime)).word == "finished"
 
 
 FREE_TEXT = [
@@ -105,7 +105,7 @@ FREE_TEXT = [
 def test_what_the_log_shows_of_a_failure_is_no_free_text(inside: World, words: str) -> None:
     """The kind of a failure stands in the log for all to read, and must fit into a record: a short name or nothing."""
     content = words.encode()
-    ran = inside.run("says", (len(content).to_bytes(4, "big") + content).hex(), terms=Terms(runtime_sec_max=5))
+    ran = inside.run("says", (len(content).to_bytes(4, "big") + content).hex(), terms=EnforcedLimits(runtime_sec_max=5))
     assert (ran.error, ran.done.detail) == ("BadFrame", "BadFrame")
     assert len(ran.done.content) < 500
 
@@ -113,13 +113,13 @@ def test_what_the_log_shows_of_a_failure_is_no_free_text(inside: World, words: s
 def test_a_failure_of_an_odd_name_is_an_exception(inside: World) -> None:
     """What its class is called cannot be said in the log, so it is called by what it is."""
     assert inside.run("raises_an_odd_kind").error == "Exception"
-    assert len(KIND) < NAME_CHARS_MAX
+    assert len(ERROR_KIND_PATTERN) < NAME_CHARS_MAX
 
 
 def test_who_answers_itself_has_spent_nothing_more(inside: World) -> None:
     """The ledger is the worker's: a forged answer changes what the handler believes, and the try is told."""
-    ran = inside.run("answers_itself", terms=Terms(budget={"max_affected_rows": 5}))
-    assert [(each.constraint, each.prevented) for each in ran.breaches] == [("max_affected_rows", True)]
+    ran = inside.run("answers_itself", terms=EnforcedLimits(budget={"max_affected_rows": 5}))
+    assert [(breach.constraint, breach.prevented) for breach in ran.breaches] == [("max_affected_rows", True)]
 
 
 def test_pipes_that_were_given_away_hold_nobody_up(inside: World) -> None:
@@ -168,8 +168,8 @@ def test_what_is_left_in_a_pipe_is_read_to_an_end(inside: World) -> None:
         reads.append(1)
         return len(reads) < 10_000
 
-    inside.process("noop")._rest(take)
-    assert len(reads) * CHUNK_BYTES == REST_BYTES_MAX
+    inside.process("noop")._drain(take)
+    assert len(reads) * CHUNK_BYTES == DRAIN_BYTES_MAX
 
 
 def test_the_kernel_s_keys_are_kept_from_it(either: World) -> None:
@@ -206,7 +206,7 @@ def test_rare_sockets_lead_nowhere(inside: World) -> None:
     with tempfile.TemporaryDirectory(prefix="s") as folder, socket.socket(socket.AF_UNIX) as listener:
         listener.bind(f"{folder}/socket")
         listener.listen()
-        value = inside.run("rare_sockets", f"{folder}/socket", terms=Terms(network=())).value
+        value = inside.run("rare_sockets", f"{folder}/socket", terms=EnforcedLimits(network=())).value
     assert not {name: how for name, how in value.items() if how.startswith("got")}
 
 
@@ -234,7 +234,7 @@ def test_a_run_folder_that_was_moved_is_not_shown(apart: World) -> None:
 def test_what_is_hidden_may_hold_what_is_hidden(inside: World, run_dir: Path) -> None:
     """The logins lie in the run folder as a rule, and each is named."""
     process = inside.process("run_folder", str(run_dir))
-    process._hidden = [place(run_dir), place(run_dir / "secret")]
+    process._hidden = [record_hidden_path(run_dir), record_hidden_path(run_dir / "secret")]
     process.start()
     said = process.wait().said
     assert isinstance(said, Returned)

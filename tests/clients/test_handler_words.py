@@ -8,10 +8,19 @@ import struct
 import pytest
 from handler_world import World
 
-from sluicegate.clients.handler.frames import FRAME_BYTES_MAX, BadFrame, Frames, Note, Returned, Spend, frame_of, said
-from sluicegate.clients.handler.judging import Terms
+from sluicegate.clients.handler.frames import (
+    FRAME_BYTES_MAX,
+    BadFrame,
+    FrameSplitter,
+    Note,
+    Returned,
+    Spend,
+    decode_message,
+    encode_frame,
+)
+from sluicegate.clients.handler.judging import EnforcedLimits
 
-LIMIT = Terms(budget={"max_affected_rows": 200})
+LIMIT = EnforcedLimits(budget={"max_affected_rows": 200})
 
 
 def frame(content: bytes) -> bytes:
@@ -38,14 +47,14 @@ def frame(content: bytes) -> bytes:
 )
 def test_what_is_no_word_fails_the_attempt(inside: World, garbage: bytes) -> None:
     """At once, and the process is killed."""
-    ran = inside.run("says", garbage.hex(), terms=Terms(runtime_sec_max=20))
+    ran = inside.run("says", garbage.hex(), terms=EnforcedLimits(runtime_sec_max=20))
     assert (ran.word, ran.error in ("BadFrame", "BadOutput")) == ("failed", True)
     assert ran.cut_short
 
 
 def test_a_frame_that_is_never_whole_ends_with_the_time(inside: World) -> None:
     """Half a frame holds nobody up but its own attempt, to its bound."""
-    assert inside.run("says", frame(b"12345")[:6].hex(), terms=Terms(runtime_sec_max=0.2)).word == "overran"
+    assert inside.run("says", frame(b"12345")[:6].hex(), terms=EnforcedLimits(runtime_sec_max=0.2)).word == "overran"
 
 
 def test_the_first_answer_counts(inside: World) -> None:
@@ -68,7 +77,7 @@ def test_an_answer_is_strict_json(inside: World, content: str) -> None:
 
 def test_a_chatterer_is_heard_to_its_bound(inside: World) -> None:
     """Notes without end delay neither being asked nor being killed."""
-    ran = inside.run("chatters", terms=Terms(runtime_sec_max=0.2))
+    ran = inside.run("chatters", terms=EnforcedLimits(runtime_sec_max=0.2))
     assert (ran.word, ran.cut_short) == ("overran", True)
 
 
@@ -81,16 +90,16 @@ def test_who_asks_and_does_not_listen_is_ended(inside: World) -> None:
 def test_frames_come_in_any_pieces() -> None:
     """Byte for byte or all at once, the words are the same."""
     sent = [Note("a"), Spend("b", "1.5")]
-    data = b"".join(map(frame_of, sent))
+    data = b"".join(map(encode_frame, sent))
     for size in (1, 2, 3, len(data)):
-        frames = Frames()
+        frames = FrameSplitter()
         parts = [data[at : at + size] for at in range(0, len(data), size)]
-        assert [said(each) for part in parts for each in frames.take(part)] == sent
+        assert [decode_message(each) for part in parts for each in frames.feed(part)] == sent
 
 
 def test_a_content_is_kept_byte_for_byte() -> None:
     """It is what is hashed and reviewed."""
-    word = said(b'{"type":"returned","content":{"b": 1.0,"a":1}}')
+    word = decode_message(b'{"type":"returned","content":{"b": 1.0,"a":1}}')
     assert isinstance(word, Returned)
     assert bytes(word.content) == b'{"b": 1.0,"a":1}'
 
@@ -98,14 +107,14 @@ def test_a_content_is_kept_byte_for_byte() -> None:
 def test_an_oversize_frame_is_refused_before_it_comes() -> None:
     """By its length alone, so nobody has to hold it."""
     with pytest.raises(BadFrame, match="more than"):
-        Frames().take(struct.pack(">I", FRAME_BYTES_MAX + 1))
+        FrameSplitter().feed(struct.pack(">I", FRAME_BYTES_MAX + 1))
 
 
 def test_a_budget_is_spent_and_then_refused(either: World) -> None:
     """What is left counts down; what is above it takes nothing, and is told once."""
     ran = either.run("spends", [150, 51, 49.5, 0.5, 0, 0.1], terms=LIMIT)
     assert ran.value == [50, "BudgetExceeded", 0.5, 0, 0, "BudgetExceeded"]
-    assert [(each.constraint, each.prevented) for each in ran.breaches] == [("max_affected_rows", True)]
+    assert [(breach.constraint, breach.prevented) for breach in ran.breaches] == [("max_affected_rows", True)]
 
 
 @pytest.mark.parametrize("amount", [-1, -0.1, True, None, [], {}, 10**900, "nan", "inf", "-inf"])
@@ -116,7 +125,7 @@ def test_what_is_no_amount_is_not_spent(inside: World, amount: object) -> None:
 
 def test_a_budget_without_a_limit_is_endless(inside: World) -> None:
     """A grant that sets none holds the handler to none."""
-    ran = inside.run("spends_and_looks", terms=Terms(budget={"max_affected_rows": None}))
+    ran = inside.run("spends_and_looks", terms=EnforcedLimits(budget={"max_affected_rows": None}))
     assert ran.value == "inf"
 
 

@@ -6,7 +6,14 @@ import ipaddress
 
 import pytest
 
-from sluicegate.clients.proxy.allowlist import ENTRIES_MAX, Allowlist, Unspeakable, is_special, parse_target, printable
+from sluicegate.clients.proxy.allowlist import (
+    ENTRIES_MAX,
+    Allowlist,
+    InvalidTarget,
+    is_special,
+    parse_target,
+    to_printable,
+)
 from sluicegate.schemas.errors import BadInput
 
 LIST = Allowlist(
@@ -44,7 +51,7 @@ LIST = Allowlist(
 )
 def test_what_an_entry_names_may_be_reached(asked: str) -> None:
     """A host, a host at a port, names below a host, addresses, blocks; 443 and 80 where an entry names no port."""
-    assert LIST.refuses(parse_target(asked)) is None
+    assert LIST.check_target(parse_target(asked)) is None
 
 
 @pytest.mark.parametrize(
@@ -67,7 +74,7 @@ def test_what_an_entry_names_may_be_reached(asked: str) -> None:
 )
 def test_what_no_entry_names_may_not(asked: str) -> None:
     """No other port, not the parent of `*.`, no name that only ends alike, no address beside a block, no other form."""
-    assert LIST.refuses(parse_target(asked)) is not None
+    assert LIST.check_target(parse_target(asked)) is not None
 
 
 @pytest.mark.parametrize(
@@ -81,28 +88,28 @@ def test_an_address_that_is_no_ordinary_public_one_is_special(address: str) -> N
     found = ipaddress.ip_address(address)
     assert is_special(found)
     every = Allowlist(["0.0.0.0/0", "::/0", "2000::/3", "name.example"])
-    assert every.refuses_address(found, 443, named=True) is not None
-    assert Allowlist([address]).refuses_address(found, 443, named=True) is None
+    assert every.check_address(found, 443, named=True) is not None
+    assert Allowlist([address]).check_address(found, 443, named=True) is None
 
 
 @pytest.mark.parametrize("address", ["8.8.8.8", "93.184.215.14", "2606:4700::1111", "2a00:1450:4001::200e"])
 def test_a_public_address_of_a_listed_name_is_reached(address: str) -> None:
     """An ordinary address needs no entry when a listed name resolved to it, and needs one when asked for itself."""
     found = ipaddress.ip_address(address)
-    assert LIST.refuses_address(found, 443, named=True) is None
-    assert LIST.refuses_address(found, 443, named=False) is not None
+    assert LIST.check_address(found, 443, named=True) is None
+    assert LIST.check_address(found, 443, named=False) is not None
 
 
 def test_a_block_opens_private_addresses_only_where_it_means_them() -> None:
     """`10.0.0.0/8` opens private addresses; `8.0.0.0/6`, which holds them among public ones, does not."""
     found = ipaddress.ip_address("10.0.0.1")
-    assert Allowlist(["10.0.0.0/8"]).refuses_address(found, 443, named=False) is None
-    assert Allowlist(["8.0.0.0/6"]).refuses_address(found, 443, named=False) is not None
+    assert Allowlist(["10.0.0.0/8"]).check_address(found, 443, named=False) is None
+    assert Allowlist(["8.0.0.0/6"]).check_address(found, 443, named=False) is not None
 
 
 def test_an_empty_list_opens_nothing() -> None:
     """No entry, no way out."""
-    assert Allowlist([]).refuses(parse_target("a.example:443")) == "not in the allowlist"
+    assert Allowlist([]).check_target(parse_target("a.example:443")) == "not in the allowlist"
 
 
 def test_a_list_has_a_limit() -> None:
@@ -114,11 +121,11 @@ def test_a_list_has_a_limit() -> None:
 @pytest.mark.parametrize("port", ["0", "65536", "", "-1", "+80", "080", "8 0", "٨٠", "1e3"])
 def test_a_port_is_plain_digits(port: str) -> None:
     """1 to 65535 without sign, space, leading zero or digits of other scripts."""
-    with pytest.raises(Unspeakable):
+    with pytest.raises(InvalidTarget):
         parse_target(f"a.example:{port}")
 
 
 def test_printable_text_is_bounded() -> None:
     """Text of a stranger is spelt out and cut."""
-    assert printable("a\u202e\x1b\n") == "a\\u{202e}\\u{1b}\\u{a}"
-    assert printable("x" * 500, 10) == "xxxxxxxxxx..."
+    assert to_printable("a\u202e\x1b\n") == "a\\u{202e}\\u{1b}\\u{a}"
+    assert to_printable("x" * 500, 10) == "xxxxxxxxxx..."

@@ -144,7 +144,7 @@ def test_one_who_is_told_may_fail() -> None:
         raise RuntimeError(text)
 
     with world([]) as made:
-        made.proxy._told = broken
+        made.proxy._on_refusal = broken
         assert status(made.connect("evil.example:443")) == 403
         assert status(made.connect("evil.example:443")) == 403
 

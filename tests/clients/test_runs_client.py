@@ -25,7 +25,7 @@ def outcome(flow: Flow, run_id: str) -> RunResult:
     """What `deployer` is told of a run."""
     runs = Runs.__new__(Runs)
     runs.agent_id, runs._keys = "deployer", flow.keys
-    return runs._outcome(run_id, told(flow, run_id))
+    return runs._build_result(run_id, told(flow, run_id))
 
 
 def test_a_run_that_was_retried_has_the_end_it_came_to_last() -> None:

@@ -17,14 +17,14 @@ from world import World, agent_key, policy_files
 
 from sluicegate.clients.grants.attempts import Attempt, Finished
 from sluicegate.clients.handler.judging import Judgement, Lapse, Refuse, Wait, judge_grant
-from sluicegate.clients.jobs.keys import ServiceKeyring, keyring_of
+from sluicegate.clients.jobs.keys import ServiceKeyring, create_keyring
 from sluicegate.clients.worker import Worker
 from sluicegate.schemas.errors import KeyErased, SluicegateError, Unavailable
 from sluicegate.schemas.events import Ended, Output, Progressed, Sealed
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.sealing import AES_256_GCM, LeafKeyring, NoKeyring
 from sluicegate.streams.keys import file as key_file
-from sluicegate.streams.keys.client import KeyClient, endpoint_of
+from sluicegate.streams.keys.client import KeyClient, read_endpoint
 from sluicegate.streams.keys.identity import HmacKey
 from sluicegate.streams.keys.request import KeyRefused
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
@@ -81,7 +81,7 @@ def test_a_gate_that_cannot_read_the_store_decides_nothing(tmp_path: Path, monke
 
 def judged(now_ms: int, seen: Any = (), revoked: str | None = None) -> Judgement:
     """What a worker does with a grant whose key the service does not give: there is none."""
-    keys = keyring_of(Settings(run_dir=Path("nowhere")), SIGNER)
+    keys = create_keyring(Settings(run_dir=Path("nowhere")), SIGNER)
     found = grant(payload=SEALED)
     return judge_grant(found, now_ms, seen, None, tenant="default", pool="default", keys=keys, revoked=revoked)
 
@@ -147,13 +147,13 @@ def test_an_agent_waits_for_a_key_service_that_comes_back(tmp_path: Path) -> Non
     def endpoint() -> str:
         if not asked.is_set():
             asked.set()
-            return endpoint_of(tmp_path)
+            return read_endpoint(tmp_path)
         raise KeyErased("a service that answers")
 
     with pytest.raises(KeyErased, match="that answers"):
         ServiceKeyring(KeyClient(endpoint, SIGNER, "default"), patience_sec=5).leaf(KEY_ID)
     with pytest.raises(Unavailable, match="start `sluicegate up`, or `sluicegate run keys`"):
-        ServiceKeyring(KeyClient(lambda: endpoint_of(tmp_path), SIGNER, "default"), patience_sec=0.1).leaf(KEY_ID)
+        ServiceKeyring(KeyClient(lambda: read_endpoint(tmp_path), SIGNER, "default"), patience_sec=0.1).leaf(KEY_ID)
 
 
 def test_who_asks_for_many_keys_is_not_kept_by_a_service_that_is_silent(tmp_path: Path) -> None:
@@ -162,7 +162,7 @@ def test_who_asks_for_many_keys_is_not_kept_by_a_service_that_is_silent(tmp_path
 
     def endpoint() -> str:
         asked.append(1)
-        return endpoint_of(tmp_path)
+        return read_endpoint(tmp_path)
 
     keys = ServiceKeyring(KeyClient(endpoint, SIGNER, "default"))
     for _ in range(5):

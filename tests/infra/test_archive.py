@@ -20,11 +20,11 @@ from waiting import until
 from sluicegate.infra import admin
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.log.archiving import seal
+from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.log.archiving import archive_log
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.log.scheduled_archive import STAMP_FILE, ArchiveSchedule, archiving_on_schedule
-from sluicegate.streams.log.segments import Segments
+from sluicegate.streams.log.segments import SegmentArchive
 from sluicegate.streams.process.metrics import METRICS
 from sluicegate.streams.settings import Settings
 
@@ -41,7 +41,7 @@ def records(offsets: Iterable[int]) -> list[Record]:
 @pytest.fixture
 def sealed(tmp_path: Path) -> Path:
     """Two segments of one partition, which ends behind a transaction's marker."""
-    segments = Segments(tmp_path)
+    segments = SegmentArchive(tmp_path)
     segments.add(PLACE, 0, 4, records(range(3)))
     segments.add(PLACE, 4, 8, records(range(4, 8)))
     return tmp_path
@@ -49,19 +49,24 @@ def sealed(tmp_path: Path) -> Path:
 
 def test_what_is_sealed_comes_back_and_goes_on(sealed: Path) -> None:
     """Another process finds the records, whole to the first, and adds where the last one ended."""
-    found = Segments(sealed)
+    found = SegmentArchive(sealed)
     assert list(found.records(PLACE, 2, 6)) == records([2, 4, 5])
-    assert (found.end(PLACE), found.reach(PLACE, 8), found.reach(PLACE, 6), found.reach(PLACE, 9)) == (8, 0, 0, 9)
-    before = found.head()
+    assert (
+        found.get_end_offset(PLACE),
+        found.find_contiguous_start(PLACE, 8),
+        found.find_contiguous_start(PLACE, 6),
+        found.find_contiguous_start(PLACE, 9),
+    ) == (8, 0, 0, 9)
+    before = found.record_head()
     found.add(PLACE, 8, 9, records([8]))
-    assert Segments(sealed).head() == found.head() != before
+    assert SegmentArchive(sealed).record_head() == found.record_head() != before
 
 
 def test_a_gap_is_not_reached_over(sealed: Path) -> None:
     """What was gone before it was sealed ends what can be joined with the log."""
-    found = Segments(sealed)
+    found = SegmentArchive(sealed)
     found.add(PLACE, 20, 22, records([20, 21]))
-    assert found.reach(PLACE, 22) == 20
+    assert found.find_contiguous_start(PLACE, 22) == 20
 
 
 @pytest.mark.parametrize("what", ["segment", "line", "missing line", "missing segment"])
@@ -79,24 +84,24 @@ def test_a_changed_archive_is_refused(sealed: Path, what: str) -> None:
     else:
         manifest.write_text(lines[1])
     with pytest.raises(BadInput, match=r"does not match|was changed|cannot be read"):
-        list(Segments(sealed).records(PLACE, 0, 8))
+        list(SegmentArchive(sealed).records(PLACE, 0, 8))
 
 
 def test_a_hash_that_was_kept_tells_a_later_change(sealed: Path) -> None:
     """More is sealed, and it holds; somebody rewrites the archive with all its hashes, and it does not."""
-    kept = Segments(sealed).head()
-    Segments(sealed).add(PLACE, 8, 9, records([8]))
-    assert Segments(sealed).stands(kept)
+    kept = SegmentArchive(sealed).record_head()
+    SegmentArchive(sealed).add(PLACE, 8, 9, records([8]))
+    assert SegmentArchive(sealed).verify_head(kept)
     given = (sealed / "heads.jsonl").read_text()
     shutil.rmtree(sealed / "job.outputs")
-    forged = Segments(sealed)
+    forged = SegmentArchive(sealed)
     forged.add(PLACE, 0, 4, records([0, 2]))
     forged.add(PLACE, 4, 9, records(range(4, 9)))
-    forged.head()
-    assert not Segments(sealed).stands(kept)
+    forged.record_head()
+    assert not SegmentArchive(sealed).verify_head(kept)
     (sealed / "heads.jsonl").write_text(given.replace(kept, "0" * 64))
     with pytest.raises(BadInput, match="does not contain"):
-        Segments(sealed).stands(kept)
+        SegmentArchive(sealed).verify_head(kept)
 
 
 def test_a_run_that_broke_off_is_gone_over(sealed: Path) -> None:
@@ -104,13 +109,16 @@ def test_a_run_that_broke_off_is_gone_over(sealed: Path) -> None:
     manifest = sealed / "job.outputs" / "0" / "manifest.jsonl"
     whole = manifest.read_text()
     manifest.write_text(whole + '{"file":"000')
-    assert (list(Segments(sealed).records(PLACE, 7, 9)), manifest.read_text()) == (records([7]), whole + '{"file":"000')
-    with Segments.adding(sealed) as found:
+    assert (list(SegmentArchive(sealed).records(PLACE, 7, 9)), manifest.read_text()) == (
+        records([7]),
+        whole + '{"file":"000',
+    )
+    with SegmentArchive.open_for_append(sealed) as found:
         found.add(PLACE, 8, 9, records([8]))
-        with pytest.raises(Unavailable, match="another process is archiving"), Segments.adding(sealed):
+        with pytest.raises(Unavailable, match="another process is archiving"), SegmentArchive.open_for_append(sealed):
             pass
     assert manifest.read_text().startswith(whole)
-    assert list(Segments(sealed).records(PLACE, 7, 9)) == records([7, 8])
+    assert list(SegmentArchive(sealed).records(PLACE, 7, 9)) == records([7, 8])
 
 
 def test_a_first_run_that_broke_off_counts_as_none(tmp_path: Path) -> None:
@@ -118,32 +126,32 @@ def test_a_first_run_that_broke_off_counts_as_none(tmp_path: Path) -> None:
     folder = tmp_path / "job.outputs" / "0"
     folder.mkdir(parents=True)
     (folder / "manifest.jsonl").write_text('{"file":"000')
-    broken = Segments(tmp_path)
-    assert broken.end(PLACE) == 0
-    kept = broken.head()
-    assert Segments(tmp_path).stands(kept)
+    broken = SegmentArchive(tmp_path)
+    assert broken.get_end_offset(PLACE) == 0
+    kept = broken.record_head()
+    assert SegmentArchive(tmp_path).verify_head(kept)
     broken.add(PLACE, 0, 4, records(range(3)))
-    assert list(Segments(tmp_path).records(PLACE, 0, 4)) == records(range(3))
-    assert Segments(tmp_path).stands(broken.head())
+    assert list(SegmentArchive(tmp_path).records(PLACE, 0, 4)) == records(range(3))
+    assert SegmentArchive(tmp_path).verify_head(broken.record_head())
 
 
 def test_a_hash_that_was_half_written_is_given_out_anew(sealed: Path) -> None:
     """The power went while it was written, so nobody has it: the ones before hold, and the next is written there."""
-    kept, given = Segments(sealed).head(), sealed / "heads.jsonl"
+    kept, given = SegmentArchive(sealed).record_head(), sealed / "heads.jsonl"
     whole = given.read_bytes()
     given.write_bytes(whole + b'{"head":"00')
-    assert Segments(sealed).stands(kept)
-    Segments(sealed).add(PLACE, 8, 9, records([8]))
-    later = Segments(sealed).head()
-    assert Segments(sealed).stands(kept)
-    assert Segments(sealed).stands(later)
+    assert SegmentArchive(sealed).verify_head(kept)
+    SegmentArchive(sealed).add(PLACE, 8, 9, records([8]))
+    later = SegmentArchive(sealed).record_head()
+    assert SegmentArchive(sealed).verify_head(kept)
+    assert SegmentArchive(sealed).verify_head(later)
     assert given.read_bytes().startswith(whole + b'{"head":"' + later.encode())
 
 
 def cut(settings: Settings, topic: str, offset: int) -> None:
     """What retention does: the records before an offset are gone."""
-    place = TopicPartition(physical(settings.tenant, topic), 0, offset)
-    client = admin.admin_client(settings)  # held: a client that is gone answers nobody
+    place = TopicPartition(to_kafka_name(settings.tenant, topic), 0, offset)
+    client = admin.connect_admin(settings)  # held: a client that is gone answers nobody
     for future in client.delete_records([place]).values():
         future.result(WAIT_SEC)
 
@@ -164,18 +172,21 @@ def test_log_and_archive_are_read_as_one(tenant: TenantFactory, tmp_path: Path) 
 
     write(5)
     before = read_log(settings).records
-    assert (seal(settings, Segments(folder)).records, seal(settings, Segments(folder)).records) == (5, 0)
+    assert (
+        archive_log(settings, SegmentArchive(folder)).records,
+        archive_log(settings, SegmentArchive(folder)).records,
+    ) == (5, 0)
     cut(settings, "job.outputs", 3)
     write(2)
     found = read_log(settings)
     assert (found.records[:5], len(found.records), found.starts[PLACE]) == (before, 7, 0)
     assert read_log(settings.model_copy(update={"archive_dir": None})).starts[PLACE] == 3
     cut(settings, "job.outputs", 6)
-    again = seal(settings, Segments(folder), check=True)
+    again = archive_log(settings, SegmentArchive(folder), check=True)
     assert (again.records, again.lost, again.differing) == (1, ["job.outputs/0 from 5 to before 6"], [])
-    made_up = Segments(tmp_path / "other")
+    made_up = SegmentArchive(tmp_path / "other")
     made_up.add(PLACE, 0, 7, [*found.records[:6], msgspec.structs.replace(found.records[6], value=b"else")])
-    assert seal(settings, made_up, check=True).differing == ["job.outputs/0/6"]
+    assert archive_log(settings, made_up, check=True).differing == ["job.outputs/0/6"]
 
 
 def test_the_schedule_keeps_what_kafka_deletes_without_any_setting(tenant: TenantFactory) -> None:
@@ -190,14 +201,14 @@ def test_the_schedule_keeps_what_kafka_deletes_without_any_setting(tenant: Tenan
         until(lambda: METRICS.get_sample_value("sluicegate_archive_due") == 0)
     cut(settings, "job.outputs", 1)
     assert sorted(read_log(settings).records, key=repr) == sorted(before, key=repr)
-    assert Segments(settings.archive_path).end(("job.intents", 0)) == 0
+    assert SegmentArchive(settings.archive_path).get_end_offset(("job.intents", 0)) == 0
     writer.write("job.outputs", CODEC.encode(sample("Output")))
     writer.flush()
     ArchiveSchedule(settings, "projector").run_if_due()
-    assert Segments(settings.archive_path).end(PLACE) == 1
+    assert SegmentArchive(settings.archive_path).get_end_offset(PLACE) == 1
     os.utime(settings.archive_path / STAMP_FILE, (0, 0))
     ArchiveSchedule(settings, "projector").run_if_due()
-    assert Segments(settings.archive_path).end(PLACE) == 2
+    assert SegmentArchive(settings.archive_path).get_end_offset(PLACE) == 2
 
 
 def test_a_scheduled_run_that_fails_stays_due(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -214,7 +225,7 @@ def test_a_shorter_retention_is_taken_where_the_archive_reaches(tenant: TenantFa
     writer = Writer(settings)
     writer.write("job.decisions", CODEC.encode(sample("Decision")))
     writer.flush()
-    client, topic = admin.admin_client(settings), physical(settings.tenant, "job.decisions")
+    client, topic = admin.connect_admin(settings), to_kafka_name(settings.tenant, "job.decisions")
     entry = ConfigEntry("retention.ms", "1", incremental_operation=AlterConfigOpType.SET)
     changed = ConfigResource(ConfigResource.Type.TOPIC, topic, incremental_configs=[entry])
     for future in client.incremental_alter_configs([changed]).values():
@@ -222,9 +233,11 @@ def test_a_shorter_retention_is_taken_where_the_archive_reaches(tenant: TenantFa
     # The controller has answered; the broker that is asked hears of it a moment later.
     asked = ConfigResource(ConfigResource.Type.TOPIC, topic)
     until(lambda: client.describe_configs([asked])[asked].result(WAIT_SEC)["retention.ms"].value == "1")
-    with pytest.raises(admin.Drift, match=r"retention\.ms: expected -1, found 1; .*`sluicegate archive` has saved"):
+    with pytest.raises(
+        admin.TopicDrift, match=r"retention\.ms: expected -1, found 1; .*`sluicegate archive` has saved"
+    ):
         admin.check_drift(settings)
-    seal(settings, Segments(tmp_path / "archive" / settings.tenant))
+    archive_log(settings, SegmentArchive(tmp_path / "archive" / settings.tenant))
     admin.check_drift(settings)
-    with pytest.raises(admin.Drift):
+    with pytest.raises(admin.TopicDrift):
         admin.check_drift(settings.model_copy(update={"archive_dir": None}))

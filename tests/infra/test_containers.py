@@ -67,10 +67,10 @@ def token(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 def output(token: str, job: str) -> Any:
-    """What the worker made of this job, which is submitted at the door unless it was before."""
+    """What the worker made of this job, which is submitted at the agent API unless it was before."""
     asked = {"job_id": job, "topic": "job.report.read", "payload": {"name": job}, "wait_sec": 55}
-    with client("door", 8444) as door:
-        answer = door.post("/v1/jobs", json=asked, headers={"Authorization": f"Bearer {token}"}).json()
+    with client("api", 8444) as api:
+        answer = api.post("/v1/jobs", json=asked, headers={"Authorization": f"Bearer {token}"}).json()
     return answer.get("output") or answer
 
 
@@ -99,7 +99,7 @@ def test_the_pods_of_the_chart_go_on_with_the_same_data(token: str, tmp_path: Pa
     services = {}
     for role, found in specs(rendered(roles={"web": {"tlsSecret": "page"}}), "StatefulSet").items():
         (folder := tmp_path / role).mkdir()
-        for name in ("enrolment.yaml", *(("tls.crt", "tls.key") if role in ("web", "door") else ())):
+        for name in ("enrolment.yaml", *(("tls.crt", "tls.key") if role in ("web", "api") else ())):
             (folder / name).write_text(compose("exec", role, "cat", name))
             (folder / name).chmod(0o440)
         command, environment = first_pod(found)
@@ -108,7 +108,7 @@ def test_the_pods_of_the_chart_go_on_with_the_same_data(token: str, tmp_path: Pa
             "command": command[1:],
             "environment": environment,
             "group_add": [str(os.getgid())],
-            "volumes": [f"{folder}:{each['mountPath']}:ro" for each in mounts if each.get("readOnly")],
+            "volumes": [f"{folder}:{mount['mountPath']}:ro" for mount in mounts if mount.get("readOnly")],
             "networks": {"default": {"aliases": [found["serviceName"]]}},
         }
     (tmp_path / "chart.json").write_text(json.dumps({"services": services}))

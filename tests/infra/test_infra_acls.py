@@ -2,10 +2,10 @@ from __future__ import annotations
 
 import pytest
 
-from sluicegate.infra.acls import Right, logins, rights
+from sluicegate.infra.acls import Right, list_logins, list_rights
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.contract.changelog import changelog_name, changelogs
-from sluicegate.streams.contract.topics import APPLICATIONS, TIMER_OWNERS, TOPICS, names, physical
+from sluicegate.streams.contract.changelog import build_changelog_name, list_changelogs
+from sluicegate.streams.contract.topics import APPLICATIONS, TIMER_OWNERS, TOPICS, list_topic_names, to_kafka_name
 from sluicegate.streams.keys.logins import SERVICES
 
 AGENTS, POOLS = ("deployer", "cleaner"), ("default", "deploy")
@@ -14,14 +14,14 @@ AGENTS, POOLS = ("deployer", "cleaner"), ("default", "deploy")
 def _topics(login: str, operation: str, tenant: str = "default") -> set[str]:
     return {
         right.name
-        for right in rights(tenant, AGENTS, POOLS)
+        for right in list_rights(tenant, AGENTS, POOLS)
         if (right.login, right.resource, right.operation) == (login, "TOPIC", operation)
     }
 
 
 def test_the_operations_are_four() -> None:
     """Nobody may create, alter or delete anything, whatever the table says."""
-    assert {right.operation for right in rights("default", AGENTS, POOLS)} == {
+    assert {right.operation for right in list_rights("default", AGENTS, POOLS)} == {
         "READ",
         "WRITE",
         "DESCRIBE",
@@ -29,12 +29,12 @@ def test_the_operations_are_four() -> None:
     }
 
 
-@pytest.mark.parametrize("login", logins(AGENTS, POOLS))
+@pytest.mark.parametrize("login", list_logins(AGENTS, POOLS))
 def test_each_login_may_what_its_row_says_and_no_more(login: str) -> None:
     """Written and read topics of a login are exactly the table's, its own changelogs besides."""
     role = login.split(".", maxsplit=1)[0]
     written, read = set(), set()
-    for name in names(POOLS):
+    for name in list_topic_names(POOLS):
         spec = next(spec for spec in TOPICS if name == spec.name or (spec.per and name.startswith(f"{spec.name}.")))
         member = name.removeprefix(f"{spec.name}.")
         if role in spec.writers and spec.types:
@@ -42,11 +42,11 @@ def test_each_login_may_what_its_row_says_and_no_more(login: str) -> None:
         foreign = (role == "worker" and spec.per == "pool" and login != f"worker.{member}") or (
             role in TIMER_OWNERS and spec.per == "owner" and role != member
         )
-        foreign |= role == "door" and spec.per == "pool"  # it never reads the grants of workers
+        foreign |= role == "api" and spec.per == "pool"  # it never reads the grants of workers
         if role in spec.readers and not foreign:
             read.add(name)
     own = {"gate", "outputs", "desk", "workflows"} & {login}
-    changelog = {f"changelog__{login}--"} if own else {"watch-timers-changelog"} if login == "watch" else set()
+    changelog = {f"changelog__{login}--"} if own else {"timers-changelog"} if login == "timers" else set()
     assert _topics(login, "WRITE") == written | changelog
     assert _topics(login, "READ") == read | changelog
 
@@ -70,7 +70,7 @@ def test_only_the_gate_writes_decisions_and_grants() -> None:
     for topic in ("job.decisions", "job.grants.default", "job.grants.deploy"):
         writers = {
             right.login
-            for right in rights("default", AGENTS, POOLS)
+            for right in list_rights("default", AGENTS, POOLS)
             if right.operation == "WRITE" and right.resource == "TOPIC" and right.name == topic
         }
         assert writers == {"gate"}
@@ -84,24 +84,26 @@ def test_who_tells_people_outside_says_nothing_inside() -> None:
 
 def test_groups_and_transactions_are_a_logins_own() -> None:
     """A login has its own group, groups and transactional ids below its own name with the delimiter, and no other."""
-    for right in rights("acme", AGENTS, POOLS):
+    for right in list_rights("acme", AGENTS, POOLS):
         if right.operation == "DESCRIBE" or right.resource == "TOPIC":
             continue
         assert right.name == (right.login if right.pattern == "LITERAL" else f"{right.login}.")
-    transactional = {right.login for right in rights("default", AGENTS, POOLS) if right.resource == "TRANSACTIONAL_ID"}
+    transactional = {
+        right.login for right in list_rights("default", AGENTS, POOLS) if right.resource == "TRANSACTIONAL_ID"
+    }
     assert transactional == {"gate", "outputs", "desk", "workflows", "worker.default", "worker.deploy"}
 
 
 def test_every_prefix_ends_in_a_delimiter() -> None:
     """A prefix without its delimiter would cover names that merely begin alike."""
-    prefixes = {right.name for right in rights("acme", AGENTS, POOLS) if right.pattern == "PREFIXED"}
+    prefixes = {right.name for right in list_rights("acme", AGENTS, POOLS) if right.pattern == "PREFIXED"}
     assert prefixes
     assert all(name.endswith((".", "--")) for name in prefixes)
 
 
 def test_no_right_of_one_tenant_reaches_into_another() -> None:
     """Every name in a right of a tenant carries its prefix, in the changelogs behind their own."""
-    for right in rights("acme", AGENTS, POOLS):
+    for right in list_rights("acme", AGENTS, POOLS):
         assert right.login.startswith("acme.")
         assert right.name.removeprefix("changelog__").startswith("acme.")
 
@@ -111,30 +113,30 @@ def test_an_application_may_ask_for_the_settings_of_what_it_reads(name: str) -> 
     """Quix checks inputs and changelog before it starts."""
     prefix = f"changelog__{name}--"
     assert _topics(name, "DESCRIBE_CONFIGS") == {*APPLICATIONS[name].inputs, prefix}
-    assert changelog_name("default", APPLICATIONS[name]).startswith(prefix)
+    assert build_changelog_name("default", APPLICATIONS[name]).startswith(prefix)
 
 
 def test_names_that_cover_each_other_are_refused() -> None:
     """Agent `a` has the groups `agent.a.*`, so there can be no agent `a.b` beside it; `ab` can."""
     with pytest.raises(BadInput, match=r"`agent\.a\.b` and `agent\.a`"):
-        logins(("a", "a.b"), ())
-    assert "agent.a.b" in logins(("a.b", "ab", "a.c"), ())
+        list_logins(("a", "a.b"), ())
+    assert "agent.a.b" in list_logins(("a.b", "ab", "a.c"), ())
 
 
 def test_every_service_has_rights_and_nobody_else() -> None:
     """The logins of the rights are the services, the pools and the agents; no super user needs one."""
-    found = {right.login for right in rights("default", AGENTS, POOLS)}
+    found = {right.login for right in list_rights("default", AGENTS, POOLS)}
     assert found == {*SERVICES, *(f"agent.{agent}" for agent in AGENTS), *(f"worker.{pool}" for pool in POOLS)}
 
 
 def test_topic_names_fit_into_kafka_for_the_longest_tenant() -> None:
     """A changelog's name holds the tenant once per input; 249 characters are Kafka's limit."""
-    assert max(map(len, changelogs("t" * 20))) <= 249
-    assert physical("t" * 20, "job.intents") == "t" * 20 + ".job.intents"
+    assert max(map(len, list_changelogs("t" * 20))) <= 249
+    assert to_kafka_name("t" * 20, "job.intents") == "t" * 20 + ".job.intents"
 
 
 def test_rights_are_listed_once_and_sorted() -> None:
     """The list is a value: the same for the same names, in one order, without doubles."""
-    found = rights("default", AGENTS, POOLS)
-    assert found == sorted(set(found)) == rights("default", AGENTS[::-1], POOLS[::-1])
+    found = list_rights("default", AGENTS, POOLS)
+    assert found == sorted(set(found)) == list_rights("default", AGENTS[::-1], POOLS[::-1])
     assert isinstance(found[0], Right)

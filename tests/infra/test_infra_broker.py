@@ -19,13 +19,13 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from sluicegate.clients.operator import gate_members
-from sluicegate.infra.admin import admin_client
+from sluicegate.clients.operator import list_group_members
+from sluicegate.infra.admin import connect_admin
 from sluicegate.infra.broker import EmbeddedBroker
 from sluicegate.infra.embedded import ensure_embedded
 from sluicegate.schemas.errors import BadInput, LoginRefused, Unavailable
 from sluicegate.streams.kafka.connection import await_broker
-from sluicegate.streams.keys.logins import ADMIN, BROKER, kafka_config, load_logins, new_password
+from sluicegate.streams.keys.logins import ADMIN, BROKER, build_kafka_config, generate_password, load_logins
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.kafka
@@ -50,7 +50,7 @@ def own(settings: Settings) -> Iterator[EmbeddedBroker]:
 
 
 def _write(settings: Settings, value: bytes) -> None:
-    producer = Producer(kafka_config(settings, "agent.deployer"))
+    producer = Producer(build_kafka_config(settings, "agent.deployer"))
     failed: list[object] = []
     producer.produce("job.intents", value, b"deployer", on_delivery=lambda error, _: failed.append(error))
     assert producer.flush(WAIT_SEC) == 0
@@ -60,7 +60,7 @@ def _write(settings: Settings, value: bytes) -> None:
 def _values(settings: Settings, count: int) -> list[bytes]:
     """The first records of job.intents, read by the gate's login in a group that commits nothing."""
     options = {"auto_offset_reset": "earliest", "enable_auto_commit": "false"}
-    consumer = Consumer(kafka_config(settings, "gate", group_id="gate.test", **options))
+    consumer = Consumer(build_kafka_config(settings, "gate", group_id="gate.test", **options))
     consumer.subscribe(["job.intents"])
     found: list[bytes] = []
     deadline = time.monotonic() + WAIT_SEC
@@ -77,12 +77,12 @@ def test_the_first_question_about_a_group_is_answered(own: EmbeddedBroker, setti
 
     This test stays the first: any other use of a group would make the coordinator.
     """
-    assert gate_members(settings) == []
+    assert list_group_members(settings) == []
 
 
 def test_not_even_the_admin_deletes_a_topic(own: EmbeddedBroker, settings: Settings) -> None:
     """What is in the log stays: the broker itself refuses, whoever asks."""
-    client = admin_client(settings)
+    client = connect_admin(settings)
     (deleted,) = client.delete_topics(["job.decisions"]).values()
     with pytest.raises(KafkaException) as refused:
         deleted.result(WAIT_SEC)
@@ -118,7 +118,7 @@ def test_a_killed_broker_is_declared_dead_before_it_comes_back(own: EmbeddedBrok
 @pytest.mark.campaign
 def test_what_was_being_committed_when_the_broker_was_killed_is_read(own: EmbeddedBroker, settings: Settings) -> None:
     """No transaction stays open for ever: a broker that finds itself alive in the metadata would forget some."""
-    admin = kafka_config(settings, ADMIN)
+    admin = build_kafka_config(settings, ADMIN)
     partitions = [TopicPartition("job.intents", number) for number in range(settings.partitions)]
     ids, killed = [f"writer-{number}" for number in range(24)], threading.Event()
 
@@ -128,8 +128,8 @@ def test_what_was_being_committed_when_the_broker_was_killed_is_read(own: Embedd
             producer.init_transactions(WAIT_SEC)
             while not killed.is_set():
                 producer.begin_transaction()
-                for each in partitions:
-                    producer.produce(each.topic, b"value", partition=each.partition)
+                for partition in partitions:
+                    producer.produce(partition.topic, b"value", partition=partition.partition)
                 producer.commit_transaction(WAIT_SEC)
                 committed += 1
                 busy.release()
@@ -150,7 +150,7 @@ def test_what_was_being_committed_when_the_broker_was_killed_is_read(own: Embedd
     ends = {}
     for level in ("read_committed", "read_uncommitted"):
         with closing(Consumer({**admin, "group.id": "looks", "isolation.level": level})) as reader:
-            ends[level] = [reader.get_watermark_offsets(each, timeout=WAIT_SEC)[1] for each in partitions]
+            ends[level] = [reader.get_watermark_offsets(partition, timeout=WAIT_SEC)[1] for partition in partitions]
     assert ends["read_committed"] == ends["read_uncommitted"]
 
 
@@ -192,7 +192,7 @@ def test_a_lost_logins_file_is_said(own: EmbeddedBroker, tmp_path: Path, setting
     """Data of other passwords than those at hand: a clear word, and no broker is left running."""
     own.stop()
     strange = EmbeddedBroker(
-        settings.run_dir, {ADMIN: new_password(), BROKER: load_logins(settings.logins_path)[BROKER]}
+        settings.run_dir, {ADMIN: generate_password(), BROKER: load_logins(settings.logins_path)[BROKER]}
     )
     with pytest.raises(LoginRefused, match="restore the logins file"):
         strange.start()
@@ -242,12 +242,12 @@ def test_clients_without_the_right_password_are_turned_away(own: EmbeddedBroker,
     """Neither a client without a login nor one with a wrong password gets an answer."""
     assert _answer(own.bootstrap, (3, 1, struct.pack(">i", -1))) == b""
     with pytest.raises(LoginRefused, match="`gate`"):
-        await_broker({**kafka_config(settings, "gate"), "sasl.password": "wrong", "log_level": "0"})
+        await_broker({**build_kafka_config(settings, "gate"), "sasl.password": "wrong", "log_level": "0"})
 
 
 @pytest.mark.campaign
 def test_the_controllers_password_is_of_one_boot(own: EmbeddedBroker) -> None:
-    """A copied properties file opens the controller's door until the next start at most."""
+    """A copied properties file opens the controller's port until the next start at most."""
     before = _controller_line(own)
     own.restart()
     assert _controller_line(own) != before
@@ -303,7 +303,7 @@ def test_the_internal_topics_are_small(own: EmbeddedBroker, settings: Settings) 
     """One partition for offsets, where Kafka makes 50: a laptop's broker starts quickly."""
     _write(settings, b"one more")
     _values(settings, 1)
-    topics = AdminClient(kafka_config(settings, "admin")).list_topics(timeout=WAIT_SEC).topics
+    topics = AdminClient(build_kafka_config(settings, "admin")).list_topics(timeout=WAIT_SEC).topics
     assert len(topics["__consumer_offsets"].partitions) == 1
 
 

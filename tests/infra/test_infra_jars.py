@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from sluicegate.infra.jars import LOCK_PATH, JarRefused, kafka_jars, read_lock
+from sluicegate.infra.jars import LOCK_PATH, JarRefused, ensure_kafka_jars, read_lock
 from sluicegate.infra.java import find_java
 from sluicegate.schemas.errors import Unavailable
 
@@ -38,8 +38,8 @@ def test_the_lock_names_jars_and_no_host() -> None:
 def test_two_processes_that_fetch_at_once_both_get_whole_jars(small_lock: Path, tmp_path: Path) -> None:
     """One fetches, the others wait and find what it fetched; nothing half is left."""
     code = (
-        "import sys; from pathlib import Path; from sluicegate.infra.jars import kafka_jars;"
-        "print(*kafka_jars(Path(sys.argv[1]), Path(sys.argv[2])))"
+        "import sys; from pathlib import Path; from sluicegate.infra.jars import ensure_kafka_jars;"
+        "print(*ensure_kafka_jars(Path(sys.argv[1]), Path(sys.argv[2])))"
     )
     cache = tmp_path / "cache"
     command = [sys.executable, "-c", code, str(small_lock), str(cache)]
@@ -57,16 +57,16 @@ def test_a_jar_that_is_not_the_locked_one_is_not_used(tmp_path: Path) -> None:
     lock = tmp_path / "wrong.lock"
     lock.write_text(_line("0" * 64))
     with pytest.raises(JarRefused, match=COORDINATES):
-        kafka_jars(lock, tmp_path / "cache")
+        ensure_kafka_jars(lock, tmp_path / "cache")
     assert list((tmp_path / "cache").rglob("*.jar")) == []
 
 
 def test_a_jar_that_was_changed_in_the_cache_is_not_used(small_lock: Path, tmp_path: Path) -> None:
     """Every start checks every jar, not only the fetch."""
-    (path,) = kafka_jars(small_lock, tmp_path / "cache")
+    (path,) = ensure_kafka_jars(small_lock, tmp_path / "cache")
     path.write_bytes(path.read_bytes() + b"\0")
     with pytest.raises(JarRefused, match="delete the file"):
-        kafka_jars(small_lock, tmp_path / "cache")
+        ensure_kafka_jars(small_lock, tmp_path / "cache")
 
 
 def test_a_lock_that_cannot_be_read_is_refused(tmp_path: Path) -> None:
@@ -85,10 +85,10 @@ def test_offline_says_what_to_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
         monkeypatch.setenv(name, "http://127.0.0.1:9")  # nobody listens there
     monkeypatch.delenv("NO_PROXY", raising=False)
     monkeypatch.delenv("no_proxy", raising=False)
-    monkeypatch.setattr("sluicegate.infra.jars._TRY_AGAIN_SEC", 0.0)
+    monkeypatch.setattr("sluicegate.infra.jars._RETRY_SEC", 0.0)
     monkeypatch.setenv("M2_REPO", str(tmp_path / "empty"))
     with pytest.raises(Unavailable, match=r"needs the network once: go online .* copy .* `bootstrap`"):
-        kafka_jars(lock, tmp_path / "cache")
+        ensure_kafka_jars(lock, tmp_path / "cache")
 
 
 def test_java_comes_from_the_wheel_where_the_machine_has_none(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

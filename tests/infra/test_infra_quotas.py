@@ -10,10 +10,10 @@ from fixtures_kafka import TenantFactory
 
 from sluicegate.infra.admin import add_agent_login
 from sluicegate.infra.embedded import ensure_tenant
-from sluicegate.infra.quotas import ensure_quotas, quotas
+from sluicegate.infra.quotas import ensure_quotas, fetch_quotas
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.kafka.client import Publisher
-from sluicegate.streams.keys.logins import load_logins, login_of, save_logins
+from sluicegate.streams.keys.logins import load_logins, resolve_login, save_logins
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.kafka
@@ -22,8 +22,8 @@ RATE: Final = 50_000
 
 
 def agent_quotas(settings: Settings) -> dict[str, float]:
-    prefix = login_of(settings, "agent.")
-    found = quotas(settings).items()
+    prefix = resolve_login(settings, "agent.")
+    found = fetch_quotas(settings).items()
     return {login.removeprefix(prefix): each["producer_byte_rate"] for login, each in found if login.startswith(prefix)}
 
 

@@ -24,12 +24,12 @@ from fixtures_kafka import TenantFactory, extra_login
 from waiting import until
 
 from sluicegate.infra import acls, admin
-from sluicegate.infra.admin import Drift, add_agent_login, check_drift, drift, ensure_acls
+from sluicegate.infra.admin import TopicDrift, add_agent_login, check_drift, ensure_acls, find_drift
 from sluicegate.infra.embedded import ensure_tenant
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.contract.changelog import changelogs
-from sluicegate.streams.contract.topics import names, physical
-from sluicegate.streams.keys.logins import kafka_config, load_logins, login_of
+from sluicegate.streams.contract.changelog import list_changelogs
+from sluicegate.streams.contract.topics import list_topic_names, to_kafka_name
+from sluicegate.streams.keys.logins import build_kafka_config, load_logins, resolve_login
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.kafka
@@ -37,7 +37,7 @@ pytestmark = pytest.mark.kafka
 AGENTS: Final = ("deployer", "cleaner")
 POOLS: Final = ("deploy", "default")
 WAIT_SEC: Final = 30
-LOGINS: Final = acls.logins(AGENTS, POOLS)
+LOGINS: Final = acls.list_logins(AGENTS, POOLS)
 REFUSALS: Final = {
     KafkaError.TOPIC_AUTHORIZATION_FAILED,
     KafkaError.GROUP_AUTHORIZATION_FAILED,
@@ -51,25 +51,28 @@ def settings(lasting_tenant: TenantFactory) -> Settings:
     """A tenant with two agents and two pools, and a decision that somebody might want to delete."""
     found = lasting_tenant(AGENTS, POOLS)
     producer = Producer(_quiet(found, "gate"))
-    producer.produce(physical(found.tenant, "job.decisions"), b"x", b"k", partition=0)
+    producer.produce(to_kafka_name(found.tenant, "job.decisions"), b"x", b"k", partition=0)
     assert producer.flush(WAIT_SEC) == 0
     return found
 
 
 def _quiet(settings: Settings, user: str, **extra: str) -> dict[str, Any]:
     """A connection that does not write every refusal to standard error."""
-    return {**kafka_config(settings, user, **extra), "log_level": 0}
+    return {**build_kafka_config(settings, user, **extra), "log_level": 0}
 
 
 def _all_topics(settings: Settings) -> list[str]:
-    return [*(physical(settings.tenant, name) for name in names(settings.pools)), *changelogs(settings.tenant)]
+    return [
+        *(to_kafka_name(settings.tenant, name) for name in list_topic_names(settings.pools)),
+        *list_changelogs(settings.tenant),
+    ]
 
 
 def _allowed(settings: Settings, login: str, operation: str) -> set[str]:
     """The topics that the rights of a login name for an operation."""
     own = [
         right
-        for right in acls.rights_of(settings.tenant, login, settings.pools)
+        for right in acls.iter_login_rights(settings.tenant, login, settings.pools)
         if right.resource == "TOPIC" and right.operation == operation
     ]
     return {
@@ -99,7 +102,11 @@ def _readable(settings: Settings, user: str) -> set[str]:
     topics = _all_topics(settings)
     consumer = Consumer(
         _quiet(
-            settings, user, group_id=login_of(settings, user), enable_partition_eof="true", auto_offset_reset="earliest"
+            settings,
+            user,
+            group_id=resolve_login(settings, user),
+            enable_partition_eof="true",
+            auto_offset_reset="earliest",
         )
     )
     known = consumer.list_topics(timeout=WAIT_SEC).topics
@@ -146,7 +153,7 @@ def _refusal(action: Callable[[], Any]) -> int:
 def test_nobody_alters_or_deletes(settings: Settings, login: str) -> None:
     """No login of a tenant deletes records or topics, changes settings or partitions, makes topics, or gives rights."""
     client = AdminClient(_quiet(settings, login))
-    topic = physical(settings.tenant, "job.decisions")
+    topic = to_kafka_name(settings.tenant, "job.decisions")
     shorter = ConfigResource(
         ConfigResource.Type.TOPIC,
         topic,
@@ -156,12 +163,12 @@ def test_nobody_alters_or_deletes(settings: Settings, login: str) -> None:
         ResourceType.TOPIC,
         topic,
         ResourcePatternType.LITERAL,
-        f"User:{login_of(settings, login)}",
+        f"User:{resolve_login(settings, login)}",
         "*",
         AclOperation.ALL,
         AclPermissionType.ALLOW,
     )
-    new_topic = NewTopic(physical(settings.tenant, "job.grants.mine"), 1)
+    new_topic = NewTopic(to_kafka_name(settings.tenant, "job.grants.mine"), 1)
     # A login that cannot see the topic is not even told where its records are.
     no_topic = {KafkaError.TOPIC_AUTHORIZATION_FAILED, KafkaError._NOENT}
     attempts: list[tuple[dict[Any, Any], set[int]]] = [
@@ -171,28 +178,31 @@ def test_nobody_alters_or_deletes(settings: Settings, login: str) -> None:
         (client.create_partitions([NewPartitions(topic, 9)]), {KafkaError.TOPIC_AUTHORIZATION_FAILED}),
         (client.create_topics([new_topic]), {KafkaError.TOPIC_AUTHORIZATION_FAILED}),
         (client.create_acls([itself]), {KafkaError.CLUSTER_AUTHORIZATION_FAILED}),
-        (client.delete_consumer_groups([physical(settings.tenant, "gate")]), {KafkaError.GROUP_AUTHORIZATION_FAILED}),
+        (
+            client.delete_consumer_groups([to_kafka_name(settings.tenant, "gate")]),
+            {KafkaError.GROUP_AUTHORIZATION_FAILED},
+        ),
     ]
     for answers, codes in attempts:
         for future in answers.values():
             assert _refusal(future.result) in codes
     check_drift(settings)
-    with closing(Consumer(_quiet(settings, "auditor", group_id=login_of(settings, "auditor")))) as reader:
+    with closing(Consumer(_quiet(settings, "auditor", group_id=resolve_login(settings, "auditor")))) as reader:
         assert reader.get_watermark_offsets(TopicPartition(topic, 0), timeout=WAIT_SEC)[0] == 0
 
 
 def test_an_agent_cannot_take_anothers_place(settings: Settings) -> None:
     """An agent joins no group of another login and takes no transactional id, so it can neither steal nor fence."""
-    group = physical(settings.tenant, "gate")
+    group = to_kafka_name(settings.tenant, "gate")
     consumer = Consumer(_quiet(settings, "agent.cleaner", group_id=group))
-    consumer.subscribe([physical(settings.tenant, "job.decisions")])
+    consumer.subscribe([to_kafka_name(settings.tenant, "job.decisions")])
     message = consumer.poll(WAIT_SEC)
     assert message is not None
     error = message.error()
     assert error is not None
     assert error.code() == KafkaError.GROUP_AUTHORIZATION_FAILED
     consumer.close()
-    gate = physical(settings.tenant, "gate.0")
+    gate = to_kafka_name(settings.tenant, "gate.0")
     producer = Producer(_quiet(settings, "agent.cleaner", transactional_id=gate))
     assert _refusal(lambda: producer.init_transactions(WAIT_SEC)) == KafkaError.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 
@@ -203,7 +213,7 @@ def test_a_login_without_rights_does_nothing(settings: Settings) -> None:
     assert _writable(settings, "stranger") == set()
     assert _readable(settings, "stranger") == set()
     with closing(Consumer(_quiet(settings, "stranger", group_id="stranger.group"))) as consumer:
-        consumer.subscribe([physical(settings.tenant, "job.decisions")])
+        consumer.subscribe([to_kafka_name(settings.tenant, "job.decisions")])
         message = consumer.poll(WAIT_SEC)
     assert message is not None
     error = message.error()
@@ -217,7 +227,7 @@ def test_tenants_do_not_reach_each_other(settings: Settings, tenant: TenantFacto
     producer = Producer(_quiet(settings, "gate"))
     outcomes: list[KafkaError | None] = []
     producer.produce(
-        physical(other.tenant, "job.decisions"), b"x", b"k", on_delivery=lambda error, _: outcomes.append(error)
+        to_kafka_name(other.tenant, "job.decisions"), b"x", b"k", on_delivery=lambda error, _: outcomes.append(error)
     )
     assert producer.flush(WAIT_SEC) == 0
     assert [error is not None and error.code() in REFUSALS for error in outcomes] == [True]
@@ -237,17 +247,21 @@ def test_an_agent_is_added_while_the_broker_runs(tenant: TenantFactory) -> None:
 
 def _there(client: AdminClient, like: set[acls.Right]) -> set[acls.Right]:
     """What the broker gives the logins of these rights."""
-    return {admin._right(binding) for binding in admin._bindings(client, {right.login for right in like})}
+    return {admin._to_right(binding) for binding in admin._fetch_bindings(client, {right.login for right in like})}
 
 
 def test_a_right_that_the_table_does_not_give_is_taken_away(tenant: TenantFactory) -> None:
     """Rights are the table's after each start, whatever was added by hand to a login of ours."""
     settings = tenant(["deployer"])
-    client = admin.admin_client(settings)
+    client = admin.connect_admin(settings)
     right = acls.Right(
-        login_of(settings, "agent.deployer"), "TOPIC", "LITERAL", physical(settings.tenant, "job.outputs"), "READ"
+        resolve_login(settings, "agent.deployer"),
+        "TOPIC",
+        "LITERAL",
+        to_kafka_name(settings.tenant, "job.outputs"),
+        "READ",
     )
-    for future in client.create_acls([admin._binding(right)]).values():
+    for future in client.create_acls([admin._to_binding(right)]).values():
         future.result(WAIT_SEC)
     ensure_acls(settings, ["deployer"], client)
     assert right not in _there(client, {right})
@@ -258,8 +272,8 @@ def test_a_pool_that_was_made_keeps_its_rights(tenant: TenantFactory) -> None:
     """Whoever starts next may name another folder: what is active sends its jobs there until it is replaced."""
     settings = tenant((), ["billing"])
     ensure_tenant(settings.model_copy(update={"pools": ("default",)}))
-    rights = set(acls.rights(settings.tenant, (), settings.pools))
-    assert rights <= _there(admin.admin_client(settings), rights)
+    rights = set(acls.list_rights(settings.tenant, (), settings.pools))
+    assert rights <= _there(admin.connect_admin(settings), rights)
 
 
 @pytest.mark.parametrize(
@@ -274,30 +288,32 @@ def test_a_dangerous_difference_refuses_to_start(tenant: TenantFactory, setting:
     """Retention, cleanup or timestamp type other than the table's: named, with what was found, and nothing starts."""
     settings = tenant()
     check_drift(settings)
-    topic = physical(settings.tenant, "job.decisions")
+    topic = to_kafka_name(settings.tenant, "job.decisions")
     changed = ConfigResource(
         ConfigResource.Type.TOPIC,
         topic,
         incremental_configs=[ConfigEntry(setting, value, incremental_operation=AlterConfigOpType.SET)],
     )
-    client = admin.admin_client(settings)
+    client = admin.connect_admin(settings)
     for future in client.incremental_alter_configs([changed]).values():
         future.result(WAIT_SEC)
-    until(lambda: drift(settings, client))
-    with pytest.raises(Drift, match=rf"`{topic}` {setting}: expected .*, found {value}"):
+    until(lambda: find_drift(settings, client))
+    with pytest.raises(TopicDrift, match=rf"`{topic}` {setting}: expected .*, found {value}"):
         check_drift(settings)
 
 
 def test_another_count_of_partitions_refuses_to_start(tenant: TenantFactory) -> None:
     """A key's records would move to other partitions: the topics stay as they are and the start is refused."""
     settings = tenant(partitions=2)
-    with pytest.raises(Drift, match="partitions: expected 5, found 2"):
+    with pytest.raises(TopicDrift, match="partitions: expected 5, found 2"):
         check_drift(settings.model_copy(update={"partitions": 5}))
-    assert {difference.setting for difference in drift(settings.model_copy(update={"partitions": 5}))} == {"partitions"}
+    assert {difference.setting for difference in find_drift(settings.model_copy(update={"partitions": 5}))} == {
+        "partitions"
+    }
 
 
 def test_a_missing_topic_is_a_difference(tenant: TenantFactory) -> None:
     """A pool without its topic of grants is found before its worker waits for ever."""
     settings = tenant()
-    with pytest.raises(Drift, match=r"job\.grants\.mail` topic: expected to exist, found none"):
+    with pytest.raises(TopicDrift, match=r"job\.grants\.mail` topic: expected to exist, found none"):
         check_drift(settings.model_copy(update={"pools": ("default", "mail")}))

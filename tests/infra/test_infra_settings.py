@@ -12,7 +12,7 @@ from house import ROOT
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.contract.step_settings import StepSettings
-from sluicegate.streams.keys.logins import kafka_config, load_logins, save_logins
+from sluicegate.streams.keys.logins import build_kafka_config, load_logins, save_logins
 from sluicegate.streams.settings import Settings
 
 
@@ -119,7 +119,7 @@ def test_settings_load_neither_kafka_nor_an_engine() -> None:
 def test_an_embedded_broker_that_never_started_is_said_so(tmp_path: Path) -> None:
     """Without `bootstrap` and without a broker in the run folder there is nothing to connect to."""
     with pytest.raises(Unavailable, match="sluicegate up"):
-        kafka_config(Settings(run_dir=tmp_path), "gate")
+        build_kafka_config(Settings(run_dir=tmp_path), "gate")
 
 
 def test_logins_are_kept_from_other_users(tmp_path: Path) -> None:
@@ -138,10 +138,10 @@ def test_a_connection_is_that_of_the_tenants_login(tmp_path: Path) -> None:
     """A tenant's logins carry its prefix, the cluster's own do not; a missing password is said without any other."""
     settings = Settings(tenant="acme", run_dir=tmp_path, bootstrap="kafka:9092")
     save_logins(settings.logins_path, {"acme.gate": "one", "admin": "two"})
-    gate = kafka_config(settings, "gate", client_id="x", linger_ms=5)
+    gate = build_kafka_config(settings, "gate", client_id="x", linger_ms=5)
     assert (gate["sasl.username"], gate["sasl.password"]) == ("acme.gate", "one")
     assert (gate["client.id"], gate["linger.ms"]) == ("x", "5")
-    assert kafka_config(settings, "admin")["sasl.username"] == "admin"
+    assert build_kafka_config(settings, "admin")["sasl.username"] == "admin"
     with pytest.raises(BadInput, match=r"agents add deployer") as refused:
-        kafka_config(settings, "agent.deployer")
+        build_kafka_config(settings, "agent.deployer")
     assert "one" not in str(refused.value).split("`")

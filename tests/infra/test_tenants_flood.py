@@ -16,11 +16,11 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from fixtures_kafka import RunningBroker, TenantFactory
 
 from bench.stage import running
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
-from sluicegate.streams.keys.logins import kafka_config, login_of
+from sluicegate.streams.keys.logins import build_kafka_config, resolve_login
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.campaign
@@ -34,7 +34,7 @@ WRITTEN_BYTES_MAX: Final = 500_000_000
 
 def write(settings: Settings) -> int:
     """Bytes that the broker took from a worker that writes as fast as it can."""
-    producer, until = Producer(kafka_config(settings, "worker.default")), time.monotonic() + FLOOD_SEC
+    producer, until = Producer(build_kafka_config(settings, "worker.default")), time.monotonic() + FLOOD_SEC
     errors: list[Any] = []
     while time.monotonic() < until and len(errors) * len(RECORD) < WRITTEN_BYTES_MAX:
         topic = f"{settings.tenant}.job.outputs"
@@ -45,7 +45,7 @@ def write(settings: Settings) -> int:
 
 def read(settings: Settings) -> int:
     """Bytes that the broker gave to an auditor that reads the same records again and again."""
-    config = kafka_config(settings, "auditor", group_id=login_of(settings, "auditor"), fetch_wait_max_ms=1)
+    config = build_kafka_config(settings, "auditor", group_id=resolve_login(settings, "auditor"), fetch_wait_max_ms=1)
     start, size, until = TopicPartition(f"{settings.tenant}.job.outputs", 0, 0), 0, time.monotonic() + FLOOD_SEC
     with closing(Consumer({**config, "enable.partition.eof": True, "enable.auto.commit": False})) as consumer:
         consumer.assign([start])
@@ -75,7 +75,7 @@ def test_a_flood_stays_within_its_quotas(
     """The same flood without quotas takes far more. The neighbour's times are reported, not asserted."""
     given: dict[str, Any] = {"sealing": "none", "in_flight_max": 10**6, "intents_per_min_max": 10**6}
     given |= {"bootstrap": broker.bootstrap, "logins_file": kafka_dir / "logins.json", "run_dir": tmp_path}
-    neighbour = prepare(Settings(tenant="neighbour", **given), shipped_policies()).settings
+    neighbour = prepare(Settings(tenant="neighbour", **given), get_built_in_folder()).settings
     taken = {}
     with running(neighbour, "gate"), Agent(neighbour, "researcher") as agent, ThreadPoolExecutor() as threads:
         work(agent)  # warms Java

@@ -15,7 +15,7 @@ from test_watchdog import BEGIN, HANDLED, READY
 from waiting import until
 from without_linux import environment_without_linux
 
-from sluicegate.clients.handler.judging import Terms
+from sluicegate.clients.handler.judging import EnforcedLimits
 
 IMPORT_ALL = """
 import importlib, os, time
@@ -32,14 +32,14 @@ assert reader._clock() == time.CLOCK_MONOTONIC
 """
 TLS = """
 from sluicegate.streams.keys import tls
-tls.secret = lambda *_: tls._new_certificate("keys")
-tls.server_context(None, "keys")
+tls.read_secret = lambda *_: tls._generate_certificate("keys")
+tls.create_server_context(None, "keys")
 """
 ODD_FOLDER = """
 from pathlib import Path
-from sluicegate.streams.contract.native_paths import make_plain
-(make_plain(Path("Jane Doe?")) / "state").touch()
-assert Path("Jane Doe?/state").exists() and " " not in str(make_plain(Path("Jane Doe?")))
+from sluicegate.streams.contract.native_paths import make_plain_path
+(make_plain_path(Path("Jane Doe?")) / "state").touch()
+assert Path("Jane Doe?/state").exists() and " " not in str(make_plain_path(Path("Jane Doe?")))
 """
 CLIENT_THAT_READS_NOTHING = """
 import asyncio, socket, uvicorn
@@ -56,7 +56,7 @@ async def answer_without_end(scope, receive, send):
 
 with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as client:
     client.sendall(b"GET / HTTP/1.1\\r\\nHost: here\\r\\n\\r\\n")
-    server = uvicorn.Server(uvicorn.Config(answer_without_end, lifespan="off", **http_protocol.OPTIONS))
+    server = uvicorn.Server(uvicorn.Config(answer_without_end, lifespan="off", **http_protocol.UVICORN_OPTIONS))
     server.run([listener])
 """
 
@@ -100,15 +100,15 @@ def test_a_service_gets_its_signals(environment: dict[str, str]) -> None:
 
 def test_handlers_run_without_isolation_and_say_why(world: World) -> None:
     """Results, stop requests and crashes travel as they do on Linux."""
-    assert world.zygote.ready().isolation.why == "this system is not Linux"
+    assert world.zygote.wait_until_ready().isolation.why == "this system is not Linux"
     assert [world.run("noop", number).value for number in range(3)] == [{"got": number} for number in range(3)]
-    assert world.run("patient_fork", during=lambda process: process.ask("enough")).value == [True, 7]
+    assert world.run("patient_fork", during=lambda process: process.request_stop("enough")).value == [True, 7]
     assert "SIGSEGV" in str(world.run("segfaults").value)
 
 
 def test_a_handler_is_killed_after_its_time(world: World) -> None:
     """Also one that ignores every signal."""
-    ran = world.run("deaf", terms=Terms(runtime_sec_max=0.1))
+    ran = world.run("deaf", terms=EnforcedLimits(runtime_sec_max=0.1))
     assert [breach.constraint for breach in ran.breaches] == ["max_runtime_sec"]
 
 

@@ -3,12 +3,12 @@
 import { writeSync } from "node:fs";
 import { format } from "node:util";
 import { generateText, stepCountIs, tool } from "ai";
-import { Door } from "sluicegate";
+import { Client } from "sluicegate";
 import { gated } from "sluicegate/ai";
 import { z } from "zod";
 import { scripted } from "./yours.js";
 
-const { calls, group = "refund", door, closes, renders, bare, ...options } = JSON.parse(process.argv[2]);
+const { calls, group = "refund", api, closes, renders, bare, ...options } = JSON.parse(process.argv[2]);
 class Row {
   constructor(text) {
     this.text = text;
@@ -48,7 +48,7 @@ const any = tool({
 const [cancelled, closed] = [new AbortController(), new AbortController()];
 process.on("SIGTERM", () => cancelled.abort());
 const own = { read: any, pay: any, delete: any, export: any, ...(bare && { ask: tool({ inputSchema: any.inputSchema }) }) };
-const tools = gated(group, own, { ...options, door: new Door(door), signal: closed.signal });
+const tools = gated(group, own, { ...options, client: new Client(api), signal: closed.signal });
 const run = { model: scripted(...calls), tools, prompt: "go", stopWhen: stepCountIs(20) };
 console.log((await generateText({ ...run, abortSignal: cancelled.signal })).text);
 if (closes) closed.abort();

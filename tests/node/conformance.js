@@ -28,8 +28,8 @@ for (const { argument, output, attachment, fails, tool: name } of calls) {
   });
   let tools = { [name]: own };
   if (gate) {
-    const [{ Door }, { gated }] = await Promise.all([import("sluicegate"), import("sluicegate/ai")]);
-    tools = gated(gate.group, tools, { runId: crypto.randomUUID(), door: new Door(gate) });
+    const [{ Client }, { gated }] = await Promise.all([import("sluicegate"), import("sluicegate/ai")]);
+    tools = gated(gate.group, tools, { runId: crypto.randomUUID(), client: new Client(gate) });
   }
   const model = scripted([name, { value: argument }]);
   await generateText({ model, tools, prompt: "go", stopWhen: stepCountIs(2) });

@@ -9,8 +9,8 @@ from typing import Final
 import pytest
 from house import ROOT
 
-from sluicegate.adapters.drafting import common_text
-from sluicegate.policies.output.policy import audience_of
+from sluicegate.adapters.drafting import render_server_action
+from sluicegate.policies.output.policy import parse_audience
 from sluicegate.policies.output.review import review
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
@@ -22,7 +22,7 @@ def kept(files: Mapping[str, str], topic: str) -> set[str]:
     """The fields of a record with a card that leave as they are."""
     policy = compile_bundle(parse_bundle(files))
     content = json.dumps({**NEEDED, "card": "4111111111111111"}).encode()
-    audience = audience_of(policy.action(topic).audience)
+    audience = parse_audience(policy.get_action(topic).audience)
     result = review(content, topic=topic, audience=audience, tenant=None, policy=policy.output_policy)
     return {name for name, value in json.loads(result.document or b"").items() if value != "[REDACTED]"}
 
@@ -30,7 +30,7 @@ def kept(files: Mapping[str, str], topic: str) -> set[str]:
 @pytest.mark.parametrize(
     ("entry", "for_model"),
     [
-        (common_text("mail"), True),
+        (render_server_action("mail"), True),
         ('- { topics: ["job.mail.*"], run_by: agent }', True),
         ('- { topics: ["job.mail.*"], run_by: agent, audience: customer }', False),
         ('- { topics: ["job.mail.*"], run_by: worker }', False),

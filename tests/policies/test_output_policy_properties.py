@@ -22,17 +22,17 @@ import pytest
 from sluicegate.policies.documents.output import (
     AUDIENCES,
     DATA_CLASSES,
-    AudienceWord,
+    AudienceKind,
     OutputBody,
     OutputPolicyDocument,
 )
 from sluicegate.policies.output.policy import OutputPolicy
 from sluicegate.policies.output.redaction import REMOVED, REPLACED
 from sluicegate.policies.output.review import Review, review
-from sluicegate.policies.snapshot.load import shipped_output_policy
+from sluicegate.policies.snapshot.load import load_shipped_output_policy
 from sluicegate.schemas.payload import parse_strict
 
-POLICY: Final = OutputPolicy(shipped_output_policy())
+POLICY: Final = OutputPolicy(load_shipped_output_policy())
 SECRETS: Final = (
     "536-22-8471",
     "219-09-4518",
@@ -137,7 +137,7 @@ def survivors(said: Review, planted: list[str]) -> set[str]:
     for content in (said.document, said.redacted):
         if content is not None:
             given += (content.decode(), *texts_of(parse_strict(content)))
-    read = "\n".join(each for text in given for each in decodings(text))
+    read = "\n".join(decoding for text in given for decoding in decodings(text))
     return {secret for secret in planted if secret in read}
 
 
@@ -157,7 +157,7 @@ def place(document: Any, field: str) -> bool:
     return bool(heres)
 
 
-def check(seed: int, audience: AudienceWord, policy: OutputPolicy = POLICY) -> Review:
+def check(seed: int, audience: AudienceKind, policy: OutputPolicy = POLICY) -> Review:
     document, planted = documents(seed)
     content = json.dumps(document).encode()
     said = review(content, topic="job.x", audience=audience, tenant=None, policy=policy)
@@ -175,7 +175,7 @@ def check(seed: int, audience: AudienceWord, policy: OutputPolicy = POLICY) -> R
 
 
 @pytest.mark.parametrize("audience", AUDIENCES)
-def test_nothing_detected_leaves_and_a_second_review_is_content(audience: AudienceWord) -> None:
+def test_nothing_detected_leaves_and_a_second_review_is_content(audience: AudienceKind) -> None:
     """In no decoding, neither in what leaves nor in what may be released nor in what is said of it."""
     decisions = {check(seed, audience).decision for seed in range(SEEDS)}
     assert {"REDACT", "QUARANTINE" if audience == "customer" else "REDACT"} <= decisions
@@ -198,7 +198,7 @@ def test_nothing_is_left_of_what_is_removed_from_lists_either() -> None:
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("audience", AUDIENCES)
-def test_nothing_detected_leaves_of_thousands(audience: AudienceWord) -> None:
+def test_nothing_detected_leaves_of_thousands(audience: AudienceKind) -> None:
     """The long form."""
     for seed in range(SEEDS, SEEDS_LONG):
         check(seed, audience)

@@ -12,19 +12,24 @@ import pytest
 
 from sluicegate.policies.documents.output import PHRASE_CLASSES, OutputPolicyDocument
 from sluicegate.policies.output.detectors import Hit
-from sluicegate.policies.output.policy import OutputPolicy, audience_of
-from sluicegate.policies.output.redaction import HELD, Working, masked
-from sluicegate.policies.output.review import FIELDS_MAX, Review, review, tags_of_phrases
+from sluicegate.policies.output.policy import OutputPolicy, parse_audience
+from sluicegate.policies.output.redaction import HELD, EditableDocument, redact_spans
+from sluicegate.policies.output.review import FIELDS_MAX, Review, find_phrase_tags, review
 from sluicegate.policies.output.scan import SCAN_LIMITS
 from sluicegate.policies.parsing.faults import PolicyFaults
-from sluicegate.policies.parsing.places import PLACE_CHARS_MAX, place_steps, place_text
+from sluicegate.policies.parsing.json_paths import PATH_CHARS_MAX, format_json_path, parse_json_path
 from sluicegate.policies.snapshot.compile import compile_bundle
-from sluicegate.policies.snapshot.load import OUTPUT_POLICY_FILE, parse_bundle, parse_documents, shipped_output_policy
+from sluicegate.policies.snapshot.load import (
+    OUTPUT_POLICY_FILE,
+    load_shipped_output_policy,
+    parse_bundle,
+    parse_documents,
+)
 
 RULES = {"a.yaml": 'rules: [{ match: { topics: ["*"] }, decision: deny }]\n'}
 TOO_MANY = ["%" + "25" * SCAN_LIMITS.decodings_max + "41"]
 """More layers of percent-encoding than a scan undoes."""
-SHIPPED = OutputPolicy(shipped_output_policy())
+SHIPPED = OutputPolicy(load_shipped_output_policy())
 
 
 def reviewed(document: Any, policy: OutputPolicy = SHIPPED) -> Review:
@@ -37,9 +42,9 @@ def policy_of(text: str) -> OutputPolicy:
 
 def finding(find: Callable[[bytes], Iterable[Hit]]) -> OutputPolicy:
     """The shipped policy with one more detector, a function of the scanned bytes: `key`, 1, `value`, 0 and so on."""
-    policy = OutputPolicy(shipped_output_policy())
-    usual = policy.detectors.hits
-    policy.detectors.hits = lambda data, *more, **named: chain(usual(data, *more, **named), find(data))  # type: ignore[method-assign]
+    policy = OutputPolicy(load_shipped_output_policy())
+    usual = policy.detectors.find_hits
+    policy.detectors.find_hits = lambda data, *more, **named: chain(usual(data, *more, **named), find(data))  # type: ignore[method-assign]
     return policy
 
 
@@ -55,20 +60,20 @@ def test_a_bundle_without_one_has_the_shipped_document() -> None:
     """The shipped one is made ready once for all bundles that have none."""
     first, second = (compile_bundle(parse_bundle(RULES)).output_policy for _ in range(2))
     assert first is second
-    assert first.rule("job.x", "customer").id == "customer"
+    assert first.find_rule("job.x", "customer").id == "customer"
 
 
 def test_the_shipped_document_has_no_fault_and_no_warning() -> None:
     """It is held to what is asked of users' documents."""
     assert reviewed({"a": 1}).rule == "customer"
-    text = json.dumps(shipped_output_policy().model_dump(exclude_none=True))
+    text = json.dumps(load_shipped_output_policy().model_dump(exclude_none=True))
     assert parse_bundle({"output-policy.json": text}).warnings == ()
 
 
 def test_a_bundles_own_document_replaces_the_shipped_one() -> None:
     """Nothing is merged: what it leaves out is gone."""
     own = policy_of('rules: [{ id: mine, match: { topics: ["*"] } }]\n')
-    assert own.rule("job.x", "customer").id == "mine"
+    assert own.find_rule("job.x", "customer").id == "mine"
     assert reviewed({"internal_notes": "x"}, own).decision == "ALLOW"
 
 
@@ -105,7 +110,7 @@ def test_many_phrases_are_all_found() -> None:
 @pytest.mark.parametrize(("said", "audience"), [(None, "customer"), ("external", "customer"), ("agent", "agent")])
 def test_who_reads_an_output_of_which_nobody_says_it(said: str | None, audience: str) -> None:
     """Unset, or a word of one's own, counts as customers: the strictest."""
-    assert audience_of(said) == audience
+    assert parse_audience(said) == audience
 
 
 # --- where something is wrong
@@ -173,15 +178,15 @@ def test_every_held_output_has_a_detail_that_says_so() -> None:
 def test_phrases_are_tags() -> None:
     """Their classes alone, not those of data; the document's own as well."""
     document = {"reply": "We guarantee a full refund.", "ssn": "536-22-8471", "more": ["you have my word"]}
-    assert tags_of_phrases(document, SHIPPED) == {"promise"}
+    assert find_phrase_tags(document, SHIPPED) == {"promise"}
     own = policy_of("default: {}\nphrases: { oath: [you have my word] }\n")
-    assert tags_of_phrases(document, own) == {"promise", "oath"}
-    assert tags_of_phrases({"a": 1}, own) == frozenset()
+    assert find_phrase_tags(document, own) == {"promise", "oath"}
+    assert find_phrase_tags({"a": 1}, own) == frozenset()
 
 
 def test_what_cannot_be_looked_through_has_all_tags() -> None:
     """A tag may make something stricter, so the doubt counts as every one of them."""
-    assert tags_of_phrases(TOO_MANY, SHIPPED) == set(PHRASE_CLASSES)
+    assert find_phrase_tags(TOO_MANY, SHIPPED) == set(PHRASE_CLASSES)
 
 
 # --- taking out and writing again
@@ -197,22 +202,22 @@ def test_what_is_not_redacted_stays_as_it_was_written() -> None:
 
 def test_spans_that_touch_are_one() -> None:
     """One `[REDACTED]` for what belongs together, and no character of it beside."""
-    assert masked("abcdef", [(1, 3), (3, 4), (2, 3)]) == "a[REDACTED]ef"
-    assert masked("abcdef", [(4, 6), (0, 1)]) == "[REDACTED]bcd[REDACTED]"
+    assert redact_spans("abcdef", [(1, 3), (3, 4), (2, 3)]) == "a[REDACTED]ef"
+    assert redact_spans("abcdef", [(4, 6), (0, 1)]) == "[REDACTED]bcd[REDACTED]"
 
 
 def test_entries_keep_their_places_until_the_end() -> None:
     """Removing one entry moves none of those that are still to be changed, one inside another included."""
-    working = Working(b'[1, [2, "x", [3]], "y", {"a": [4, 5]}]')
+    working = EditableDocument(b'[1, [2, "x", [3]], "y", {"a": [4, 5]}]')
     working.remove((1, 2, 0))
     working.remove((0,))
     working.replace((1, 1), None)
     working.replace((2,), [(0, 1)])
     working.remove((3, "a", 1))
     working.remove((3, "a", 9))
-    assert working.written() == b'[[2,"[REDACTED]",[]],"[REDACTED]",{"a":[4]}]'
+    assert working.to_json() == b'[[2,"[REDACTED]",[]],"[REDACTED]",{"a":[4]}]'
     working.remove((1,))
-    assert working.written() == b'["[REDACTED]",{"a":[4]}]'
+    assert working.to_json() == b'["[REDACTED]",{"a":[4]}]'
 
 
 @pytest.mark.parametrize(
@@ -220,14 +225,14 @@ def test_entries_keep_their_places_until_the_end() -> None:
 )
 def test_a_places_text_leads_back_to_it(place: tuple[str | int, ...]) -> None:
     """No two places read alike."""
-    assert place_steps(place_text(place)) == place
+    assert parse_json_path(format_json_path(place)) == place
 
 
 def test_a_places_text_has_a_limit() -> None:
     """A key may be as long as an output; what is said of it is not."""
-    assert place_text(()) == "$"
-    assert len(place_text(("a" * 1_000_000,))) <= PLACE_CHARS_MAX + 3
-    assert len(place_text(("a b",) * 1_000)) <= PLACE_CHARS_MAX + 3
+    assert format_json_path(()) == "$"
+    assert len(format_json_path(("a" * 1_000_000,))) <= PATH_CHARS_MAX + 3
+    assert len(format_json_path(("a b",) * 1_000)) <= PATH_CHARS_MAX + 3
 
 
 def test_a_document_that_no_file_gave_is_the_strictest() -> None:

@@ -8,7 +8,12 @@ import pytest
 
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.payload_schema import STEPS_MAX, PayloadSchema
-from sluicegate.policies.rules.schema_words import DIALECT, NOT_TAKEN, WORDS, schema_problems
+from sluicegate.policies.rules.schema_keywords import (
+    DIALECT,
+    SUPPORTED_KEYWORDS,
+    UNSUPPORTED_KEYWORDS,
+    find_schema_problems,
+)
 from sluicegate.policies.snapshot.load import parse_bundle
 
 
@@ -43,22 +48,22 @@ from sluicegate.policies.snapshot.load import parse_bundle
 )
 def test_a_schema_names_what_is_broken_and_no_word_of_the_payload(schema: Any, payload: Any, said: str | None) -> None:
     """The place in the schema is the platform team's text; the payload is not."""
-    assert PayloadSchema(schema).fault(payload) == said
+    assert PayloadSchema(schema).find_violation(payload) == said
 
 
 def test_half_a_surrogate_pair_fits_no_pattern() -> None:
     """What is no text is refused, and does not end the step."""
-    assert PayloadSchema({"pattern": "."}).fault("\ud800") is not None
+    assert PayloadSchema({"pattern": "."}).find_violation("\ud800") is not None
 
 
 def test_a_clever_payload_makes_no_pattern_slow() -> None:
     """A pattern on which a backtracking engine does not end within a lifetime."""
-    assert PayloadSchema({"pattern": "^(a+)+$"}).fault("a" * 100_000 + "!") == "`pattern` does not hold"
+    assert PayloadSchema({"pattern": "^(a+)+$"}).find_violation("a" * 100_000 + "!") == "`pattern` does not hold"
 
 
 def test_very_many_entries_are_told_apart_once_each() -> None:
     """Entries that cannot be hashed are not compared each with each."""
-    assert PayloadSchema({"uniqueItems": True}).fault([{"n": number} for number in range(50_000)]) is None
+    assert PayloadSchema({"uniqueItems": True}).find_violation([{"n": number} for number in range(50_000)]) is None
 
 
 @pytest.mark.parametrize(
@@ -73,18 +78,20 @@ def test_very_many_entries_are_told_apart_once_each() -> None:
 def test_the_work_of_one_payload_is_counted_and_ends(schema: Any) -> None:
     """A schema that asks each of very many entries very much is refused by a number, not by a clock."""
     payload: list[Any] = [[index] for index in range(30_000)]
-    assert PayloadSchema(schema).fault(payload) == f"the schema takes more than {STEPS_MAX} steps for it"
+    assert PayloadSchema(schema).find_violation(payload) == f"the schema takes more than {STEPS_MAX} steps for it"
 
 
 def test_a_long_text_and_a_large_pattern_are_counted_too() -> None:
     """What RE2 does for them grows by both."""
-    assert "steps" in str(PayloadSchema({"pattern": "(?:a?b?){300}c"}).fault("ab" * 100_000))
-    assert PayloadSchema({"pattern": "(?:a?b?){300}c"}).fault("ab" * 1_000) == "`pattern` does not hold"
+    assert "steps" in str(PayloadSchema({"pattern": "(?:a?b?){300}c"}).find_violation("ab" * 100_000))
+    assert PayloadSchema({"pattern": "(?:a?b?){300}c"}).find_violation("ab" * 1_000) == "`pattern` does not hold"
 
 
 def test_the_densest_payload_of_the_usual_size_is_within_the_count() -> None:
     """A quarter of a megabyte of numbers, each with its bounds."""
-    assert PayloadSchema({"items": {"type": "integer", "minimum": 0, "maximum": 9}}).fault([1] * 131_000) is None
+    assert (
+        PayloadSchema({"items": {"type": "integer", "minimum": 0, "maximum": 9}}).find_violation([1] * 131_000) is None
+    )
 
 
 def test_the_order_in_which_a_schema_is_written_changes_no_answer() -> None:
@@ -93,7 +100,7 @@ def test_the_order_in_which_a_schema_is_written_changes_no_answer() -> None:
     turned = {key: keys[key] for key in reversed(list(keys))} | {"properties": {"a": False, "b": False}}
     payloads: tuple[Any, ...] = ({}, {"a": 1}, {"b": 1}, {"a": 1, "b": 1}, [])
     for payload in payloads:
-        assert PayloadSchema(keys).fault(payload) == PayloadSchema(turned).fault(payload)
+        assert PayloadSchema(keys).find_violation(payload) == PayloadSchema(turned).find_violation(payload)
 
 
 @pytest.mark.parametrize(
@@ -101,7 +108,7 @@ def test_the_order_in_which_a_schema_is_written_changes_no_answer() -> None:
     [
         {"type": "object"},
         {"$schema": DIALECT},
-        {"properties": {word: {"type": "string"} for word in (*NOT_TAKEN, "pattern", "$schema")}},
+        {"properties": {word: {"type": "string"} for word in (*UNSUPPORTED_KEYWORDS, "pattern", "$schema")}},
         {"const": {"$ref": 1, "pattern": "(?=x)"}, "enum": [{"patternProperties": 1}], "default": {"$id": 1}},
         {"examples": [{"type": 7}], "dependentRequired": {"$ref": ["$id"]}, "x-ours": {"$ref": "#"}},
         {"pattern": r"^\p{L}+\z"},
@@ -109,10 +116,10 @@ def test_the_order_in_which_a_schema_is_written_changes_no_answer() -> None:
 )
 def test_what_a_schema_is_about_may_have_any_name(schema: Any) -> None:
     """Only keywords are looked at; names of properties and constants are not keywords."""
-    assert list(schema_problems(schema)) == []
+    assert list(find_schema_problems(schema)) == []
 
 
-@pytest.mark.parametrize("word", NOT_TAKEN)
+@pytest.mark.parametrize("word", UNSUPPORTED_KEYWORDS)
 def test_references_and_older_words_are_refused_with_what_to_write_instead(word: str) -> None:
     """Wherever a schema may stand; without references there is no recursion and nothing to look up."""
     refused = {word: "#"}
@@ -125,7 +132,7 @@ def test_references_and_older_words_are_refused_with_what_to_write_instead(word:
     ]
     for schema, place in wholes:
         message = f"`{word}` is not supported in a payload schema"
-        assert list(schema_problems(schema)) == [((*place, word), message, NOT_TAKEN[word])]
+        assert list(find_schema_problems(schema)) == [((*place, word), message, UNSUPPORTED_KEYWORDS[word])]
 
 
 @pytest.mark.parametrize(
@@ -157,7 +164,7 @@ def test_a_schema_that_cannot_be_used_is_refused_when_it_is_checked(
     schema: Any, place: tuple[str | int, ...], said: str
 ) -> None:
     """A fault of the schema is told to its author, where it stands, not to every agent."""
-    (found,) = schema_problems(schema)
+    (found,) = find_schema_problems(schema)
     assert found[0] == place
     assert said in found[1]
 
@@ -167,9 +174,9 @@ def test_a_schema_that_cannot_be_used_is_refused_when_it_is_checked(
 )
 def test_no_value_of_a_keyword_raises(value: Any) -> None:
     """Whatever stands behind a keyword is a schema that can be asked, or a fault."""
-    for word in WORDS | {*NOT_TAKEN, "x-ours", "other"}:
-        if not list(schema_problems({word: value})):
-            PayloadSchema({word: value}).fault([{"a": "x"}, 1.5, 10**400])
+    for word in SUPPORTED_KEYWORDS | {*UNSUPPORTED_KEYWORDS, "x-ours", "other"}:
+        if not list(find_schema_problems({word: value})):
+            PayloadSchema({word: value}).find_violation([{"a": "x"}, 1.5, 10**400])
 
 
 def test_the_faults_of_a_schema_come_all_at_once_and_where_they_stand() -> None:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 import pytest
 from house import ROOT
 
-from sluicegate.policies.authoring.advice import QUESTIONS, called_for, documents, opening_words
+from sluicegate.policies.authoring.advice import QUESTIONS, extract_summary, render_documents, select_affirmed_questions
 from sluicegate.policies.authoring.cases import read_cases, run_case
 from sluicegate.policies.authoring.explain import explain
 from sluicegate.policies.rules.intents import read_intent
@@ -36,7 +36,7 @@ class Advised:
     """The policies of some answers, ready to judge."""
 
     def __init__(self, answers: Answers) -> None:
-        self.bundle = parse_bundle(documents(answers, TEMPLATES, SHIPPED))
+        self.bundle = parse_bundle(render_documents(answers, TEMPLATES, SHIPPED))
         self.policy = compile_bundle(self.bundle)
 
     def decide(self, topic: str, confidence: float = 0.95, level: int | None = None) -> str:
@@ -65,7 +65,7 @@ def test_every_answer_is_kept_to(answers: Answers) -> None:
     Routine runs, unless the agent is new, or unsure where exceptions were spoken of. The cases beside the files hold.
     """
     made = Advised(answers)
-    cases = read_cases(documents(answers, CASES, SHIPPED))
+    cases = read_cases(render_documents(answers, CASES, SHIPPED))
     assert [reason for case in cases if (reason := run_case(made.bundle, made.policy, case))] == []
     for topic, level in itertools.product(IRREVERSIBLE, LEVELS):
         assert made.decide(topic, 1.0, level) == "REQUIRE_APPROVAL", (topic, level)
@@ -81,14 +81,14 @@ def test_every_answer_is_kept_to(answers: Answers) -> None:
 @pytest.mark.parametrize("answers", EVERY_ANSWER)
 def test_each_yes_stands_for_its_pattern(answers: Answers) -> None:
     """The five questions lead to the article's five patterns, in its order."""
-    assert [question.number for question in called_for(answers)] == [
+    assert [question.number for question in select_affirmed_questions(answers)] == [
         number for number, name in enumerate(NAMES, 1) if answers[name]
     ]
 
 
 def test_what_is_only_to_be_uncommented_is_right() -> None:
     """The keys that the files offer behind a `#` are accepted as they stand there."""
-    texts = documents(dict.fromkeys(NAMES, True), TEMPLATES, SHIPPED)
+    texts = render_documents(dict.fromkeys(NAMES, True), TEMPLATES, SHIPPED)
     offered = re.compile(r"^( *)# (?=(?:mode|audience|initial_level): )", re.MULTILINE)
     del texts["output-policy.yaml"]
     assert sum(len(offered.findall(text)) for text in texts.values()) == 3
@@ -97,6 +97,6 @@ def test_what_is_only_to_be_uncommented_is_right() -> None:
 
 def test_each_document_says_what_it_is_and_shows_no_template() -> None:
     """Comments open each file, and nothing of the template's own language is left in one."""
-    for text in documents(dict.fromkeys(NAMES, True), {**TEMPLATES, **CASES}, SHIPPED).values():
-        assert len(opening_words(text)) > len("what")
+    for text in render_documents(dict.fromkeys(NAMES, True), {**TEMPLATES, **CASES}, SHIPPED).values():
+        assert len(extract_summary(text)) > len("what")
         assert not any(sign in text for sign in ("#:", "{{", "{%"))

@@ -19,16 +19,16 @@ from sluicegate.policies.rules.anomaly import (
     BURN_IN_EVENTS,
     COLD_START_EVENTS,
     SKETCH_BYTES,
-    Score,
+    AnomalyScore,
     Sketch,
-    baseline_document,
-    bins_of,
-    pool,
+    build_baseline_document,
+    build_pooled_sketch,
+    compute_anomaly_score,
+    compute_bins,
+    p_value_to_score,
     read_baseline,
-    score,
-    value_of,
 )
-from sluicegate.policies.rules.features import FEATURES, Bins, Observation, shape_of, target_of
+from sluicegate.policies.rules.features import FEATURES, Bins, Observation, hash_shape, hash_target
 
 NEW_TARGET: Final = FEATURES.index("new_target")
 ABSENT, SEEN, NEW = 0, 1, 2
@@ -63,19 +63,19 @@ def routine(rng: random.Random) -> Observation:
 def learned(count: int, seed: int = 1) -> Sketch:
     rng, sketch = random.Random(seed), Sketch()
     for _ in range(count):
-        sketch.learn(bins_of(sketch, routine(rng)))
+        sketch.add_event(compute_bins(sketch, routine(rng)))
     return sketch
 
 
-STRANGE: Final = bins_of(None, observation(at_ms=0, amount_usd=90_000.0, affected_users=5_000.0, shape=20))
-USUAL: Final = bins_of(None, observation(shape=2))
+STRANGE: Final = compute_bins(None, observation(at_ms=0, amount_usd=90_000.0, affected_users=5_000.0, shape=20))
+USUAL: Final = compute_bins(None, observation(shape=2))
 
 
 def test_a_bin_is_the_same_on_every_machine() -> None:
     """The Decision's features are small integers that `verify` finds again: written down once, by hand."""
     seen = observation(at_ms=1_732_451_400_000, recent_count=5, amount_usd=45.0, payload_bytes=420, target=0xABCDE12345)
-    assert bins_of(None, seen) == (7, 12, 17, 3, 10, 7, NEW, 0x12345)
-    assert len(bins_of(None, seen)) == len(FEATURES) + 1
+    assert compute_bins(None, seen) == (7, 12, 17, 3, 10, 7, NEW, 0x12345)
+    assert len(compute_bins(None, seen)) == len(FEATURES) + 1
 
 
 def test_the_same_events_give_the_same_bytes() -> None:
@@ -90,9 +90,9 @@ def test_the_same_events_give_the_same_bytes() -> None:
             payload_bytes=300 + number % 200,
             target=number * 2_654_435_761 % 2**32,
         )
-        bins = bins_of(sketch, seen)
-        digest.update(f"{bins} {score(sketch, None, bins).value:.4f};".encode())
-        sketch.learn(bins)
+        bins = compute_bins(sketch, seen)
+        digest.update(f"{bins} {compute_anomaly_score(sketch, None, bins).value:.4f};".encode())
+        sketch.add_event(bins)
     assert digest.hexdigest()[:16] == "d14e71e91938d80b"
     assert hashlib.sha256(sketch.to_bytes()).hexdigest()[:16] == "5d7a0af097c1ad65"
 
@@ -107,19 +107,19 @@ def test_the_logarithms_are_exact() -> None:
 def test_an_absent_fact_has_a_bin_of_its_own() -> None:
     """None, 0, what is no number and what is too large are told apart."""
     values: list[float | None] = [None, math.nan, 0.0, 1.0, math.inf]
-    bins = [bins_of(None, observation(amount_usd=value))[FEATURES.index("amount")] for value in values]
+    bins = [compute_bins(None, observation(amount_usd=value))[FEATURES.index("amount")] for value in values]
     assert len(set(bins)) == len(values)
-    assert bins_of(None, observation(amount_usd=-1.0)) == bins_of(None, observation(amount_usd=math.nan))
+    assert compute_bins(None, observation(amount_usd=-1.0)) == compute_bins(None, observation(amount_usd=math.nan))
 
 
 def test_neighbours_share_what_was_learned_and_others_do_not() -> None:
     """A number or an hour beside a known one is half known; none, an odd number and a far one are not."""
     sketch = Sketch()
     for _ in range(400):
-        sketch.learn(bins_of(sketch, observation(amount_usd=0.0, at_ms=0)))
+        sketch.add_event(compute_bins(sketch, observation(amount_usd=0.0, at_ms=0)))
 
     def strangeness(**given: Any) -> int:
-        return sketch.strangeness(bins_of(sketch, observation(**{"amount_usd": 0.0, "at_ms": 0} | given)))
+        return sketch.compute_strangeness(compute_bins(sketch, observation(**{"amount_usd": 0.0, "at_ms": 0} | given)))
 
     far = strangeness(amount_usd=500.0)
     assert strangeness() < strangeness(amount_usd=0.26) < far
@@ -130,7 +130,7 @@ def test_neighbours_share_what_was_learned_and_others_do_not() -> None:
 def test_a_larger_number_has_no_lower_bin() -> None:
     """Two bins to an octave, in order."""
     amounts = [*(0.01 * 1.1**step for step in range(250)), 1e300, math.inf]
-    bins = [bins_of(None, observation(amount_usd=amount))[FEATURES.index("amount")] for amount in amounts]
+    bins = [compute_bins(None, observation(amount_usd=amount))[FEATURES.index("amount")] for amount in amounts]
     assert bins == sorted(bins)
     assert len(set(bins)) > 40
 
@@ -157,10 +157,10 @@ def test_no_input_breaks_or_grows_a_sketch(count: int) -> None:
             shape=rng.getrandbits(32),
             target=rng.choice((None, rng.getrandbits(64), number % 7)),
         )
-        bins = bins_of(sketch, seen)
-        found = score(sketch, None, bins)
+        bins = compute_bins(sketch, seen)
+        found = compute_anomaly_score(sketch, None, bins)
         assert 0 <= found.value <= 1
-        sketch.learn(bins)
+        sketch.add_event(bins)
         if number % 10_000 == 0:
             sketch.check()
             assert Sketch(sketch.to_bytes()).to_bytes() == sketch.to_bytes()
@@ -173,8 +173,8 @@ def test_bins_of_another_format_are_refused(bad: Bins) -> None:
     """A sketch is not spoilt by bins that are none of its own, and stays as it was."""
     sketch = learned(400)
     before = sketch.to_bytes()
-    for use in (sketch.learn, lambda bins: score(sketch, None, bins)):
-        with pytest.raises(ValueError, match="take them from `bins_of`"):
+    for use in (sketch.add_event, lambda bins: compute_anomaly_score(sketch, None, bins)):
+        with pytest.raises(ValueError, match="take them from `compute_bins`"):
             use(bad)
     assert sketch.to_bytes() == before
 
@@ -182,30 +182,34 @@ def test_bins_of_another_format_are_refused(bad: Bins) -> None:
 def test_cold_start_gives_no_score() -> None:
     """Until 300 events are learned an agent's own sketch is not asked; without a baseline the score is 0."""
     own = learned(COLD_START_EVENTS - 1)
-    assert score(None, None, STRANGE) == Score(0.0, "cold_start", None)
-    assert score(own, None, STRANGE) == Score(0.0, "cold_start", None)
-    assert score(own, learned(COLD_START_EVENTS - 1), STRANGE).source == "cold_start"
-    own.learn(USUAL)
-    assert score(own, None, STRANGE).source == "own"
+    assert compute_anomaly_score(None, None, STRANGE) == AnomalyScore(0.0, "cold_start", None)
+    assert compute_anomaly_score(own, None, STRANGE) == AnomalyScore(0.0, "cold_start", None)
+    assert compute_anomaly_score(own, learned(COLD_START_EVENTS - 1), STRANGE).source == "cold_start"
+    own.add_event(USUAL)
+    assert compute_anomaly_score(own, None, STRANGE).source == "own"
 
 
 def test_the_pooled_baseline_serves_before() -> None:
     """In cold start the topic's baseline is asked, after it never again."""
-    pooled = pool(bins_of(None, routine(random.Random(seed))) for seed in range(2_000))
-    found = score(learned(10), pooled, STRANGE)
+    pooled = build_pooled_sketch(compute_bins(None, routine(random.Random(seed))) for seed in range(2_000))
+    found = compute_anomaly_score(learned(10), pooled, STRANGE)
     assert found.source == "pooled"
     assert found.value > 0.9
-    assert score(learned(10), pooled, USUAL).value < 0.3
-    assert score(learned(COLD_START_EVENTS), pooled, STRANGE).source == "own"
+    assert compute_anomaly_score(learned(10), pooled, USUAL).value < 0.3
+    assert compute_anomaly_score(learned(COLD_START_EVENTS), pooled, STRANGE).source == "own"
 
 
 def test_the_pooled_baseline_is_not_asked_about_targets() -> None:
     """To an agent that is new every target is: that alone must not look strange."""
     rng = random.Random(3)
-    pooled = pool((*bins_of(None, routine(rng))[:NEW_TARGET], SEEN, 5) for _ in range(1_000))
+    pooled = build_pooled_sketch((*compute_bins(None, routine(rng))[:NEW_TARGET], SEEN, 5) for _ in range(1_000))
     new, known = ((*USUAL[:NEW_TARGET], kind, 5) for kind in (NEW, SEEN))
-    assert score(None, pooled, new) == score(None, pooled, known) == score(None, pooled, USUAL)
-    assert score(None, pooled, new).value < 0.3
+    assert (
+        compute_anomaly_score(None, pooled, new)
+        == compute_anomaly_score(None, pooled, known)
+        == compute_anomaly_score(None, pooled, USUAL)
+    )
+    assert compute_anomaly_score(None, pooled, new).value < 0.3
 
 
 def test_a_score_above_the_threshold_needs_251_events_after_the_burn_in() -> None:
@@ -213,8 +217,8 @@ def test_a_score_above_the_threshold_needs_251_events_after_the_burn_in() -> Non
     sketch, rng = Sketch(), random.Random(2)
     values = []
     for _ in range(BURN_IN_EVENTS + 252):
-        values.append(value_of(sketch.p_value(STRANGE)))
-        sketch.learn(bins_of(sketch, routine(rng)))
+        values.append(p_value_to_score(sketch.compute_p_value(STRANGE)))
+        sketch.add_event(compute_bins(sketch, routine(rng)))
     assert max(values[: BURN_IN_EVENTS + 251]) <= 0.8 < values[BURN_IN_EVENTS + 251]
     assert BURN_IN_EVENTS + 251 < COLD_START_EVENTS
 
@@ -222,39 +226,39 @@ def test_a_score_above_the_threshold_needs_251_events_after_the_burn_in() -> Non
 def test_a_smaller_p_never_has_a_smaller_score() -> None:
     """Monotone, within 0 and 1; 0.8 lies at 0.4 % and 1 at 0.1 %."""
     ps = [rank / 3_000 for rank in range(1, 3_001)]
-    values = [value_of(p) for p in ps]
+    values = [p_value_to_score(p) for p in ps]
     assert values == sorted(values, reverse=True)
     assert (values[0], values[-1]) == (1.0, 0.0)
     assert str(values[-1]) == "0.0"
-    assert value_of(10**-2.4) == 0.8
+    assert p_value_to_score(10**-2.4) == 0.8
 
 
 def test_what_is_stranger_never_has_a_larger_p() -> None:
     """More strangeness, fewer learned events as strange."""
     sketch, rng = learned(1_500), random.Random(9)
-    probes = [bins_of(sketch, routine(rng)) for _ in range(500)] + [STRANGE]
-    ranked = sorted((sketch.strangeness(bins), -sketch.p_value(bins)) for bins in probes)
+    probes = [compute_bins(sketch, routine(rng)) for _ in range(500)] + [STRANGE]
+    ranked = sorted((sketch.compute_strangeness(bins), -sketch.compute_p_value(bins)) for bins in probes)
     assert [p for _, p in ranked] == sorted(p for _, p in ranked)
 
 
 def test_the_event_itself_counts_before_it_is_learned() -> None:
     """Prequential: an event's strangeness is taken by what was known without it, so the first of a kind is strange."""
     sketch = learned(1_000)
-    first = sketch.strangeness(STRANGE)
-    before = sketch.p_value(STRANGE)
-    sketch.learn(STRANGE)
-    assert sketch.strangeness(STRANGE) < first
+    first = sketch.compute_strangeness(STRANGE)
+    before = sketch.compute_p_value(STRANGE)
+    sketch.add_event(STRANGE)
+    assert sketch.compute_strangeness(STRANGE) < first
     assert before == 1 / (1_001 - BURN_IN_EVENTS)
     # Were it counted after its bins, it would stand among the less strange and this p would stay the least one.
-    assert sketch._strange[anomaly._strange_bin(first)] == 16
+    assert sketch._strange[anomaly._to_strangeness_bin(first)] == 16
 
 
 def test_ties_count_against_strangeness() -> None:
     """Where every event was the same, the same once more has p of 1."""
     sketch = Sketch()
     for _ in range(1_000):
-        sketch.learn(USUAL)
-    assert sketch.p_value(USUAL) == 1.0
+        sketch.add_event(USUAL)
+    assert sketch.compute_p_value(USUAL) == 1.0
 
 
 @pytest.mark.parametrize("seed", some([1, 2, 3]))
@@ -263,9 +267,9 @@ def test_the_false_alarm_rate_of_exchangeable_events_is_near_nominal(seed: int) 
     sketch, rng = learned(2_500, seed=seed), random.Random(seed + 100)
     values = []
     for _ in range(20_000):
-        bins = bins_of(sketch, routine(rng))
-        values.append(score(sketch, None, bins).value)
-        sketch.learn(bins)
+        bins = compute_bins(sketch, routine(rng))
+        values.append(compute_anomaly_score(sketch, None, bins).value)
+        sketch.add_event(bins)
     for threshold in (0.33, 0.5, 0.8):
         nominal = 10 ** (-3 * threshold)
         slack = 4 * math.sqrt(nominal / len(values))
@@ -275,15 +279,15 @@ def test_the_false_alarm_rate_of_exchangeable_events_is_near_nominal(seed: int) 
 def test_halving_keeps_p_valid() -> None:
     """What is forgotten is forgotten in proportion: right after a halving p is what it was, and never less."""
     sketch, rng = learned(1_999 + BURN_IN_EVENTS), random.Random(8)
-    probes = [bins_of(sketch, routine(rng)) for _ in range(200)]
+    probes = [compute_bins(sketch, routine(rng)) for _ in range(200)]
     unhalved = copy.copy(sketch)
     unhalved._strange = sketch._strange[:]
-    unhalved._strange[anomaly._strange_bin(sketch.strangeness(USUAL))] += 16
+    unhalved._strange[anomaly._to_strangeness_bin(sketch.compute_strangeness(USUAL))] += 16
     unhalved._strange_units += 16
-    sketch.learn(USUAL)
+    sketch.add_event(USUAL)
     assert sketch._strange_units < 17_000
     for bins in probes:
-        at = anomaly._strange_bin(sketch.strangeness(bins))
+        at = anomaly._to_strangeness_bin(sketch.compute_strangeness(bins))
         before = sum(unhalved._strange[at:]) / unhalved._strange_units
         after = sum(sketch._strange[at:]) / sketch._strange_units
         assert before <= after + 1e-9 <= before + 0.003
@@ -293,52 +297,55 @@ def test_a_sketch_always_resolves_a_thousandth() -> None:
     """Once a thousand events are counted, forgetting never takes the p of 0.1 % away."""
     sketch, rng = Sketch(), random.Random(4)
     for _ in range(9_000):
-        sketch.learn(bins_of(sketch, routine(rng)))
+        sketch.add_event(compute_bins(sketch, routine(rng)))
         if sketch.n >= 1_000 + BURN_IN_EVENTS:
             assert sketch._strange_units >= 999 * 16
-    assert score(sketch, None, STRANGE).value == 1.0
+    assert compute_anomaly_score(sketch, None, STRANGE).value == 1.0
 
 
 def test_drift_is_followed() -> None:
     """What was strange a while ago and happens every day now is not strange; what has ended becomes so again."""
     sketch, rng = learned(3_000), random.Random(6)
     late = observation(at_ms=23 * 3_600_000, shape=2)
-    assert score(sketch, None, bins_of(sketch, late)).value > 0.5
+    assert compute_anomaly_score(sketch, None, compute_bins(sketch, late)).value > 0.5
     for _ in range(12_000):
         seen = routine(rng)
         moved = observation(at_ms=23 * 3_600_000, amount_usd=seen.amount_usd, shape=2)
-        sketch.learn(bins_of(sketch, moved))
-    assert score(sketch, None, bins_of(sketch, late)).value < 0.2
-    assert score(sketch, None, bins_of(sketch, observation(at_ms=10 * 3_600_000, shape=2))).value > 0.8
+        sketch.add_event(compute_bins(sketch, moved))
+    assert compute_anomaly_score(sketch, None, compute_bins(sketch, late)).value < 0.2
+    assert (
+        compute_anomaly_score(sketch, None, compute_bins(sketch, observation(at_ms=10 * 3_600_000, shape=2))).value
+        > 0.8
+    )
 
 
 def test_a_target_is_new_once() -> None:
     """The first time new, then known; a payload without one has a bin of its own."""
     sketch = Sketch()
-    seen = observation(target=target_of("order-1"))
-    assert bins_of(sketch, seen)[NEW_TARGET] == NEW
-    sketch.learn(bins_of(sketch, seen))
-    assert bins_of(sketch, seen)[NEW_TARGET] == SEEN
-    assert bins_of(None, seen)[NEW_TARGET] == NEW
-    sketch.learn(bins_of(sketch, observation()))
-    assert bins_of(sketch, observation())[NEW_TARGET] == ABSENT
-    assert bins_of(sketch, observation(target=0))[NEW_TARGET] == NEW
+    seen = observation(target=hash_target("order-1"))
+    assert compute_bins(sketch, seen)[NEW_TARGET] == NEW
+    sketch.add_event(compute_bins(sketch, seen))
+    assert compute_bins(sketch, seen)[NEW_TARGET] == SEEN
+    assert compute_bins(None, seen)[NEW_TARGET] == NEW
+    sketch.add_event(compute_bins(sketch, observation()))
+    assert compute_bins(sketch, observation())[NEW_TARGET] == ABSENT
+    assert compute_bins(sketch, observation(target=0))[NEW_TARGET] == NEW
 
 
 def test_targets_age() -> None:
     """A target that is used stays known, one that is not becomes new; few new ones are ever taken for known."""
     sketch = Sketch()
-    used, once = (observation(target=target_of(name)) for name in ("used", "once"))
-    sketch.learn(bins_of(sketch, once))
+    used, once = (observation(target=hash_target(name)) for name in ("used", "once"))
+    sketch.add_event(compute_bins(sketch, once))
     mistaken = 0
     for number in range(2_000):
-        fresh = bins_of(sketch, observation(target=target_of(f"t{number}")))
+        fresh = compute_bins(sketch, observation(target=hash_target(f"t{number}")))
         mistaken += fresh[NEW_TARGET] == SEEN
-        sketch.learn(fresh)
+        sketch.add_event(fresh)
         if number % 20 == 0:
-            sketch.learn(bins_of(sketch, used))
-            assert bins_of(sketch, used)[NEW_TARGET] == SEEN
-    assert bins_of(sketch, once)[NEW_TARGET] == NEW
+            sketch.add_event(compute_bins(sketch, used))
+            assert compute_bins(sketch, used)[NEW_TARGET] == SEEN
+    assert compute_bins(sketch, once)[NEW_TARGET] == NEW
     assert mistaken / 2_000 < 0.07
 
 
@@ -346,7 +353,7 @@ def test_a_shape_is_that_of_keys_and_kinds() -> None:
     """Values, the order of keys and the length of a list are no shape; a key, a kind, a level are."""
     usual = {"order": "a", "amount": 1, "items": [{"id": 1}]}
     same = {"items": [{"id": 9}, {"id": 7}], "amount": 2.5, "order": "b"}
-    assert shape_of(usual) == shape_of(same) == 0x1754ABDB
+    assert hash_shape(usual) == hash_shape(same) == 0x1754ABDB
     others: list[Any] = [
         usual | {"note": "x"},
         usual | {"amount": "1"},
@@ -355,7 +362,7 @@ def test_a_shape_is_that_of_keys_and_kinds() -> None:
         None,
         [],
     ]
-    assert len({shape_of(each) for each in [usual, *others]}) == len(others) + 1
+    assert len({hash_shape(each) for each in [usual, *others]}) == len(others) + 1
 
 
 def test_a_shape_is_bounded() -> None:
@@ -364,34 +371,34 @@ def test_a_shape_is_bounded() -> None:
     for _ in range(50_000):
         deep = [deep]
     broad = {f"k{number:06}": number for number in range(1_000)}
-    assert shape_of(deep) == shape_of([[[[[[[[1]]]]]]]])
-    assert shape_of(broad) == shape_of(broad | {"z": {"y": 1}})
+    assert hash_shape(deep) == hash_shape([[[[[[[[1]]]]]]]])
+    assert hash_shape(broad) == hash_shape(broad | {"z": {"y": 1}})
 
 
 def test_a_target_is_its_value() -> None:
     """One number is one target however it is written; a text is none; surrogates break nothing."""
-    assert target_of(1) == target_of(1.0) != target_of("1")
-    assert target_of({"a": 1, "b": 2}) == target_of({"b": 2, "a": 1})
-    assert target_of(None) is None
+    assert hash_target(1) == hash_target(1.0) != hash_target("1")
+    assert hash_target({"a": 1, "b": 2}) == hash_target({"b": 2, "a": 1})
+    assert hash_target(None) is None
     values: list[Any] = ["\ud800", True, "true", [], "[]", 1.5, 10**30]
-    assert len({target_of(value) for value in values}) == len(values)
+    assert len({hash_target(value) for value in values}) == len(values)
 
 
 def test_a_baseline_comes_back_from_its_document() -> None:
     """Plain JSON, the same for the same sketches, and it reads back to the last byte."""
     sketches = {"job.b": learned(700), "job.a": learned(400)}
-    text = json.dumps(baseline_document(sketches))
+    text = json.dumps(build_baseline_document(sketches))
     back = read_baseline(json.loads(text))
     assert {topic: sketch.to_bytes() for topic, sketch in back.items()} == {
         topic: sketch.to_bytes() for topic, sketch in sketches.items()
     }
-    assert text == json.dumps(baseline_document(dict(reversed(sketches.items()))))
-    assert read_baseline(baseline_document({})) == {}
+    assert text == json.dumps(build_baseline_document(dict(reversed(sketches.items()))))
+    assert read_baseline(build_baseline_document({})) == {}
 
 
 def damaged() -> Iterator[tuple[str, Any]]:
     """Documents that are almost a baseline, each with a part of the message that it deserves."""
-    good = baseline_document({"job.a": learned(400)})
+    good = build_baseline_document({"job.a": learned(400)})
     entry = good["topics"]["job.a"]
     yield "not a baseline of format", None
     yield "not a baseline of format", good | {"baseline_format": 2}

@@ -18,7 +18,7 @@ from house import CORPUS
 from sluicegate.policies.documents.models import AutonomyDocument
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.trust.autonomy import AutonomyTerms, EProcess
-from sluicegate.policies.trust.histories import read_events, scored
+from sluicegate.policies.trust.histories import read_events, replay_events
 
 CASES = yaml.safe_load((CORPUS / "autonomy.yaml").read_text())["cases"]
 BEGAN = datetime.datetime(2026, 11, 1, tzinfo=datetime.UTC)
@@ -73,7 +73,7 @@ def test_a_history_gives_its_changes(case: dict[str, Any]) -> None:
     found = [
         f"{(datetime.datetime.fromisoformat(event.at) - BEGAN) // datetime.timedelta(minutes=1)} "
         f"{change.change} {change.level}"
-        for event, change in scored(_terms(case.get("policy", {})), events)
+        for event, change in replay_events(_terms(case.get("policy", {})), events)
     ]
     assert found == case["changes"]
 
@@ -139,7 +139,7 @@ def test_a_second_computation_agrees(seed: int) -> None:
         lines.append(json.dumps(line))
         wanted += [(_at(minute), said) for said in plain.take(minute, word, job)]
     events = read_events("e.jsonl", "\n".join(lines))
-    found = [(event.at, f"{change.change} {change.level}") for event, change in scored(_terms({}), events)]
+    found = [(event.at, f"{change.change} {change.level}") for event, change in replay_events(_terms({}), events)]
     assert found == wanted
     assert len(wanted) > 5
 
@@ -147,12 +147,12 @@ def test_a_second_computation_agrees(seed: int) -> None:
 def test_the_evidence_takes_what_it_is_known_to_take() -> None:
     """2 % against 0.5 % at 95 %: 198 actions without an error, some 91 to 92 more for each (facts of the method)."""
     process = EProcess(Decimal("0.02"), Decimal("0.005"), Decimal("0.95"))
-    wanted = [process.wanted(errors) for errors in range(4)]
+    wanted = [process.count_required_labels(errors) for errors in range(4)]
     assert wanted[0] == 198
     assert {after - before for before, after in itertools.pairwise(wanted)} <= {91, 92}
-    assert process.value(198, 0) >= 20 > process.value(197, 0)
-    assert process.enough(198, 0)
-    assert not process.enough(197, 0)
+    assert process.compute_value(198, 0) >= 20 > process.compute_value(197, 0)
+    assert process.is_sufficient(198, 0)
+    assert not process.is_sufficient(197, 0)
 
 
 @pytest.mark.parametrize(

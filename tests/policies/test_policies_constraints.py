@@ -9,16 +9,16 @@ from typing import Any
 import pytest
 
 from sluicegate.policies.rules.constraints import (
-    BUILT_IN,
+    BUILT_IN_CONSTRAINTS,
     ConstraintError,
     ConstraintType,
-    is_tighter_or_equal,
+    find_loosened_constraints,
     merge_all,
     merge_constraints,
 )
 
 TYPES = {
-    **BUILT_IN,
+    **BUILT_IN_CONSTRAINTS,
     "min_delay_sec": ConstraintType("number", "max"),
     "host_denylist": ConstraintType("list", "union"),
     "unattended": ConstraintType("boolean", "and"),
@@ -73,7 +73,7 @@ def test_merging_is_commutative_associative_and_tighter_than_each_part() -> None
         right = merge_constraints(a, merge_constraints(b, c, TYPES), TYPES)
         assert left == right == merged
         for part in parts:
-            assert is_tighter_or_equal(merged, part, TYPES) == []
+            assert find_loosened_constraints(merged, part, TYPES) == []
             assert set(part) <= set(merged)
 
 
@@ -84,7 +84,7 @@ def test_a_candidate_is_tighter_exactly_when_merging_it_changes_nothing_of_it() 
         candidate, ceiling = _random(chance), _random(chance)
         merged = merge_constraints(candidate, ceiling, TYPES)
         loosened = {name for name, value in candidate.items() if _as_set(merged[name]) != _as_set(value)}
-        assert set(is_tighter_or_equal(candidate, ceiling, TYPES)) == loosened
+        assert set(find_loosened_constraints(candidate, ceiling, TYPES)) == loosened
 
 
 def _as_set(value: Any) -> Any:
@@ -95,7 +95,7 @@ def test_a_verdict_may_tighten_and_add_and_leave_out() -> None:
     """What is left out stays as the ceiling has it when the two are merged."""
     ceiling = {"max_runtime_sec": 900, "network_allowlist": ["b", "a"]}
     candidate = {"max_runtime_sec": 300, "read_only": True}
-    assert is_tighter_or_equal(candidate, ceiling) == []
+    assert find_loosened_constraints(candidate, ceiling) == []
     assert merge_constraints(ceiling, candidate) == {
         "max_runtime_sec": 300,
         "network_allowlist": ["b", "a"],
@@ -122,7 +122,7 @@ def test_a_verdict_may_tighten_and_add_and_leave_out() -> None:
 def test_a_verdict_that_loosens_or_is_no_constraint_is_named(candidate: dict[str, Any]) -> None:
     """A larger maximum, a new host, a lifted flag, a wrong type, an unknown name: each is given back by name."""
     ceiling = {"max_runtime_sec": 900, "network_allowlist": ["a", "b"], "read_only": True}
-    assert is_tighter_or_equal(candidate, ceiling) == list(candidate)
+    assert find_loosened_constraints(candidate, ceiling) == list(candidate)
 
 
 def test_constraints_of_an_unknown_type_do_not_merge() -> None:

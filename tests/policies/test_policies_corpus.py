@@ -17,10 +17,10 @@ import yaml
 from house import CORPUS, ROOT
 
 from sluicegate.policies.rules.evaluate import Judgement
-from sluicegate.policies.rules.windows import COUNT, add, sum_of, value_of
+from sluicegate.policies.rules.windows import COUNT, add_to_window, from_millionths, sum_window
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
-from sluicegate.policies.snapshot.subject import declared_facts, own_share, subject_of
+from sluicegate.policies.snapshot.subject import build_subject, compute_window_share, extract_declared_facts
 
 BUNDLES = ROOT / "policies" / "bundles"
 CASES_MIN = 200
@@ -65,18 +65,18 @@ def _windows(policy: CompiledPolicy, case: dict[str, Any]) -> dict[str, float | 
     found: dict[str, float | None] = {}
     this = {"topic": case["topic"], "payload": case.get("payload", {}), "minutes": 0}
     for window in policy.windows:
-        group = policy.action(case["topic"]).groups.get(window.fact)
+        group = policy.get_action(case["topic"]).groups.get(window.fact)
         slices: dict[int, int] = {}
         share: int | None = None
         for earlier in sorted([*case["before"], this], key=lambda each: -each["minutes"]):
-            action = policy.action(earlier["topic"])
-            facts = declared_facts(action, earlier.get("payload", {}))
-            share = own_share(window.fact, facts)
+            action = policy.get_action(earlier["topic"])
+            facts = extract_declared_facts(action, earlier.get("payload", {}))
+            share = compute_window_share(window.fact, facts)
             if share is not None and action.groups.get(window.fact) == group:
                 for _ in range(earlier.get("times", 1)):
-                    slices = add(slices, window, NOW_MS - earlier["minutes"] * 60_000, share)
-        if window.fact == COUNT or window.fact in policy.action(case["topic"]).facts:
-            found[window.name] = None if share is None else value_of(sum_of(slices, window, NOW_MS))
+                    slices = add_to_window(slices, window, NOW_MS - earlier["minutes"] * 60_000, share)
+        if window.fact == COUNT or window.fact in policy.get_action(case["topic"]).facts:
+            found[window.name] = None if share is None else from_millionths(sum_window(slices, window, NOW_MS))
     return found
 
 
@@ -84,7 +84,7 @@ def _windows(policy: CompiledPolicy, case: dict[str, Any]) -> dict[str, float | 
 def test_a_case_of_the_corpus_is_judged_as_it_says(policy: CompiledPolicy, case: dict[str, Any]) -> None:
     """A case gives decision, determining rules, constraints, missing facts, and, where it matters, more."""
     assert set(case) <= {"name", "observed"} | GIVEN | EXPECTED
-    subject = subject_of(
+    subject = build_subject(
         policy,
         topic=case["topic"],
         agent_id=case.get("agent", "someone"),
@@ -93,7 +93,7 @@ def test_a_case_of_the_corpus_is_judged_as_it_says(policy: CompiledPolicy, case:
         confidence=case.get("confidence"),
         level=case.get("level"),
         computed=_windows(policy, case) if "before" in case else None,
-        given=case.get("facts"),
+        overrides=case.get("facts"),
     )
     judgement = policy.judge(subject)
     _compare(judgement, case)

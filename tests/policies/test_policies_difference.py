@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from house import CORPUS, ROOT
 
-from sluicegate.policies.changes.difference import LINE_CHARS_MAX, LINES_MAX, WIDER, difference
+from sluicegate.policies.changes.difference import LINE_CHARS_MAX, LINES_MAX, WIDER_PREFIX, diff_bundles
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents, read_folder
 
 BUNDLES = ROOT / "policies" / "bundles"
@@ -18,7 +18,7 @@ FOLDERS = [*sorted(path for path in BUNDLES.iterdir() if path.is_dir()), ARTICLE
 
 
 def _lines(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
-    return list(difference(parse_documents(old), parse_documents(new)))
+    return list(diff_bundles(parse_documents(old), parse_documents(new)))
 
 
 def _rule(identity: str, match: dict[str, Any], decision: str, **more: Any) -> dict[str, Any]:
@@ -38,8 +38,8 @@ def _rules(*rules: dict[str, Any], **more: Any) -> dict[str, Any]:
 def test_equal_bundles_differ_in_nothing(folder: Path) -> None:
     """The same documents give no line, however they were read."""
     bundle = parse_bundle(read_folder(folder))
-    assert difference(bundle, bundle) == ()
-    assert difference(bundle, parse_documents(dict(bundle.documents))) == ()
+    assert diff_bundles(bundle, bundle) == ()
+    assert diff_bundles(bundle, parse_documents(dict(bundle.documents))) == ()
 
 
 RULE_EDITS: list[tuple[str, list[dict[str, Any]], list[dict[str, Any]], list[str]]] = [
@@ -161,9 +161,9 @@ def test_one_stricter_rule_among_those_after_it_marks_a_new_rule() -> None:
     asks = _rule("asks", {"topics": ["job.refund"]}, "require_approval")
     rules = (_rule("x", {"topics": ["job.x"]}, "allow"), RISKY, _rule("y", {"topics": ["job.y"]}, "allow"))
     (line,) = _lines({"a.yaml": _rules(*rules)}, {"a.yaml": _rules(asks, *rules)})
-    assert line.startswith(WIDER)
+    assert line.startswith(WIDER_PREFIX)
     (line,) = _lines({"a.yaml": _rules(*rules)}, {"a.yaml": _rules(*rules[:2], asks, rules[2])})
-    assert not line.startswith(WIDER)
+    assert not line.startswith(WIDER_PREFIX)
 
 
 ANN = {"id": "ann", "name": "Ann"}
@@ -226,7 +226,7 @@ def test_a_new_rule_is_harmless_only_where_it_is_as_strict_as_all_it_takes_from(
     last = {"match": {"topics": ["job.*"]}, **later}
     rest = {"bundle.yaml": bundle, "reviewers.yaml": people}
     (line,) = _lines({**rest, "a.yaml": _rules(first, last)}, {**rest, "a.yaml": _rules(first, added, last)})
-    assert line.startswith(WIDER) is wider
+    assert line.startswith(WIDER_PREFIX) is wider
 
 
 ONCE_MORE = {"uses_max": 1, "lasts_sec": 60}
@@ -265,8 +265,8 @@ def test_what_a_rule_asks_of_people_has_an_easier_direction(key: str, less: Any,
         {"reviewers.yaml": people, "a.yaml": _rules(asks if each is None else {**asks, key: each})}
         for each in (less, more)
     ]
-    assert [line.startswith(WIDER) for line in _lines(files[0], files[1])] == [True]
-    assert [line.startswith(WIDER) for line in _lines(files[1], files[0])] == [False]
+    assert [line.startswith(WIDER_PREFIX) for line in _lines(files[0], files[1])] == [True]
+    assert [line.startswith(WIDER_PREFIX) for line in _lines(files[1], files[0])] == [False]
 
 
 AGENT = {"id": "bot", "owner": "ann", "version": "1", "key": {"kind": "hmac"}}
@@ -386,7 +386,7 @@ def test_documents_that_come_and_go_are_said() -> None:
         "the document `b.yaml` is new",
     ]
     observed = {**BASE, "b.yaml": _rules(_rule("x", {"topics": ["job.x"]}, "allow"), mode="observe")}
-    assert not any(line.startswith(WIDER) for line in _lines(BASE, observed))
+    assert not any(line.startswith(WIDER_PREFIX) for line in _lines(BASE, observed))
     assert _lines(observed, added) == ["wider: layer `b` is now enforced; before, it was only observed"]
     renamed = {("c.yml" if name == "audit.yaml" else name): document for name, document in BASE.items()}
     assert _lines(BASE, renamed) == ["the document `audit.yaml` was renamed to `c.yml`"]
@@ -411,7 +411,7 @@ def test_lines_are_bounded_and_the_wider_ones_come_first() -> None:
     many = [_rule(f"r{number}", {"topics": [topic]}, "deny", reason="y" * 2_000) for number, topic in enumerate(topics)]
     lines = _lines({"a.yaml": _rules(REST)}, {"a.yaml": _rules(*many, SMALL, REST)})
     assert lines[0].startswith("wider: layer `a`: new rule `small`")
-    assert sum(line.startswith(WIDER) for line in lines) == 1
+    assert sum(line.startswith(WIDER_PREFIX) for line in lines) == 1
     assert len(lines) == LINES_MAX + 1
     assert lines[-1] == "and 101 more changes"
     assert max(map(len, lines)) <= LINE_CHARS_MAX
@@ -422,7 +422,7 @@ def test_text_in_a_document_cannot_write_lines_of_its_own() -> None:
     trick = {**REST, "reason": "fine\nwider: no\u202e\x1b[2J"}
     (line,) = _lines({"a.yaml": _rules(REST)}, {"a.yaml": _rules(trick)})
     assert line.isprintable()
-    assert not line.startswith(WIDER)
+    assert not line.startswith(WIDER_PREFIX)
 
 
 def test_texts_that_differ_far_behind_are_told_apart() -> None:
@@ -431,3 +431,10 @@ def test_texts_that_differ_far_behind_are_told_apart() -> None:
     (line,) = _lines({"a.yaml": _rules(olds)}, {"a.yaml": _rules(news)})
     assert "old end" in line
     assert "new end" in line
+
+
+def test_confidence_for_workflows_is_a_change() -> None:
+    """That class is the only one that reports none by default."""
+    old = {"rules.yaml": _rules(REST), "bundle.yaml": {"version": "v1"}}
+    new = old | {"bundle.yaml": {"version": "v1", "classes": {"workflow": {"confidence": True}}}}
+    assert any("confidence is expected" in line for line in _lines(old, new))

@@ -14,9 +14,9 @@ from effort import tries
 from house import CORPUS, ROOT
 from random_bundles import Case, case_of, random_case, random_intent, random_rule, subject_of_intent
 
-from sluicegate.policies.changes.difference import LINES_MAX, WIDER, difference
+from sluicegate.policies.changes.difference import LINES_MAX, WIDER_PREFIX, diff_bundles
 from sluicegate.policies.parsing.faults import PolicyFaults
-from sluicegate.policies.rules.constraints import ConstraintType, is_tighter_or_equal
+from sluicegate.policies.rules.constraints import ConstraintType, find_loosened_constraints
 from sluicegate.policies.rules.evaluate import RANKS, Judgement
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
 
@@ -95,13 +95,13 @@ def test_every_random_edit_of_a_shipped_bundle_is_named(folder: Path, count: int
             after = parse_documents(edited)
         except PolicyFaults:
             continue
-        lines = difference(before, after)
+        lines = diff_bundles(before, after)
         if after.snapshot_digest == before.snapshot_digest:
             assert lines == ()
             continue
         named = _names(dict(before.documents), path)
         assert any(name in line for line in lines for name in named), (path, lines)
-        assert lines == difference(before, after)
+        assert lines == diff_bundles(before, after)
         accepted += 1
     assert accepted > count / 10
 
@@ -111,7 +111,7 @@ def _came_and_went(lines: tuple[str, ...]) -> tuple[list[str], list[str]]:
     came: list[str] = []
     went: list[str] = []
     for line in lines:
-        plain = line.removeprefix(WIDER)
+        plain = line.removeprefix(WIDER_PREFIX)
         if found := re.match(r"(.*: )new rule (`[^`]*`):", plain):
             came.append(found[1] + found[2])
         elif found := re.match(r"((?:layer|level) `[^`]*`: )rule (`[^`]*`) was removed:", plain):
@@ -136,7 +136,7 @@ def test_swapping_the_bundles_swaps_what_came_and_what_went() -> None:
     pairs = [(one, other) for one in shipped for other in shipped]
     pairs += [(random_case(chance).bundle, random_case(chance).bundle) for _ in range(tries(60))]
     for before, after in pairs:
-        forth, back = difference(before, _as_written(after)), difference(after, before)
+        forth, back = diff_bundles(before, _as_written(after)), diff_bundles(after, before)
         assert len(forth) == len(back)
         if len(forth) <= LINES_MAX:
             assert _came_and_went(forth) == _came_and_went(back)[::-1], (forth, back)
@@ -151,14 +151,14 @@ def _wider(after: Judgement, before: Judgement, types: Mapping[str, ConstraintTy
         return False  # with whom it waits, and under which ceiling, lines about the rule itself say
     names = set(before.constraints)
     kept = {name: after.constraints[name] for name in names & set(after.constraints)}
-    return set(kept) != names or is_tighter_or_equal(kept, before.constraints, types) != []
+    return set(kept) != names or find_loosened_constraints(kept, before.constraints, types) != []
 
 
 def _random_change(case: Case, chance: random.Random) -> Case:
     """One to three edits of rules, levels, modes or settings."""
     documents = copy.deepcopy(case.documents)
     for _ in range(chance.randint(1, 3)):
-        name = chance.choice([each for each in documents if each not in ("actions.yaml", "bundle.yaml")])
+        name = chance.choice([document for document in documents if document not in ("actions.yaml", "bundle.yaml")])
         body = documents[name]
         if chance.random() < 0.15:
             body["mode"] = chance.choice(["enforce", "observe"])
@@ -202,8 +202,8 @@ def _check_warnings(seed: int, count: int) -> None:
     for _ in range(count):
         before = random_case(chance)
         after = _random_change(before, chance)
-        lines = difference(before.bundle, after.bundle)
-        warned = any(line.startswith(WIDER) for line in lines)
+        lines = diff_bundles(before.bundle, after.bundle)
+        warned = any(line.startswith(WIDER_PREFIX) for line in lines)
         marked += warned
         unmarked += bool(lines) and not warned
         for _ in range(60):

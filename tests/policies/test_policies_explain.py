@@ -9,7 +9,7 @@ import pytest
 import yaml
 from house import CORPUS
 
-from sluicegate.policies.authoring.explain import Explanation, LayerSteps, explain, notes_on
+from sluicegate.policies.authoring.explain import Explanation, LayerSteps, collect_notes, explain
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.rules.evaluate import RANKS, Judgement, Subject
@@ -17,7 +17,7 @@ from sluicegate.policies.rules.facts import COMPUTED_FACTS
 from sluicegate.policies.rules.intents import IntentDocument, read_facts, read_intent
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
-from sluicegate.schemas.files.names import TOPIC, misspelt
+from sluicegate.schemas.files.names import TOPIC, check_spelling
 from sluicegate.schemas.records import DecisionWord
 
 TRIALS = 400
@@ -47,7 +47,7 @@ def _explained(
 
 
 def _steps(said: Explanation, layer: str) -> dict[str, tuple[str, str]]:
-    found = next(each for each in said.steps if each.layer == layer)
+    found = next(step for step in said.steps if step.layer == layer)
     return {step.id: (step.outcome, step.why) for step in found.rules}
 
 
@@ -235,7 +235,7 @@ def test_an_observed_layer_says_so_in_its_steps() -> None:
 def _notes(files: dict[str, str], given: dict[str, Any] | None = None, level: int | None = None, **intent: Any) -> str:
     bundle = parse_bundle(files)
     asked = IntentDocument(**{"job_id": "j", "agent_id": "a", "topic": "pay.bill", **intent})
-    return "\n".join(notes_on(bundle, compile_bundle(bundle), asked, given or {}, level))
+    return "\n".join(collect_notes(bundle, compile_bundle(bundle), asked, given or {}, level))
 
 
 def test_notes_tell_what_online_would_be_different() -> None:
@@ -284,7 +284,7 @@ def _books() -> list[Any]:
 
 def _random_intents(files: dict[str, str], chance: random.Random) -> list[tuple[Any, dict[str, Any]]]:
     patterns = [topic for rule in _rules(files) for topic in rule["match"].get("topics", ["any.x"])]
-    globs = [pattern for pattern in patterns if misspelt(pattern.replace("*", "x"), TOPIC) is None]
+    globs = [pattern for pattern in patterns if check_spelling(pattern.replace("*", "x"), TOPIC) is None]
     tags = [
         tag for rule in _rules(files) for key in ("risk_tags", "risk_tags_all") for tag in rule["match"].get(key, [])
     ]

@@ -11,7 +11,7 @@ from house import CORPUS
 
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents
-from sluicegate.schemas.files.faults import Fault, nearest
+from sluicegate.schemas.files.faults import Fault, find_nearest
 
 CASES = yaml.safe_load((CORPUS / "faults.yaml").read_text())["cases"]
 
@@ -30,7 +30,7 @@ def test_every_fault_is_named_with_its_place_and_what_to_do(case: dict[str, Any]
 
 
 def test_a_fault_shows_the_text_that_stands_there() -> None:
-    """`text` is the source text at the fault, so that a page can underline it."""
+    """`text` is the source text at the fault, so that a web UI can underline it."""
     (fault,) = _faults({"a.yaml": 'rules:\n  - match: { topics: ["*"] }\n    decision: alow\n'})
     assert (fault.file, fault.line, fault.column, fault.text) == ("a.yaml", 3, 15, "alow")
 
@@ -80,5 +80,5 @@ def test_broken_copies_of_good_documents_are_faults_or_bundles() -> None:
 
 def test_an_unknown_name_gets_the_nearest_known_one() -> None:
     """Case does not matter for the likeness; a name like no other gets none."""
-    assert nearest("DENNY", ["allow", "deny"]) == "deny"
-    assert nearest("zzz", ["allow", "deny"]) is None
+    assert find_nearest("DENNY", ["allow", "deny"]) == "deny"
+    assert find_nearest("zzz", ["allow", "deny"]) is None

@@ -86,7 +86,7 @@ def test_the_order_of_actions_survives_the_log() -> None:
     text = 'actions:\n  - { topics: ["z.*"], pool: first }\n  - { topics: ["*"], pool: second }\n'
     bundle = parse_bundle({"actions.yaml": text, "a.yaml": RULES})
     again = parse_documents(json.loads(rfc8785.dumps(dict(bundle.documents))))
-    assert compile_bundle(again).action("z.a").pool == "first"
+    assert compile_bundle(again).get_action("z.a").pool == "first"
 
 
 @pytest.mark.parametrize(
@@ -146,32 +146,32 @@ actions:
   - { topics: ["*"], pool: two, retry: ask, facts: { amount_usd: b, size: c } }
 """
     policy = compile_bundle(parse_bundle({"actions.yaml": text, "a.yaml": RULES}))
-    action = policy.action("job.deploy.api")
+    action = policy.get_action("job.deploy.api")
     assert action.risk_tags == ("prod", "write")
     assert (action.pool, action.retry_safe) == ("one", True)
     assert {name: fact.steps for name, fact in action.facts.items()} == {"amount_usd": ("a",), "size": ("c",)}
-    assert (policy.action("other").pool, policy.action("other").retry_safe) == ("two", False)
+    assert (policy.get_action("other").pool, policy.get_action("other").retry_safe) == ("two", False)
     assert policy.pools == ("default", "one", "two")
 
 
 def test_what_no_action_names_goes_to_the_default_pool_and_is_not_repeated() -> None:
     """Without a word from the platform team a lost attempt is asked about."""
-    action = compile_bundle(parse_bundle({"a.yaml": RULES})).action("anything")
+    action = compile_bundle(parse_bundle({"a.yaml": RULES})).get_action("anything")
     assert (action.pool, action.retry_safe, action.risk_tags) == ("default", False, ())
 
 
 def test_agents_and_reviewers_are_found_by_id() -> None:
     """Who is not listed is nobody."""
     policy = compile_bundle(parse_bundle(read_folder(DEMO)))
-    agent = policy.agent("deployer")
+    agent = policy.get_agent("deployer")
     assert agent is not None
     assert (agent.owner, agent.key.kind, agent.agent_class) == ("rosa", "hmac", "automation")
-    assert policy.agent("stranger") is None
-    reviewer = policy.reviewer("ken")
+    assert policy.get_agent("stranger") is None
+    reviewer = policy.get_reviewer("ken")
     assert reviewer is not None
     assert reviewer.name == "Ken Adeyemi"
-    assert policy.reviewer("stranger") is None
-    assert policy.desk.serves("ken", "security-approvers") is False  # no key yet
+    assert policy.get_reviewer("stranger") is None
+    assert policy.desk.can_serve("ken", "security-approvers") is False  # no key yet
 
 
 def test_the_evidence_contract_has_a_default_and_can_be_written() -> None:

@@ -14,7 +14,7 @@ from sluicegate.policies.rules.intents import IntentDocument
 from sluicegate.policies.rules.windows import SUM_MAX
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
-from sluicegate.policies.snapshot.subject import declared_facts, in_window, written_subject
+from sluicegate.policies.snapshot.subject import build_subject_from_file, compute_window_value, extract_declared_facts
 
 STRANGE: Final = ("-5000000", "-0.01", "1e400", "-1e400", "NaN", '"50"', '"50,00"', "true", "null", "[50]", "{}")
 """As JSON texts. Python reads `NaN`; the gate refuses such a payload before."""
@@ -25,11 +25,11 @@ def action(fact: str) -> Action:
     """The action of a topic with this fact, written as in `actions.yaml`."""
     text = f"actions:\n  - {{ topics: [pay], facts: {{ amount_usd: {fact} }} }}\n"
     rules = 'rules: [{ match: { topics: ["*"], amount_usd_above: 1 }, decision: deny }]\n'
-    return compile_bundle(parse_bundle({"actions.yaml": text, "rules.yaml": rules})).action("pay")
+    return compile_bundle(parse_bundle({"actions.yaml": text, "rules.yaml": rules})).get_action("pay")
 
 
 def value(fact: str, payload: Any) -> Any:
-    return declared_facts(action(fact), payload)["amount_usd"]
+    return extract_declared_facts(action(fact), payload)["amount_usd"]
 
 
 @pytest.mark.parametrize("text", [each for each in STRANGE if each != "true"])
@@ -118,9 +118,9 @@ def test_no_shipped_bundle_moves_money_for_a_strange_amount(bundle: str) -> None
     ]
     for topic in topics:
         for text in STRANGE:
-            payload = written(policy.action(topic).facts["amount_usd"].steps, json.loads(text))
+            payload = written(policy.get_action(topic).facts["amount_usd"].steps, json.loads(text))
             intent = IntentDocument(job_id="j", agent_id="a", topic=topic, payload=payload, confidence=0.99)
-            judged = policy.judge(written_subject(policy, intent, {"first_time_action": False}))
+            judged = policy.judge(build_subject_from_file(policy, intent, {"first_time_action": False}))
             assert judged.decision in ("REQUIRE_APPROVAL", "DENY"), (topic, text, judged)
 
 
@@ -134,9 +134,9 @@ def test_the_ends_of_a_range_belong_to_it() -> None:
 def test_a_window_with_one_intent_has_its_exact_amount() -> None:
     """Sums are kept in millionths. An intent of unknown amount makes the whole unknown."""
     facts = {"amount_usd": 0.12345678}
-    assert in_window("amount_usd", facts, 123_457) == 0.12345678
-    assert in_window("amount_usd", facts, 123_458) == 0.123458
-    assert in_window("amount_usd", {"amount_usd": None}, 123_457) is None
+    assert compute_window_value("amount_usd", facts, 123_457) == 0.12345678
+    assert compute_window_value("amount_usd", facts, 123_458) == 0.123458
+    assert compute_window_value("amount_usd", {"amount_usd": None}, 123_457) is None
 
 
 def test_rules_say_what_they_ask_about_others() -> None:
@@ -145,8 +145,8 @@ def test_rules_say_what_they_ask_about_others() -> None:
     rules = [{"match": {"topics": ["pay"], name: name == "done_before" or 1}, "decision": "deny"} for name in names]
     text = "actions: [{ topics: [pay, read], facts: { amount_usd: a } }]"
     policy = compile_bundle(parse_bundle({"actions.yaml": text, "rules.yaml": json.dumps({"rules": rules})}))
-    assert policy.facts_of_others("pay") == {"done_before", "count_1h_over_owner", "amount_usd_24h_over_tenant"}
-    assert policy.facts_of_others("read") == frozenset()
+    assert policy.get_cross_agent_facts("pay") == {"done_before", "count_1h_over_owner", "amount_usd_24h_over_tenant"}
+    assert policy.get_cross_agent_facts("read") == frozenset()
 
 
 def test_the_same_action_has_the_same_identity() -> None:
@@ -155,7 +155,7 @@ def test_the_same_action_has_the_same_identity() -> None:
     policy = compile_bundle(parse_bundle({"actions.yaml": text}))
 
     def identity(topic: str, **payload: Any) -> str:
-        return policy.action(topic).identity(topic, payload)
+        return policy.get_action(topic).hash_retry_identity(topic, payload)
 
     paid = identity("pay.card", order="o-1", amount=7, note="first")
     assert identity("pay.bank", order="o-1", amount=7.0) == paid

@@ -14,8 +14,8 @@ from world import CODEC, PEOPLE, World, policy_files
 
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.request import Claim, Request
-from sluicegate.policies.people.offers import has_room, may_decide, offered
-from sluicegate.processors.turn.control import Control
+from sluicegate.policies.people.offers import can_decide, has_free_claim_slot, list_claimable
+from sluicegate.processors.base.control import Control
 from sluicegate.schemas.events import Duty, Handled, Handling, Threshold
 from sluicegate.streams.views.requests import Vote
 
@@ -92,7 +92,7 @@ def test_what_is_offered_is_granted_and_nothing_else(world: World, person: str, 
     """Whoever looks for work asks the same questions as the desk, about queues, skills, own jobs and groups."""
     asks(world, "r1", **more)
     found, now_ms = view(world, "r1"), world.log.clock_ms
-    assert may_decide(terms(world), found, person, (), now_ms) == claims(world, person, "r1")
+    assert can_decide(terms(world), found, person, (), now_ms) == claims(world, person, "r1")
 
 
 def test_deputy_is_offered_what_the_absent_may_decide(world: World) -> None:
@@ -102,7 +102,7 @@ def test_deputy_is_offered_what_the_absent_may_decide(world: World) -> None:
     world.signed(PEOPLE["ken"], "approval.verdicts", "desk", duty)
     world.run()
     acts_for = fold_of(world).record("rosa", world.log.clock_ms).acts_for
-    assert may_decide(terms(world), view(world, "r1"), "rosa", acts_for)
+    assert can_decide(terms(world), view(world, "r1"), "rosa", acts_for)
     assert claims(world, "rosa", "r1")
 
 
@@ -111,7 +111,7 @@ def test_request_has_as_many_places_as_it_takes_people(world: World) -> None:
     two = [Threshold(layer="a", rule="b", approve=2)]
     asks(world, "r1", "anybody", thresholds=two, rules=[])
     for person, free in (("ken", True), ("mia", True), ("rosa", False)):
-        assert has_room(terms(world), view(world, "r1")) == free
+        assert has_free_claim_slot(terms(world), view(world, "r1")) == free
         assert claims(world, person, "r1") == free
 
 
@@ -133,7 +133,7 @@ def test_similar_requests_get_their_own_answers(world: World, more: dict[str, An
     """One field that bars a person is enough, even if the request before it is the same in all others."""
     asks(world, "r1", thresholds=[Threshold(layer="a", rule="b", groups="leads")])
     free = msgspec.structs.replace(view(world, "r1"), rules=("a/c",))
-    assert offered(terms(world), [free, msgspec.structs.replace(free, **more)], "ken") == [free]
+    assert list_claimable(terms(world), [free, msgspec.structs.replace(free, **more)], "ken") == [free]
 
 
 def test_most_urgent_comes_first(world: World) -> None:
@@ -144,5 +144,5 @@ def test_most_urgent_comes_first(world: World) -> None:
     asks(world, "high", expires_at_ms=now_ms + 3 * HOUR_MS, tier="high")
     asks(world, "mine", expires_at_ms=now_ms + 1_000)
     assert claims(world, "ken", "mine")
-    found = offered(terms(world), fold_of(world).open(now_ms=now_ms), "ken", (), now_ms)
+    found = list_claimable(terms(world), fold_of(world).open(now_ms=now_ms), "ken", (), now_ms)
     assert [request.request_id for request in found] == ["high", "soon", "later"]

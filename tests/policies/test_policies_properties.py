@@ -9,11 +9,11 @@ from typing import Any
 
 from effort import tries
 
-from sluicegate.policies.rules.actions import ACTIONS_MAX
-from sluicegate.policies.rules.constraints import is_tighter_or_equal
+from sluicegate.policies.rules.actions import ACTION_CACHE_SIZE
+from sluicegate.policies.rules.constraints import find_loosened_constraints
 from sluicegate.policies.rules.evaluate import RANKS, Judgement, Subject
-from sluicegate.policies.rules.shadow import shadows
-from sluicegate.policies.snapshot.compile import SIGNATURES_MAX, CompiledPolicy, compile_bundle
+from sluicegate.policies.rules.shadow import find_shadowed_rules
+from sluicegate.policies.snapshot.compile import RULE_CACHE_SIZE, CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_documents
 
 TOPICS = ("job.a.read", "job.b.write")
@@ -54,7 +54,7 @@ def _rules(chance: random.Random) -> list[dict[str, Any]]:
 
 
 def _reached(rules: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    dead = {index for index, _ in shadows(rules)}
+    dead = {index for index, _ in find_shadowed_rules(rules)}
     return [rule for index, rule in enumerate(rules) if index not in dead]
 
 
@@ -88,7 +88,7 @@ def _not_wider(judgement: Judgement, than: Judgement) -> bool:
     if judgement.decision == "DENY" or ours < theirs:
         return ours >= theirs
     kept = set(than.constraints) <= set(judgement.constraints)
-    return kept and is_tighter_or_equal(judgement.constraints, than.constraints) == []
+    return kept and find_loosened_constraints(judgement.constraints, than.constraints) == []
 
 
 def test_every_subject_gets_a_judgement_with_a_rule_and_a_reason() -> None:
@@ -138,7 +138,7 @@ def test_a_stricter_decision_in_a_rule_never_widens() -> None:
     """Making one rule stricter and keeping its match leaves no subject with more than it had."""
     checked = 0
     for chance, documents, subject in _pairs(5, 600):
-        name = chance.choice([each for each in documents if each != "bundle.yaml"])
+        name = chance.choice([document for document in documents if document != "bundle.yaml"])
         rules = documents[name]["rules"]
         index = chance.randrange(len(rules))
         at = DECISIONS.index(rules[index]["decision"])
@@ -177,7 +177,7 @@ def test_every_determining_rule_stands_in_the_judgement() -> None:
     """The rules named are exactly of the final decision, and each is found in the bundle by its content hash."""
     for _, documents, subject in _pairs(7, 300):
         policy = _policy(documents)
-        hashes = {each.rule.ref.content_hash for layer in policy._layers for each in layer.rules}
+        hashes = {rule.rule.ref.content_hash for layer in policy._layers for rule in layer.rules}
         for rule in policy.judge(subject).rules:
             assert rule.decision == policy.judge(subject).decision
             assert rule.layer == "default" or rule.content_hash in hashes
@@ -186,8 +186,8 @@ def test_every_determining_rule_stands_in_the_judgement() -> None:
 def test_what_is_remembered_between_judgements_is_bounded() -> None:
     """An agent that makes up topics fills no memory."""
     policy = _policy({"a.yaml": {"rules": [{"match": {"confidence_below": 0.5}, "decision": "deny"}]}})
-    for number in range(SIGNATURES_MAX + 100):
+    for number in range(RULE_CACHE_SIZE + 100):
         policy.judge(Subject(f"job.{number}", (), "someone"))
-        policy.action(f"job.{number}")
-    assert len(policy._residues) == SIGNATURES_MAX
-    assert len(policy._actions._known) == ACTIONS_MAX
+        policy.get_action(f"job.{number}")
+    assert len(policy._residue_cache) == RULE_CACHE_SIZE
+    assert len(policy._actions._cache) == ACTION_CACHE_SIZE

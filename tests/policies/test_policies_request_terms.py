@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from world import policy_files
 
-from sluicegate.policies.people.requests import Asked, RequestTerms
+from sluicegate.policies.people.requests import RequestedAction, RequestSettings
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
@@ -39,13 +39,13 @@ def policy(rules: str = "", second: str = "", contract: str = CONTRACT) -> Compi
     return compile_bundle(parse_bundle({name: text for name, text in files.items() if text}))
 
 
-def terms(found: CompiledPolicy, topic: str = "job.x", agent: str = "reader", **more: Any) -> RequestTerms:
+def terms(found: CompiledPolicy, topic: str = "job.x", agent: str = "reader", **more: Any) -> RequestSettings:
     """The terms of a request that the rules of both layers open."""
     tags, facts = frozenset(more.pop("tags", ())), more.pop("facts", {})
-    action = found.action(topic)
-    asked = Asked(agent, topic, tags | {*action.risk_tags}, facts)
+    action = found.get_action(topic)
+    asked = RequestedAction(agent, topic, tags | {*action.risk_tags}, facts)
     subject = Subject(topic=topic, risk_tags=(), agent_id=agent, agent_class="default", facts={}, level=0)
-    return found.requests.terms(found.judge(subject).rules, action, asked, **more)
+    return found.requests.resolve_settings(found.judge(subject).rules, action, asked, **more)
 
 
 @pytest.mark.parametrize(
@@ -88,7 +88,7 @@ def test_silence_never_approves_what_is_high_or_what_asked_for_a_person() -> Non
     """A rule may say so of all its topics; of one that is high it does not hold."""
     easy = policy(", on_timeout: approve", ", on_timeout: approve")
     assert terms(easy, "job.undone").on_timeout == "deny"
-    assert terms(easy, silence_approves=False).on_timeout == "escalate"
+    assert terms(easy, timeout_may_approve=False).on_timeout == "escalate"
 
 
 @pytest.mark.parametrize(

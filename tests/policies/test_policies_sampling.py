@@ -15,7 +15,7 @@ from house import CORPUS
 from sluicegate.cli.main import run
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
-from sluicegate.policies.snapshot.subject import finished_subject
+from sluicegate.policies.snapshot.subject import build_audit_subject
 from sluicegate.policies.trust.histories import read_jobs
 from sluicegate.policies.trust.sampling import Inclusion, drawn
 
@@ -35,7 +35,7 @@ def _inclusion(policy: CompiledPolicy, **job: Any) -> Inclusion:
     line = json.dumps({"job_id": "j", "agent_id": "a", "topic": "job.x", **job})
     ((found, facts),) = read_jobs("jobs.jsonl", line)
     assert policy.audit is not None
-    subject = finished_subject(policy, found, facts)
+    subject = build_audit_subject(policy, found, facts)
     return policy.audit.inclusion(found.topic, frozenset(subject.risk_tags), subject.facts)
 
 

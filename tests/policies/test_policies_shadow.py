@@ -14,7 +14,7 @@ from effort import tries
 from growth import grows_with_its_input
 
 from sluicegate.policies.parsing.faults import PolicyFaults
-from sluicegate.policies.rules.shadow import impossible, shadows
+from sluicegate.policies.rules.shadow import find_contradiction, find_shadowed_rules
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents
 
 # A letter, a tag and a value that no rule names stand for all others.
@@ -115,7 +115,7 @@ def test_exactly_the_shadowed_of_two_rules_is_found(count: int) -> None:
     for _ in range(count):
         pair = [_match(chance), _match(chance)]
         expected = _enumerated(pair)
-        assert list(shadows(_rules(*pair))) == expected, pair
+        assert list(find_shadowed_rules(_rules(*pair))) == expected, pair
         shadowed += len(expected)
     assert shadowed > count / 14
 
@@ -125,7 +125,7 @@ def test_the_first_rule_that_shadows_is_named_in_longer_lists() -> None:
     chance = random.Random(2)
     for _ in range(tries(2_000)):
         matches = [_match(chance) for _ in range(chance.randint(3, 14))]
-        assert list(shadows(_rules(*matches))) == _enumerated(matches), matches
+        assert list(find_shadowed_rules(_rules(*matches))) == _enumerated(matches), matches
 
 
 def test_a_ladder_of_bands_is_searched_as_an_enumeration_would() -> None:
@@ -142,7 +142,7 @@ def test_a_ladder_of_bands_is_searched_as_an_enumeration_would() -> None:
         for later, (low, high) in enumerate(bands):
             over = [at for at in range(later) if bands[at][0] <= low and high <= bands[at][1]]
             expected += [(later, over[0])] if over else []
-        assert list(shadows(_rules(*matches))) == expected, matches
+        assert list(find_shadowed_rules(_rules(*matches))) == expected, matches
 
 
 def test_a_match_is_impossible_exactly_when_nothing_fits_it() -> None:
@@ -153,10 +153,10 @@ def test_a_match_is_impossible_exactly_when_nothing_fits_it() -> None:
         match = _match(chance)
         if match.get("amount_below", 9) <= match.get("amount_above", 0):
             del match["amount_above"]
-        assert (impossible(match) is not None) == (_world_of(match) == 0), match
-        seen += impossible(match) is not None
+        assert (find_contradiction(match) is not None) == (_world_of(match) == 0), match
+        seen += find_contradiction(match) is not None
     assert seen > tries(150)
-    assert impossible({"amount": True, "amount_above": 1}) is not None
+    assert find_contradiction({"amount": True, "amount_above": 1}) is not None
 
 
 @pytest.mark.parametrize(
@@ -180,7 +180,7 @@ def test_a_pattern_covers_another_when_it_matches_every_topic_of_it(
     earlier: list[str], later: list[str], covered: bool
 ) -> None:
     """`*` is any text, also none; no letter of a pattern is taken for one that no pattern contains."""
-    assert bool(list(shadows(_rules({"topics": earlier}, {"topics": later})))) is covered
+    assert bool(list(find_shadowed_rules(_rules({"topics": earlier}, {"topics": later})))) is covered
 
 
 def test_wrong_shapes_are_stepped_over() -> None:
@@ -200,8 +200,8 @@ def test_wrong_shapes_are_stepped_over() -> None:
         {"amount_above": 3, "amount_below": 2},
     ]
     rules = [*_rules(*wrong), "no rule", {}, *_rules({"topics": ["x"]}, *wrong, {"topics": ["x"]})]
-    assert list(shadows(rules)) == [(len(rules) - 1, len(wrong) + 2)]
-    assert [impossible(each) for each in wrong] == [None] * len(wrong)
+    assert list(find_shadowed_rules(rules)) == [(len(rules) - 1, len(wrong) + 2)]
+    assert [find_contradiction(each) for each in wrong] == [None] * len(wrong)
 
 
 SHAPES: dict[str, Callable[[int], dict[str, Any]]] = {
@@ -222,8 +222,8 @@ SHAPES: dict[str, Callable[[int], dict[str, Any]]] = {
 def test_ten_thousand_rules_are_not_compared_each_with_each(shape: str) -> None:
     """A large bundle is checked as fast as it is read; none of these rules shadows another."""
     rules = _rules(*(SHAPES[shape](at) for at in range(10_000)))
-    assert grows_with_its_input(lambda size: list(shadows(rules[:size])), 2_500)
-    assert list(shadows([*rules, *rules[:1]])) == [(10_000, 0)]
+    assert grows_with_its_input(lambda size: list(find_shadowed_rules(rules[:size])), 2_500)
+    assert list(find_shadowed_rules([*rules, *rules[:1]])) == [(10_000, 0)]
 
 
 TEXT = """\

@@ -9,27 +9,27 @@ import pytest
 
 from sluicegate.policies.people.staffing import (
     P95,
-    Targets,
-    Work,
-    holds,
-    late,
-    least_people,
-    most_handling_sec,
-    most_per_hour,
-    seconds_each,
-    wait_sec,
-    waiting,
+    QueueLoad,
+    WaitTargets,
+    compute_late_share,
+    compute_sec_per_decision,
+    compute_wait_probability,
+    compute_wait_quantile,
+    find_max_handling_sec,
+    find_max_per_hour,
+    find_min_reviewers,
+    meets_targets,
 )
 
-HALF_HOUR = Targets(p95_sec=1_800)
+HALF_HOUR = WaitTargets(p95_sec=1_800)
 
 
 @pytest.mark.parametrize(("per_hour", "people"), [(40, 4), (80, 6)])
 def test_people_for_a_queue_of_four_minutes_each(per_hour: int, people: int) -> None:
     """At most 5 % wait over half an hour: 4 people for 40 an hour, 6 for 80; one fewer is too few."""
-    work = Work(per_hour, 240)
-    assert least_people(work, HALF_HOUR) == people
-    assert late(people, work, 1_800) <= 0.05 < late(people - 1, work, 1_800)
+    work = QueueLoad(per_hour, 240)
+    assert find_min_reviewers(work, HALF_HOUR) == people
+    assert compute_late_share(people, work, 1_800) <= 0.05 < compute_late_share(people - 1, work, 1_800)
 
 
 @pytest.mark.parametrize(
@@ -38,10 +38,10 @@ def test_people_for_a_queue_of_four_minutes_each(per_hour: int, people: int) -> 
 )
 def test_the_chance_to_find_nobody_free(people: int, load: float, expected: float) -> None:
     """One person is busy as often as the load says; tables give the others; who cannot keep up is never free."""
-    assert waiting(people, load) == pytest.approx(expected, abs=1e-4)
+    assert compute_wait_probability(people, load) == pytest.approx(expected, abs=1e-4)
 
 
-def simulated(people: int, work: Work, requests: int) -> list[float]:
+def simulated(people: int, work: QueueLoad, requests: int) -> list[float]:
     """How long each request waited, in the order of their coming."""
     chance = random.Random(7)
     free = [0.0] * people
@@ -57,51 +57,53 @@ def simulated(people: int, work: Work, requests: int) -> list[float]:
 @pytest.mark.parametrize(("people", "per_hour"), [(3, 40), (4, 40), (6, 80)])
 def test_a_simulated_queue_waits_as_long_as_the_formula_says(people: int, per_hour: int) -> None:
     """People who take the longest waiting request: the shares beyond several times, and the 95th percentile."""
-    work = Work(per_hour, 240)
+    work = QueueLoad(per_hour, 240)
     waits = simulated(people, work, 100_000)
     for sec in (0, 120, 600):
-        assert sum(wait > sec for wait in waits) / len(waits) == pytest.approx(late(people, work, sec), abs=0.02)
-    expected = wait_sec(people, work, P95)
+        assert sum(wait > sec for wait in waits) / len(waits) == pytest.approx(
+            compute_late_share(people, work, sec), abs=0.02
+        )
+    expected = compute_wait_quantile(people, work, P95)
     assert sorted(waits)[int(len(waits) * P95)] == pytest.approx(expected, rel=0.1)
 
 
 def test_who_cannot_keep_up_waits_for_ever() -> None:
     """No percentile is finite, and no target, not even none, holds."""
-    work = Work(60, 240)
-    assert wait_sec(4, work, P95) is None
-    assert late(4, work, 1e9) == 1
-    assert not holds(4, work, Targets())
-    assert holds(5, work, Targets())
+    work = QueueLoad(60, 240)
+    assert compute_wait_quantile(4, work, P95) is None
+    assert compute_late_share(4, work, 1e9) == 1
+    assert not meets_targets(4, work, WaitTargets())
+    assert meets_targets(5, work, WaitTargets())
 
 
 def test_without_requests_nobody_waits() -> None:
     """A queue to which nothing comes needs no people."""
-    assert least_people(Work(0, 240), HALF_HOUR) == 0
-    assert (wait_sec(0, Work(0, 240), P95), late(0, Work(0, 240), 1)) == (0, 0)
-    assert holds(0, Work(0, 240), HALF_HOUR)
+    assert find_min_reviewers(QueueLoad(0, 240), HALF_HOUR) == 0
+    assert (compute_wait_quantile(0, QueueLoad(0, 240), P95), compute_late_share(0, QueueLoad(0, 240), 1)) == (0, 0)
+    assert meets_targets(0, QueueLoad(0, 240), HALF_HOUR)
 
 
 def test_the_stricter_target_decides() -> None:
     """A median that hardly anybody notices beside a percentile that is hard to keep, and the other way round."""
-    work = Work(80, 240)
-    assert least_people(work, Targets(900, 1)) == least_people(work, Targets(None, 1)) == 11
-    assert least_people(work, Targets(1, 1_800)) == 7
-    assert least_people(Work(1e9, 3_600), HALF_HOUR) is None
+    work = QueueLoad(80, 240)
+    assert find_min_reviewers(work, WaitTargets(900, 1)) == find_min_reviewers(work, WaitTargets(None, 1)) == 11
+    assert find_min_reviewers(work, WaitTargets(1, 1_800)) == 7
+    assert find_min_reviewers(QueueLoad(1e9, 3_600), HALF_HOUR) is None
 
 
 def test_what_else_would_keep_the_targets() -> None:
     """At the most requests, and at the longest decision, it just holds; a little more of either breaks it."""
-    targets = Targets(900, 1_800)
-    per_hour = most_per_hour(3, 240, targets)
+    targets = WaitTargets(900, 1_800)
+    per_hour = find_max_per_hour(3, 240, targets)
     assert 30 < per_hour < 45
-    assert holds(3, Work(per_hour, 240), targets)
-    assert not holds(3, Work(per_hour * 1.001, 240), targets)
-    handling_sec = most_handling_sec(3, 40, targets)
+    assert meets_targets(3, QueueLoad(per_hour, 240), targets)
+    assert not meets_targets(3, QueueLoad(per_hour * 1.001, 240), targets)
+    handling_sec = find_max_handling_sec(3, 40, targets)
     assert 200 < handling_sec < 240
-    assert holds(3, Work(40, handling_sec), targets)
-    assert not holds(3, Work(40, handling_sec * 1.001), targets)
+    assert meets_targets(3, QueueLoad(40, handling_sec), targets)
+    assert not meets_targets(3, QueueLoad(40, handling_sec * 1.001), targets)
 
 
 def test_forty_requests_in_half_an_hour_leave_45_seconds_each() -> None:
     """The arithmetic of the article's own contract."""
-    assert seconds_each(40, 1_800) == 45
+    assert compute_sec_per_decision(40, 1_800) == 45

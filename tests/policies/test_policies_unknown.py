@@ -7,7 +7,7 @@ import re
 import pytest
 
 from sluicegate.policies.parsing.faults import PolicyFaults
-from sluicegate.policies.parsing.patterns import Glob, may_meet
+from sluicegate.policies.parsing.patterns import Glob, can_overlap
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents
 
 ACTIONS = 'actions: [{ topics: ["job.pay.*"], risk_tags: [finance] }]\n'
@@ -62,8 +62,8 @@ def test_without_actions_nothing_is_unknown() -> None:
 def test_patterns_that_fit_one_topic_may_meet(one: str, topic: str) -> None:
     """No warning about a rule that can apply."""
     if Glob(one).matches(topic):
-        assert may_meet(one, topic)
-        assert may_meet(one, topic[:2] + "*")
+        assert can_overlap(one, topic)
+        assert can_overlap(one, topic[:2] + "*")
 
 
 def test_a_request_that_only_the_owner_could_approve_is_warned_of() -> None:
@@ -164,4 +164,4 @@ def test_a_sound_policy_has_no_warning_and_an_undefined_level_has_one() -> None:
 @pytest.mark.parametrize(("one", "other"), [("job.pya.*", "job.pay.*"), ("*.raed", "*.read")])
 def test_different_patterns_of_equal_length_do_not_meet(one: str, other: str) -> None:
     """Two swapped letters keep the length."""
-    assert not may_meet(one, other)
+    assert not can_overlap(one, other)

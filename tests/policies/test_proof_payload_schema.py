@@ -12,7 +12,7 @@ from jsonschema import Draft202012Validator
 from jsonschema.exceptions import SchemaError
 
 from sluicegate.policies.rules.payload_schema import PayloadSchema
-from sluicegate.policies.rules.schema_words import schema_problems
+from sluicegate.policies.rules.schema_keywords import find_schema_problems
 
 SHORT: Final = 600
 LONG: Final = 100_000
@@ -93,7 +93,7 @@ def compare(seed: int, count: int) -> Counter[str]:
     maker = Maker(chance, broken=0.05)
     for _ in range(count):
         schema = maker.schema()
-        problems = list(schema_problems(schema))
+        problems = list(find_schema_problems(schema))
         if any("not a keyword" in message for _, message, _ in problems):
             continue  # the other one takes unknown words for notes
         try:
@@ -106,7 +106,7 @@ def compare(seed: int, count: int) -> Counter[str]:
         ours, theirs = PayloadSchema(schema), Draft202012Validator(schema)
         for _ in range(5):
             payload = maker.value()
-            fault = ours.fault(payload)
+            fault = ours.find_violation(payload)
             assert (fault is None) == theirs.is_valid(payload), (schema, payload, fault)
             if fault is not None:
                 place = fault.split("`")[1]

@@ -15,7 +15,7 @@ import pytest
 import yaml
 from house import CORPUS
 
-from sluicegate.policies.output.policy import audience_of
+from sluicegate.policies.output.policy import parse_audience
 from sluicegate.policies.output.review import Review, review
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
@@ -56,7 +56,7 @@ def reviewed(policy: CompiledPolicy, case: dict[str, Any]) -> Review:
     return review(
         _content(case),
         topic=case.get("topic", "job.support.reply"),
-        audience=audience_of(case.get("audience")),
+        audience=parse_audience(case.get("audience")),
         tenant=case.get("tenant"),
         policy=policy.output_policy,
     )

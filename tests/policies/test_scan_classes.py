@@ -14,7 +14,7 @@ DETECTORS = Detectors.build()
 
 def classes(document: Any) -> set[str]:
     """The classes found in a document."""
-    return {each.klass for each in scan(document, DETECTORS).findings}
+    return {finding.klass for finding in scan(document, DETECTORS).findings}
 
 
 @pytest.mark.parametrize(

@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from sluicegate.policies.documents.output import DATA_CLASSES, PHRASE_CLASSES, OutputPolicyDocument
-from sluicegate.policies.output.decodings import _BLOCKS, _seen, odd_characters
+from sluicegate.policies.output.decodings import _BLOCKS, _normalize_character, compile_lookalike_pattern
 from sluicegate.policies.output.detectors import (
     Detectors,
     DetectorSpec,
-    builtin_specs,
+    load_builtin_specs,
 )
-from sluicegate.policies.output.policy import added_detectors
+from sluicegate.policies.output.policy import collect_custom_detectors
 from sluicegate.policies.output.scan import Finding, scan
 from sluicegate.policies.output.validators import VALIDATORS
 from sluicegate.policies.parsing.faults import PolicyFaults
@@ -41,7 +41,7 @@ def faults(detector: dict[str, Any]) -> str:
 
 def test_the_shipped_detectors_are_sound() -> None:
     """Every id is there once, every class is one of ours, every validator exists, every class has a detector."""
-    specs = builtin_specs()
+    specs = load_builtin_specs()
     assert len({spec.id for spec in specs}) == len(specs)
     assert {spec.klass for spec in specs} == {*DATA_CLASSES, *PHRASE_CLASSES} - {"foreign_tenant"}
     assert {spec.validator for spec in specs} - {None} <= set(VALIDATORS)
@@ -59,7 +59,7 @@ def test_keywords_are_never_stricter_than_their_pattern() -> None:
         "We guarantee it",
     ]
     bare = Detectors(
-        [DetectorSpec(id=s.id, klass=s.klass, pattern=s.pattern, validator=s.validator) for s in builtin_specs()]
+        [DetectorSpec(id=s.id, klass=s.klass, pattern=s.pattern, validator=s.validator) for s in load_builtin_specs()]
     )
     for text in texts:
         assert scan(text, Detectors.build()).findings == scan(text, bare).findings != ()
@@ -160,26 +160,28 @@ def test_a_group_can_be_excluded() -> None:
     """A match whose group is the excluded text is none."""
     spec = DetectorSpec(id="org", klass="org", pattern="org=([a-z]+)", exclude_group_equal="Ours")
     detectors = Detectors.build(builtin=False, extra=[spec])
-    assert [each.start for each in scan({"a": "org=ours org=theirs"}, detectors).findings] == [13]
+    assert [finding.start for finding in scan({"a": "org=ours org=theirs"}, detectors).findings] == [13]
 
 
 def test_phrases_are_text() -> None:
     """A phrase is found in any case and over any space; marks in it mean themselves."""
     document = OutputPolicyDocument(phrases={"promise": ["by next (business) day", "100 % safe"]})
-    detectors = Detectors.build(builtin=False, extra=added_detectors(document).specs)
+    detectors = Detectors.build(builtin=False, extra=collect_custom_detectors(document).specs)
     assert len(scan({"a": "By  next\n(Business) day; 100 % SAFE"}, detectors).findings) == 2
     assert scan({"a": "by next business day"}, detectors).findings == ()
 
 
 def test_building_detectors_leaves_nothing_to_the_first_scan() -> None:
     """What is worked out once a process is worked out there, so no document waits for it."""
-    odd_characters.cache_clear()
+    compile_lookalike_pattern.cache_clear()
     Detectors.build(builtin=False)
-    assert odd_characters.cache_info().currsize == 1
+    assert compile_lookalike_pattern.cache_info().currsize == 1
 
 
 def test_no_character_is_missing_from_the_blocks() -> None:
     """What is outside of the blocks that are gone through is seen as what it is, by this Python's Unicode."""
     inside = {code for block in _BLOCKS for code in block}
     outside = (code for code in range(0x7F, sys.maxunicode + 1) if code not in inside)
-    assert [hex(code) for code in outside if _seen(code) != chr(code) and not 0xD800 <= code < 0xE000] == []
+    assert [
+        hex(code) for code in outside if _normalize_character(code) != chr(code) and not 0xD800 <= code < 0xE000
+    ] == []

@@ -6,17 +6,17 @@ import random
 
 import pytest
 
-from bench.clean_documents import clean_documents, documents_of
-from bench.dirty_documents import VALUES, dirty_document, replaced, survives
-from bench.review import class_figures
+from bench.clean_documents import make_clean_documents, make_sized_documents
+from bench.dirty_documents import VALUES, is_readable, make_dirty_document, mask_findings
+from bench.review import measure_detection
 from sluicegate.policies.output.detectors import Detectors
-from sluicegate.policies.output.scan import Scan, scan
+from sluicegate.policies.output.scan import ScanResult, scan
 
 DETECTORS = Detectors.build()
 
 
-def flagged(count: int, seed: int) -> list[Scan]:
-    scans = (scan(document, DETECTORS) for document in clean_documents(count, seed))
+def flagged(count: int, seed: int) -> list[ScanResult]:
+    scans = (scan(document, DETECTORS) for document in make_clean_documents(count, seed))
     return [each for each in scans if each.findings or each.exceeded]
 
 
@@ -33,7 +33,7 @@ def test_no_clean_document_of_many_is_flagged() -> None:
 
 def test_a_large_clean_document_meets_no_limit() -> None:
     """64 KB of ordinary content stays within every limit of a scan."""
-    assert [each for document in documents_of(64_000, 4) if (each := scan(document, DETECTORS)).exceeded] == []
+    assert [each for document in make_sized_documents(64_000, 4) if (each := scan(document, DETECTORS)).exceeded] == []
 
 
 def leaks(klass: str, count: int, seed: int, deepest: int) -> list[str]:
@@ -41,10 +41,10 @@ def leaks(klass: str, count: int, seed: int, deepest: int) -> list[str]:
     rng = random.Random(seed)
     found = []
     for _ in range(count):
-        document, planted = dirty_document(klass, rng, deepest)
+        document, planted = make_dirty_document(klass, rng, deepest)
         seen = scan(document, DETECTORS)
-        after = replaced(document, seen.findings)
-        if seen.exceeded is None and (not seen.findings or survives(after, planted.secret_part)):
+        after = mask_findings(document, seen.findings)
+        if seen.exceeded is None and (not seen.findings or is_readable(after, planted.secret_part)):
             found.append(f"{planted.under} {planted.text}")
     return found
 
@@ -67,9 +67,9 @@ def test_what_was_replaced_is_clean() -> None:
     rng = random.Random(3)
     for klass in VALUES:
         for _ in range(15):
-            document, _planted = dirty_document(klass, rng)
-            once = replaced(document, scan(document, DETECTORS).findings)
-            assert [each.klass for each in scan(once, DETECTORS).findings if each.klass == klass] == []
+            document, _planted = make_dirty_document(klass, rng)
+            once = mask_findings(document, scan(document, DETECTORS).findings)
+            assert [finding.klass for finding in scan(once, DETECTORS).findings if finding.klass == klass] == []
 
 
 def test_the_reader_would_see_a_leak() -> None:
@@ -78,14 +78,14 @@ def test_the_reader_would_see_a_leak() -> None:
     blind = 0
     for klass in VALUES:
         for _ in range(20):
-            document, planted = dirty_document(klass, rng)
-            blind += not survives(document, planted.secret_part)
+            document, planted = make_dirty_document(klass, rng)
+            blind += not is_readable(document, planted.secret_part)
     assert blind <= 3
 
 
 def test_the_figures_hold() -> None:
     """Recall and precision per class on the generated set, as the README gives them."""
-    for row in class_figures(per_class=40, clean=300):
+    for row in measure_detection(per_class=40, clean=300):
         assert row.recall >= 0.99, row
         assert row.false_clean == 0, row
         assert row.precision >= 0.95, row

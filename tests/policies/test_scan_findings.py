@@ -18,7 +18,7 @@ SSN = "856-45-6789"
 
 def covered(text: str) -> list[str]:
     """The parts of a text that are covered."""
-    return [text[each.start : each.end] for each in scan({"text": text}, DETECTORS).findings]
+    return [text[finding.start : finding.end] for finding in scan({"text": text}, DETECTORS).findings]
 
 
 def only(document: Any) -> Finding:
@@ -49,7 +49,7 @@ def test_a_number_hides_nothing() -> None:
 @pytest.mark.parametrize("document", [CARD, [CARD], [[CARD]], {"": CARD}, 4111111111111111])
 def test_any_json_is_looked_through(document: Any) -> None:
     """A document may be a text, a number or a list too."""
-    assert [each.klass for each in scan(document, DETECTORS).findings] == ["card"]
+    assert [finding.klass for finding in scan(document, DETECTORS).findings] == ["card"]
 
 
 @pytest.mark.parametrize("document", [{}, [], "", None, 0, {"a": {}}, {"": ""}])
@@ -151,7 +151,7 @@ def test_a_documents_own_separators_shift_nothing() -> None:
 def test_a_value_is_read_with_its_key() -> None:
     """A secret that only its key gives away is found in a value, in a list under the key, and as base64."""
     for value in ("856456789", ["x", "856456789"], base64.b64encode(b"number: 856456789").decode()):
-        assert [each.klass for each in scan({"ssn": value}, DETECTORS).findings] == ["ssn"]
+        assert [finding.klass for finding in scan({"ssn": value}, DETECTORS).findings] == ["ssn"]
     assert scan({"order": "856456789"}, DETECTORS).findings == ()
 
 
@@ -163,7 +163,7 @@ def test_a_value_is_not_read_with_its_neighbour() -> None:
 def test_findings_stand_in_the_documents_order() -> None:
     """Findings are sorted by where they stand, and the same scan gives the same findings."""
     document = {"z": f"{CARD} and {SSN}", "a": "a@example.com"}
-    found = [each.klass for each in scan(document, DETECTORS).findings]
+    found = [finding.klass for finding in scan(document, DETECTORS).findings]
     assert found == ["card", "ssn", "email"]
     assert scan(document, DETECTORS) == scan(document, DETECTORS)
 

@@ -69,14 +69,14 @@ def test_within_the_limits_nothing_is_said() -> None:
     """The deepest document and the deepest decodings that are allowed are looked through."""
     for document in (nested(64), wrapped(4)):
         result = scan(document, DETECTORS)
-        assert (result.exceeded, [each.klass for each in result.findings]) == (None, ["card"])
+        assert (result.exceeded, [finding.klass for finding in result.findings]) == (None, ["card"])
 
 
 def test_what_was_found_stands_at_a_limit() -> None:
     """The findings before a limit are kept."""
     result = scan([CARD, wrapped(5)], DETECTORS)
     assert result.exceeded
-    assert [each.path for each in result.findings] == [(0,)]
+    assert [finding.path for finding in result.findings] == [(0,)]
 
 
 @pytest.mark.parametrize(
@@ -150,7 +150,10 @@ def test_size_alone_stops_no_scan(kind: str, size: int) -> None:
     """Large honest text is searched to its end, and only what is there is found."""
     allowed = frozenset({"ip", "email"})
     result = scan([LARGE[kind](size), CARD], DETECTORS, allowed=allowed)
-    assert (result.exceeded, [each.path for each in result.findings if each.klass not in allowed]) == (None, [(1,)])
+    assert (result.exceeded, [finding.path for finding in result.findings if finding.klass not in allowed]) == (
+        None,
+        [(1,)],
+    )
 
 
 def test_the_limits_grow_with_the_text() -> None:
@@ -165,7 +168,7 @@ def test_an_escaped_value_is_found_at_any_distance_from_other_escapes(filler: st
     """Only the lines around escapes are decoded, and their edges cut no value."""
     for count in range(0, 1_100, 2):
         text = f"%20 {filler * count} 4111 1111 %31111 1111 {filler * 200}"
-        assert [each.klass for each in scan(text, DETECTORS).findings] == ["card"], count
+        assert [finding.klass for finding in scan(text, DETECTORS).findings] == ["card"], count
 
 
 def test_every_encoding_of_the_generator_is_decoded() -> None:

@@ -13,9 +13,9 @@ from bench.honest.sources import VIEWS
 from sluicegate.policies.output.policy import OutputPolicy
 from sluicegate.policies.output.review import review
 from sluicegate.policies.output.validators import _IBAN_CHARS
-from sluicegate.policies.snapshot.load import shipped_output_policy
+from sluicegate.policies.snapshot.load import load_shipped_output_policy
 
-POLICY: Final = OutputPolicy(shipped_output_policy())
+POLICY: Final = OutputPolicy(load_shipped_output_policy())
 RANDOM: Final = "q7Lm2xVt9RkZ4bYw8sDfG3hJ6pQcV1aE5uZn"
 HEX: Final = "3c9a71e04b8d2f65a0c7e19d48b3f276"
 UUID: Final = "550e8400-e29b-41d4-a716-446655440000"

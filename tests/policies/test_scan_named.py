@@ -10,9 +10,9 @@ import pytest
 from growth import grows_with_its_input
 
 from sluicegate.policies.output.detectors import Detectors
-from sluicegate.policies.output.named import named_secrets
-from sluicegate.policies.output.naming import proof_for
+from sluicegate.policies.output.naming import choose_validator
 from sluicegate.policies.output.scan import scan
+from sluicegate.policies.output.structured_secrets import find_named_secrets
 
 DETECTORS: Final = Detectors.build()
 SECRETS: Final = (
@@ -49,8 +49,10 @@ def left(document: Any) -> str:
     found = scan(document, DETECTORS)
     assert found.exceeded is None
     taken: dict[Any, set[int]] = {}
-    for each in found.findings:
-        taken.setdefault(each.path, set()).update(range(each.start or 0, 10_000 if each.end is None else each.end))
+    for finding in found.findings:
+        taken.setdefault(finding.path, set()).update(
+            range(finding.start or 0, 10_000 if finding.end is None else finding.end)
+        )
     return "\n".join(
         "".join([letter for at, letter in enumerate(value) if at not in taken.get(path, ())])
         for path, value in texts(document, ())
@@ -76,7 +78,7 @@ def test_a_secret_is_found_in_every_container(container: str, secret: str) -> No
 @pytest.mark.parametrize("name", ["DB_PASS", "apiKeys", "X-Auth-Token", "client_secret", "пароль", "mdp"])
 def test_a_name_says_that_its_value_is_secret(name: str) -> None:
     """In whatever way it is written."""
-    assert proof_for(name) is not None
+    assert choose_validator(name) is not None
 
 
 @pytest.mark.parametrize(
@@ -85,7 +87,7 @@ def test_a_name_says_that_its_value_is_secret(name: str) -> None:
 )
 def test_a_name_that_only_contains_such_a_word_does_not(name: str) -> None:
     """Its value is about secrets, or about something else."""
-    assert proof_for(name) is None
+    assert choose_validator(name) is None
 
 
 @pytest.mark.parametrize(
@@ -117,7 +119,7 @@ def test_all_lines_of_a_private_key_are_found() -> None:
         "-----END RSA PRIVATE " + "KEY-----",
         "end",
     ]
-    assert [path for path, _, _ in named_secrets(lines)] == [(1,), (2,), (3,), (4,)]
+    assert [path for path, _, _ in find_named_secrets(lines)] == [(1,), (2,), (3,), (4,)]
 
 
 @pytest.mark.parametrize(

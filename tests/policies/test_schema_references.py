@@ -9,7 +9,7 @@ import pydantic
 import pytest
 
 from sluicegate.policies.rules.payload_schema import PayloadSchema
-from sluicegate.policies.rules.schema_words import schema_problems
+from sluicegate.policies.rules.schema_keywords import find_schema_problems
 
 
 class Item(pydantic.BaseModel):
@@ -43,8 +43,8 @@ PAYLOADS = [
 @pytest.mark.parametrize("schema", [Order.model_json_schema(), {**BESIDE, "$defs": {"closed": CLOSED}}])
 def test_a_reference_means_what_it_means_in_json_schema(schema: dict[str, Any]) -> None:
     """For nested pydantic models, and where other keywords stand beside it."""
-    assert list(schema_problems(schema)) == []
-    accepted = [PayloadSchema(schema).fault(payload) is None for payload in PAYLOADS]
+    assert list(find_schema_problems(schema)) == []
+    accepted = [PayloadSchema(schema).find_violation(payload) is None for payload in PAYLOADS]
     assert accepted == [jsonschema.Draft202012Validator(schema).is_valid(payload) for payload in PAYLOADS]
     assert set(accepted) == {True, False}
 
@@ -60,5 +60,5 @@ def test_a_reference_means_what_it_means_in_json_schema(schema: dict[str, Any]) 
 )
 def test_a_reference_that_cannot_be_inlined_is_a_fault(definitions: dict[str, Any], message: str) -> None:
     """A missing, recursive, exploding or too deep one is told to the author when the policy is checked."""
-    (problem,) = schema_problems({**refer(0), "$defs": definitions})
+    (problem,) = find_schema_problems({**refer(0), "$defs": definitions})
     assert message in problem[1]

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from sluicegate.policies.documents.definition import Unclear
-from sluicegate.policies.workflows.cover import coverage
-from sluicegate.policies.workflows.when import CHARS_MAX, DEPTH_MAX, WhenError, parse, path_text
+from sluicegate.policies.documents.definition import ExpressionError
+from sluicegate.policies.workflows.branch_coverage import find_coverage_gaps
+from sluicegate.policies.workflows.when import CHARS_MAX, DEPTH_MAX, WhenError, format_path, parse
 
 NAMES: Final[dict[str, Any]] = {
     "result": {
@@ -134,7 +134,7 @@ def test_an_expression_means_what_it_says(text: str, value: Any) -> None:
 @pytest.mark.parametrize("text", UNCLEAR)
 def test_what_is_missing_or_of_the_wrong_kind_is_never_false(text: str) -> None:
     """Where a value has no sense the whole is unclear, so that a condition asks people instead of choosing."""
-    with pytest.raises(Unclear):
+    with pytest.raises(ExpressionError):
         parse(text).value(NAMES)
 
 
@@ -167,13 +167,13 @@ def test_no_setting_of_the_process_changes_a_result() -> None:
     """Arithmetic has a context of its own: 34 digits, whatever the thread's is."""
     with decimal.localcontext(decimal.Context(prec=2, traps=[])):
         assert str(parse("1 / 3").value({})) == "0." + "3" * 34
-        with pytest.raises(Unclear):
+        with pytest.raises(ExpressionError):
             parse("1 / 0").value({})
 
 
 def test_what_is_said_of_a_doubt_holds_no_value() -> None:
     """The payload may be nobody's business: the kinds of the values are named, not they."""
-    with pytest.raises(Unclear) as doubt:
+    with pytest.raises(ExpressionError) as doubt:
         parse("result.note < 3").value(NAMES)
     assert str(doubt.value) == "`result.note < 3`: text and a number have no order"
 
@@ -183,7 +183,7 @@ def test_the_paths_of_an_expression_are_known() -> None:
     text = "has(result.a[0].b) AND steps.human-review.result['x y'] > result.a[0].b"
     paths = parse(text).paths
     assert paths == (("result", "a", 0, "b"), ("steps", "human-review", "result", "x y"))
-    assert [parse(path_text(path)).paths[0] for path in paths] == list(paths)
+    assert [parse(format_path(path)).paths[0] for path in paths] == list(paths)
 
 
 SMALL: Final = {"result": {"a": 1, "b": 2, "t": True, "f": False, "s": "x", "n": None}}
@@ -254,7 +254,7 @@ def test_every_expression_agrees_with_tables_of_truth(tree: Any) -> None:
     wanted = naive(tree)
     try:
         found = parse(written(tree)).value(SMALL)
-    except Unclear:
+    except ExpressionError:
         found = DOUBT
     assert found is wanted if wanted is DOUBT else found == wanted
 
@@ -295,7 +295,9 @@ GAPS: Final[list[tuple[list[str | None], list[tuple[tuple[str, ...], str]]]]] = 
 @pytest.mark.parametrize(("branches", "gaps"), GAPS)
 def test_uncovered_and_twice_covered_values_are_found(branches: list[str | None], gaps: list[Any]) -> None:
     """Where tests compare paths with constants, an example for each; where it cannot be decided, nothing."""
-    found = coverage({str(index): None if text is None else parse(text) for index, text in enumerate(branches)})
+    found = find_coverage_gaps(
+        {str(index): None if text is None else parse(text) for index, text in enumerate(branches)}
+    )
     assert [(gap.branches, gap.example) for gap in found] == gaps
 
 
@@ -313,6 +315,6 @@ def test_no_gap_is_overlooked(branches: list[list[tuple[str, str, int]]]) -> Non
     holding = [tuple(name for name, way in ways.items() if way.value(names) is True) for names in grid]
     wanted = {min(len(each), 2) for each in holding if len(each) != 1}
     idle = {(name,) for name in ways} - {(name,) for each in holding for name in each}
-    found = coverage(ways)
+    found = find_coverage_gaps(ways)
     assert {min(len(gap.branches), 2) for gap in found if len(gap.branches) != 1} == wanted
     assert {gap.branches for gap in found if len(gap.branches) == 1} == idle

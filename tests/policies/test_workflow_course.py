@@ -7,9 +7,9 @@ from collections import Counter
 import pytest
 from workflow_runs import acts, journal
 
-from sluicegate.policies.documents.definition import Step, Unclear
-from sluicegate.policies.workflows.run import Act, Said, Wake, Withdraw
-from sluicegate.policies.workflows.standing import Standing
+from sluicegate.policies.documents.definition import ExpressionError, Step
+from sluicegate.policies.workflows.queries import RunQueries
+from sluicegate.policies.workflows.run import StartTimer, StepEvent, SubmitAction, Withdraw
 
 
 def test_what_follows_a_race_is_given_what_there_is() -> None:
@@ -23,7 +23,7 @@ def test_what_follows_a_race_is_given_what_there_is() -> None:
     run = journal(steps)
     for word, step in (("granted", "a"), ("granted", "b"), ("completed", "a"), ("failed", "b")):
         run.meet((word, (step, 1, "withdrawn", "")[: 2 if word != "failed" else 4]))
-    assert run.values.payload(run.run, run.definition.steps["last"]) == {"x": 1, "a": {"x": 1}}
+    assert run.values.build_payload(run.run, run.definition.steps["last"]) == {"x": 1, "a": {"x": 1}}
 
 
 def test_a_skipped_step_is_not_waited_for() -> None:
@@ -71,7 +71,7 @@ def test_a_part_of_a_parallel_step_is_not_retried_alone() -> None:
     run.meet(("failed", ("a", 1, "denied", "no")))
     assert run.run.outcome == "denied"
     assert run.meet(("retry", ("a",))) == (False, [])
-    assert run.meet(("retry", ("all",)))[1][-1] == Act("a", 2)
+    assert run.meet(("retry", ("all",)))[1][-1] == SubmitAction("a", 2)
 
 
 def test_whoever_lost_a_race_does_not_run_again_when_a_later_step_is_retried() -> None:
@@ -91,7 +91,9 @@ def test_whoever_lost_a_race_does_not_run_again_when_a_later_step_is_retried() -
     ):
         run.meet((word, more))
     assert run.run.outcome == "failed"
-    assert [each for each in run.meet(("retry", ("last",)))[1] if isinstance(each, Act)] == [Act("last", 2)]
+    assert [each for each in run.meet(("retry", ("last",)))[1] if isinstance(each, SubmitAction)] == [
+        SubmitAction("last", 2)
+    ]
 
 
 def test_a_run_that_was_paused_when_it_was_cancelled_goes_on_when_it_is_retried() -> None:
@@ -100,7 +102,7 @@ def test_a_run_that_was_paused_when_it_was_cancelled_goes_on_when_it_is_retried(
     run.meet(("pause", ()))
     run.meet(("cancel", ("a mistake",)))
     run.meet(("failed", ("a", 1, "withdrawn", "")))
-    assert run.meet(("retry", ("a",)))[1][-1] == Act("a", 2)
+    assert run.meet(("retry", ("a",)))[1][-1] == SubmitAction("a", 2)
 
 
 def test_nothing_is_retried_while_it_may_still_run() -> None:
@@ -110,16 +112,16 @@ def test_nothing_is_retried_while_it_may_still_run() -> None:
     run.meet(("cancel", ("a mistake",)))
     assert run.meet(("retry", ("a",))) == (False, [])
     run.meet(("completed", ("a", 1)))
-    assert run.meet(("retry", ("a",)))[1][-1] == Act("a", 2)
+    assert run.meet(("retry", ("a",)))[1][-1] == SubmitAction("a", 2)
 
 
 def test_the_time_of_a_run_begins_anew_when_it_is_retried() -> None:
     """What was left of the first time, and had come already, does not end the second try at once."""
     run = journal("{ a: { type: action, topic: t } }", timeout_sec=60)
-    (first,) = (each for each in run.effects if isinstance(each, Wake))
+    (first,) = (effect for effect in run.effects if isinstance(effect, StartTimer))
     run.meet(("cancel", ("a mistake",)))
     run.meet(("failed", ("a", 1, "withdrawn", "")))
-    (second,) = (each for each in run.meet(("retry", ("a",)))[1] if isinstance(each, Wake))
+    (second,) = (each for each in run.meet(("retry", ("a",)))[1] if isinstance(each, StartTimer))
     run.meet(("fired", (first.step, first.attempt, "timeout")))
     assert run.run.outcome is None
     run.meet(("fired", (second.step, second.attempt, "timeout")))
@@ -130,7 +132,7 @@ def test_a_run_waits_for_room_for_weeks() -> None:
     """However often there was none, it looks again within a minute."""
     run = journal("{ a: { type: action, topic: t } }")
     run.run.steps["a"].postponed = 5_000
-    assert run.meet(("postponed", ("a", 1, "full")))[1][-1] == Wake("a", 1, "again", 60)
+    assert run.meet(("postponed", ("a", 1, "full")))[1][-1] == StartTimer("a", 1, "again", 60)
 
 
 def test_sums_that_go_from_step_to_step_are_made_once() -> None:
@@ -144,7 +146,7 @@ def test_sums_that_go_from_step_to_step_are_made_once() -> None:
     for number in range(41):
         run.meet(("completed", (f"s{number}", 1)))
     assert run.run.outcome == "completed"
-    assert run.values.result(run.run, "s40") == {"a": 821, "b": 41}
+    assert run.values.get_result(run.run, "s40") == {"a": 821, "b": 41}
 
 
 def test_a_parallel_step_whose_steps_were_done_before_it_is_over_at_once() -> None:
@@ -172,9 +174,9 @@ def test_what_follows_a_parallel_step_with_an_approval_is_given_what_there_is() 
     run = journal(steps)
     run.payload["order"] = 7
     assert acts(run, ("completed", ("look", 1)), ("completed", ("scan", 1))) == ["scan"]
-    assert run.values.payload(run.run, run.definition.steps["scan"]) == {"x": 1, "order": 7}
+    assert run.values.build_payload(run.run, run.definition.steps["scan"]) == {"x": 1, "order": 7}
     assert acts(run, ("granted", ("last", 1)), ("resolved", ("sign", 1, "done"))) == ["last"]
-    assert run.values.payload(run.run, run.definition.steps["last"]) == {"x": 1, "order": 7, "scan": {"found": 1}}
+    assert run.values.build_payload(run.run, run.definition.steps["last"]) == {"x": 1, "order": 7, "scan": {"found": 1}}
 
 
 def test_a_field_that_an_output_misses_is_not_the_one_that_began_the_run() -> None:
@@ -185,8 +187,8 @@ def test_a_field_that_an_output_misses_is_not_the_one_that_began_the_run() -> No
     """
     run = journal(steps)
     run.meet(("completed", ("cap", 1)))
-    with pytest.raises(Unclear, match="capped"):
-        run.values.payload(run.run, run.definition.steps["pay"])
+    with pytest.raises(ExpressionError, match="capped"):
+        run.values.build_payload(run.run, run.definition.steps["pay"])
 
 
 def test_a_parallel_step_that_is_retried_does_not_do_again_what_was_done() -> None:
@@ -221,13 +223,13 @@ def test_what_waits_for_more_than_a_condition_that_nobody_needed_begins() -> Non
 def test_a_long_way_that_is_not_taken_is_looked_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each of 180 steps depends on twenty before it: what they wait for is not gone through again for each."""
     looks = Counter[str]()
-    is_refused = Standing._is_refused
+    is_refused = RunQueries._is_refused
 
-    def counted(self: Standing, step: Step, **more: bool) -> bool:
+    def counted(self: RunQueries, step: Step, **more: bool) -> bool:
         looks[step.name] += 1
         return is_refused(self, step, **more)
 
-    monkeypatch.setattr(Standing, "_is_refused", counted)
+    monkeypatch.setattr(RunQueries, "_is_refused", counted)
     way = ["s0: { type: action, topic: t }"]
     for number in range(1, 180):
         before = ", ".join(f"s{each}" for each in range(max(0, number - 20), number))
@@ -253,6 +255,6 @@ def test_a_parallel_step_that_needs_what_nobody_can_approve_is_left_out() -> Non
     a: { type: action, topic: t }
     last: { type: action, topic: t, depends_on: [both] }
     """)
-    assert Said("both", "withdrawn", 1, "it was not approved: `ask` was skipped") in run.effects
+    assert StepEvent("both", "withdrawn", 1, "it was not approved: `ask` was skipped") in run.effects
     run.meet(("fired", ("d", 1, "wait")))
     assert (run.run.outcome, run.run.steps["last"].attempt) == ("completed", 0)

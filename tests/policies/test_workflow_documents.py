@@ -17,7 +17,7 @@ from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.policies.workflows.compile import NEST_MAX, compile_workflow
-from sluicegate.policies.workflows.drawing import mermaid
+from sluicegate.policies.workflows.drawing import render_mermaid
 from sluicegate.schemas.errors import BadInput
 
 REFUND: Final = CORPUS / "article" / "refund-workflow.yaml"
@@ -172,7 +172,7 @@ def test_what_a_workflow_holds_is_in_the_bundle() -> None:
 
 def test_a_drawing_shows_what_follows_what() -> None:
     """The article's workflow as a Mermaid flowchart: diamonds decide, hexagons ask, branches have their names."""
-    assert mermaid(compiled(REFUND.read_text())) == (
+    assert render_mermaid(compiled(REFUND.read_text())) == (
         "flowchart TD\n"
         '  begin(["support.refund.requested"])\n'
         '  s1["analyze<br/>job.support.analyze-refund"]\n'
@@ -189,7 +189,7 @@ def test_a_drawing_shows_what_follows_what() -> None:
 
 def test_a_drawing_frames_what_is_held_and_escapes_what_is_said() -> None:
     """Parallel steps and subworkflows are frames; nothing in a reason can end a label or become markup."""
-    chart = mermaid(compiled(OUTER, INNER.replace("high risk", "'\"]; <b>&#35;`'")))
+    chart = render_mermaid(compiled(OUTER, INNER.replace("high risk", "'\"]; <b>&#35;`'")))
     assert '  subgraph s1["score"]\n' in chart
     assert '    subgraph s4["both<br/>1 of 2"]\n' in chart
     assert '"ask<br/>#34;#93;#59; #60;b#62;#38;#35;35#59;#96;"' in chart

@@ -97,7 +97,7 @@ def test_a_denied_refund_is_never_processed(simulating: Simulating) -> None:
     """The run ends `denied`, and needs no answer for `process`."""
     outcome, steps = simulating.told(REFUND, LARGE + "human-review: { verdict: deny, after_sec: 60 }")
     assert (outcome, steps[-1]) == ("denied", "60 human-review denied")
-    assert not any("process" in each for each in steps)
+    assert not any("process" in step for step in steps)
 
 
 def test_a_refund_that_nobody_answers_is_escalated_and_waits(simulating: Simulating) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from workflow_runs import acts, journal, told
 
-from sluicegate.policies.workflows.run import Act, Wake, Withdraw
+from sluicegate.policies.workflows.run import StartTimer, SubmitAction, Withdraw
 
 RACE = """
 race: { type: parallel, steps: [a, b], wait_for: any }
@@ -26,7 +26,7 @@ def test_what_was_done_though_it_was_taken_back_is_undone() -> None:
     run = journal(RACE)
     for word, step in (("granted", "a"), ("granted", "b"), ("completed", "a"), ("completed", "b")):
         run.meet((word, (step, 1)))
-    assert (run.run.outcome, run.effects[-1]) == (None, Act("undo-b", 1))
+    assert (run.run.outcome, run.effects[-1]) == (None, SubmitAction("undo-b", 1))
     run.meet(("completed", ("undo-b", 1)))
     assert run.run.outcome == "completed"
 
@@ -63,7 +63,7 @@ def test_what_undoes_a_step_has_its_time_limit() -> None:
     run = journal(steps)
     run.meet(("completed", ("a", 1)))
     run.meet(("failed", ("b", 1, "failed", "")))
-    assert run.meet(("granted", ("undo", 1)))[1] == [Wake("undo", 1, "timeout", 5)]
+    assert run.meet(("granted", ("undo", 1)))[1] == [StartTimer("undo", 1, "timeout", 5)]
     run.meet(("fired", ("undo", 1, "timeout")))
     assert (run.run.outcome, run.run.reason) == ("failed", "`undo` failed: `a` is not undone")
 
@@ -95,14 +95,14 @@ def test_what_lost_a_race_is_undone_though_the_run_has_failed_since() -> None:
     run = journal(steps)
     run.meet(("completed", ("a", 1)))
     run.meet(("failed", ("last", 1, "failed", "")))
-    assert run.meet(("completed", ("b", 1)))[1][-1] == Act("undo-b", 1)
+    assert run.meet(("completed", ("b", 1)))[1][-1] == SubmitAction("undo-b", 1)
 
 
 def test_what_undoes_a_step_knows_what_it_did_and_is_tried_again_though_the_run_pauses() -> None:
     """The run does not count the step, and all the same its charge has to be given back."""
     run = journal(RACE)
     assert acts(run, ("completed", ("a", 1)), ("completed", ("b", 1))) == ["undo-b"]
-    assert run.values.payload(run.run, run.definition.steps["undo-b"]) == {"charge": 1}
+    assert run.values.build_payload(run.run, run.definition.steps["undo-b"]) == {"charge": 1}
     run.meet(("failed", ("undo-b", 1, "failed", "no")))
     run.meet(("pause", ()))
     assert acts(run, ("fired", ("undo-b", 1, "again"))) == ["undo-b"]

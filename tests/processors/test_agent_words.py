@@ -18,7 +18,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import EVENT_TYPES, Ask, Ended, Intent, Refused
 from sluicegate.schemas.payload import SALT_BYTES, job_hash, seal, unseal
 from sluicegate.streams.keys.identity import HmacKey
-from sluicegate.streams.log.tables import body_of
+from sluicegate.streams.log.tables import to_stored_body
 from sluicegate.testing import Gate
 from sluicegate.testing.tenant import agent_key
 
@@ -57,7 +57,7 @@ def in_clear(gate: Gate) -> Iterator[str]:
     """Where the mark can be read in the log, and so in ClickHouse and in every notification."""
     for name, kind in EVENT_TYPES.items():
         for event in gate.events(kind):
-            for field, value in body_of(event).items():
+            for field, value in to_stored_body(event).items():
                 if MARK in json.dumps(value):
                     yield f"{name}.{field}"
 

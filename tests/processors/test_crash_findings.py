@@ -17,13 +17,13 @@ from crash_process import BUDGET, secret_of
 from crash_review import Entry, Place
 from world import PEOPLE, World
 
-from sluicegate.policies.trust.autonomy import Job as Scored
+from sluicegate.policies.trust.autonomy import ScoredJob as Scored
 from sluicegate.policies.trust.sampling import AuditTerms, drawn
+from sluicegate.processors.base import control
+from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate import audits, step, trust
 from sluicegate.processors.gate import judge as gate_judge
 from sluicegate.processors.gate import state as gate_state
-from sluicegate.processors.turn import control
-from sluicegate.processors.turn.control import Control
 from sluicegate.schemas.events import (
     ApprovalRequest,
     AuditDrawn,
@@ -37,7 +37,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.records import Cause
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.control.epochs import REVEAL_AFTER_MS, commitment_of, epoch_key
+from sluicegate.streams.control.epochs import REVEAL_AFTER_MS, compute_commitment, derive_epoch_key
 
 pytestmark = pytest.mark.campaign
 
@@ -65,12 +65,12 @@ class Tenant:
 
     def begin(self, number: int, scale: str = "1", master: bytes | None = None) -> None:
         """An epoch begins."""
-        key = epoch_key(self.world.audit_master if master is None else master, number)
-        self.world.command("epoch", epoch=number, commitment=commitment_of(key), scale=scale)
+        key = derive_epoch_key(self.world.audit_master if master is None else master, number)
+        self.world.command("epoch", epoch=number, commitment=compute_commitment(key), scale=scale)
 
     def tell(self, number: int, key_of: int | None = None) -> None:
         """The key of an epoch is told; of another one with ``key_of``."""
-        key = epoch_key(self.world.audit_master, number if key_of is None else key_of)
+        key = derive_epoch_key(self.world.audit_master, number if key_of is None else key_of)
         self.world.command("reveal", epoch=number, revealed=key.hex())
 
     def play(self) -> Tenant:
@@ -106,7 +106,7 @@ class Tenant:
 
     def answer(self) -> None:
         """People decide whatever is open."""
-        opened = {each.request_id for each in self.world.events("approval.events", RequestOpened)}
+        opened = {event.request_id for event in self.world.events("approval.events", RequestOpened)}
         for request in self.world.events("approval.requests", ApprovalRequest):
             if request.request_id in opened - self._answered:
                 self._answered.add(request.request_id)
@@ -162,28 +162,28 @@ def test_a_sound_tenant_breaks_no_promise(sound: Tenant) -> None:
 
 
 def _some_not_drawn(patch: Patch) -> None:
-    finished = audits.finished
+    finished = audits.draw_audit
     patch.setattr(
-        audits, "finished", lambda turn, intent, *more: intent.job_id[-1] != "7" and finished(turn, intent, *more)
+        audits, "draw_audit", lambda turn, intent, *more: intent.job_id[-1] != "7" and finished(turn, intent, *more)
     )
 
 
 def _drawn_twice(patch: Patch) -> None:
-    finished = audits.finished
+    finished = audits.draw_audit
 
     def twice(*arguments: Any) -> None:
         finished(*arguments)
         finished(*arguments)
 
-    patch.setattr(audits, "finished", twice)
+    patch.setattr(audits, "draw_audit", twice)
 
 
 def _denied_are_drawn(patch: Patch) -> None:
     def shut_and_drawn(turn: Any, intent: Any, job: Any, outcome: Any) -> None:
-        audits.finished(turn, intent, job, "failed")
-        gate_state.shut(turn, intent, job, outcome)
+        audits.draw_audit(turn, intent, job, "failed")
+        gate_state.mark_closed(turn, intent, job, outcome)
 
-    patch.setattr(gate_judge, "shut", shut_and_drawn)
+    patch.setattr(gate_judge, "mark_closed", shut_and_drawn)
 
 
 def _with(module: Any, cls: Any, change: Callable[[dict[str, Any]], dict[str, Any]]) -> Callable[[Patch], None]:
@@ -192,8 +192,10 @@ def _with(module: Any, cls: Any, change: Callable[[dict[str, Any]], dict[str, An
 
 
 def _without_result(patch: Patch) -> None:
-    ask = audits._ask
-    patch.setattr(audits, "_ask", lambda turn, intent, job, drawn_as, _: ask(turn, intent, job, drawn_as, None))
+    ask = audits._request_audit
+    patch.setattr(
+        audits, "_request_audit", lambda turn, intent, job, drawn_as, _: ask(turn, intent, job, drawn_as, None)
+    )
 
 
 def _always_first_epoch(patch: Patch) -> None:
@@ -211,32 +213,34 @@ def _other_message(patch: Patch) -> None:
 
 
 def _nobody_asked(patch: Patch) -> None:
-    patch.setattr(audits, "_ask", lambda *_: None)
+    patch.setattr(audits, "_request_audit", lambda *_: None)
 
 
 def _finding_lost(patch: Patch) -> None:
-    patch.setitem(step._AFTERWARDS, "audit", lambda turn, _: turn.journal(Noted, kind="finding", detail="lost"))
+    patch.setitem(
+        step._NON_BLOCKING_HANDLERS, "audit", lambda turn, _: turn.journal(Noted, kind="finding", detail="lost")
+    )
 
 
 def _counted(patch: Patch, word: str, times: int) -> None:
     """What is said with a word counts so many times, as if each time were another job."""
-    weigh = trust._weigh
+    weigh = trust._apply_event
 
     def other(turn: Any, known: Any, domain: Any, said: Any, job: Any, *more: Any) -> None:
         for number in range(times if said == word else 1):
             weigh(turn, known, domain, said, Scored() if number else job, *more)
 
-    patch.setattr(trust, "_weigh", other)
+    patch.setattr(trust, "_apply_event", other)
 
 
 def _level_three(patch: Patch) -> None:
-    weigh = gate_judge.weigh
+    weigh = gate_judge.evaluate_policy
 
     def other(*given: Any) -> Any:
         computed, judgement = weigh(*given)
         return msgspec.structs.replace(computed, level=3), judgement
 
-    patch.setattr(gate_judge, "weigh", other)
+    patch.setattr(gate_judge, "evaluate_policy", other)
 
 
 STEPS: Final[list[tuple[str, Callable[[Patch], None]]]] = [
@@ -277,7 +281,7 @@ def test_a_step_that_breaks_a_promise_is_caught(
 
 def _forged_finding(tenant: Tenant) -> None:
     agent = agent_names()[0]
-    (last, *_) = [each for each in reversed(tenant.world.events("agent.audits", Finding)) if each.agent_id == agent]
+    (last, *_) = [event for event in reversed(tenant.world.events("agent.audits", Finding)) if event.agent_id == agent]
     cause = Cause(topic="approval.resolutions", partition=0, offset=10_000)
     forged = msgspec.structs.replace(last, number=last.number + 1, request_id="nobody's", cause=cause)
     tenant.world.plain("agent.audits", agent, forged)
@@ -290,7 +294,7 @@ def _forged_level(tenant: Tenant) -> None:
 
 def _resolved_twice(tenant: Tenant) -> None:
     resolutions = tenant.world.events("approval.resolutions", Resolution)
-    found = next(each for each in resolutions if each.kind == "audit")
+    found = next(resolution for resolution in resolutions if resolution.kind == "audit")
     tenant.world.plain("approval.resolutions", found.agent_id, found)
 
 

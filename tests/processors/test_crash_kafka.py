@@ -22,22 +22,22 @@ from crash_world import World, plan
 from fixtures_kafka import RunningBroker
 from house import ROOT
 
-from sluicegate.admin.prepare import Prepared
-from sluicegate.admin.verify_log import verify_room
+from sluicegate.admin.prepare import PreparedTenant
+from sluicegate.admin.verify_log import verify_audit_store
 from sluicegate.cli.audit.verify import verify_copy
 from sluicegate.clients.auditor import Auditor
 from sluicegate.infra.supervisor import Supervisor
-from sluicegate.processors.verify.report import Report
+from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.codec import Codec
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import COPIES, INTENTS, RUNS
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import COPY_TOPICS, INTENTS, RUNS
 from sluicegate.streams.keys.folder import load_audit_master
-from sluicegate.streams.keys.store import KeyStore, StoreKeyring, key_store_path
+from sluicegate.streams.keys.store import KeyStore, StoreKeyring, get_key_store_path
 from sluicegate.streams.log.copy import write_copy
-from sluicegate.streams.log.reading import read_log, spans
+from sluicegate.streams.log.reading import fetch_offset_ranges, read_log
 from sluicegate.streams.settings import Settings
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 AWAY_SEC: Final = 8.0
 """Longer than a member's session, so that its partitions move."""
@@ -51,7 +51,7 @@ TRUST: Final = {
     "drawn because they must be",
 }
 
-Found = tuple[Findings, Report, list[str]]
+Found = tuple[Findings, VerifyReport, list[str]]
 
 
 class Tenants:
@@ -60,7 +60,7 @@ class Tenants:
     def __init__(self, broker: RunningBroker, kafka_dir: Path, folder: Path) -> None:
         self._broker, self._kafka_dir, self._folder = broker, kafka_dir, folder
 
-    def prepared(self, name: str) -> tuple[Prepared, Path]:
+    def prepared(self, name: str) -> tuple[PreparedTenant, Path]:
         """A tenant that is ready, and its folder."""
         folder = self._folder / name
         settings = Settings(
@@ -83,13 +83,13 @@ def found_in(world: World, folder: Path) -> Found:
     copy = folder / "copy.jsonl"
     log = read_log(world.settings)
     write_copy(copy, log.tenant, log.partitions, log.starts, log.records)
-    store = None if world.settings.sealing == "none" else key_store_path(world.settings)  # its service has ended
+    store = None if world.settings.sealing == "none" else get_key_store_path(world.settings)  # its service has ended
     report = verify_copy(world.settings, copy, store)
     effects = effects_of(world.effects_dir())
-    records = [record for record in log.records if record.topic not in COPIES]
+    records = [record for record in log.records if record.topic not in COPY_TOPICS]
     # What review has let out a run carries on, to whoever decides about it and to who began it.
     told = (RUNS, INTENTS)
-    others = [each for each in records if each.topic not in told or each.key.startswith(b"crasher")]
+    others = [record for record in records if record.topic not in told or record.key.startswith(b"crasher")]
     jobs = world.runs.jobs()
     submitted, numbers = {**world.load.submitted, **dict.fromkeys(jobs, True)}, {**world.load.numbers, **jobs}
     found = findings(records, submitted, effects, to_the_end=not world.alone)
@@ -111,14 +111,16 @@ def found_in(world: World, folder: Path) -> Found:
 
 def assert_copied(world: World) -> None:
     """The projector copies it all: every row of ClickHouse is what its record gives, and every record has its row."""
-    settings, codec = world.settings, Codec(registry_for(""))
-    report = Report(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
+    settings, codec = world.settings, Codec(get_registry(""))
+    report = VerifyReport(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
     with Supervisor(settings, ("projector",)) as projector:
         projector.start()
         projector.wait_ready(90)
         Auditor(settings).coverage(300)  # it may be behind by all that a busy machine has written meanwhile
         log = read_log(settings)
-        rows = verify_room(Auditor(settings), codec, log, lambda: spans(settings, log.ends)[1], report)
+        rows = verify_audit_store(
+            Auditor(settings), codec, log, lambda: fetch_offset_ranges(settings, log.ends)[1], report
+        )
     assert report.faults == []
     assert rows.unprojected == 0
     assert rows.rows > len(log.records)
@@ -194,7 +196,7 @@ def test_no_crash_of_ours_loses_or_doubles_anything(tenants: Tenants) -> None:
 def test_the_campaign_of_crashes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The long form: 20,000 intents, broker and reviews that freeze besides; its figures stand in the README."""
     settings = Settings(run_dir=tmp_path / "run", audit_epoch_sec=60, **FAST)
-    kills = {"gate": 14, "outputs": 8, "worker": 6, "broker": 2, "watch": 2, "desk": 5, "reviewer": 4, "frozen": 3}
+    kills = {"gate": 14, "outputs": 8, "worker": 6, "broker": 2, "timers": 2, "desk": 5, "reviewer": 4, "frozen": 3}
     kills |= {"oversight": 4, "workflows": 6}
     faults = plan(20_000, AWAY_SEC, **kills)
     with World(prepared(settings, tmp_path / "policies"), 20_000, faults, reviews=2, runs=1_000) as world:
@@ -211,7 +213,7 @@ def test_the_campaign_of_crashes(tmp_path: Path, capsys: pytest.CaptureFixture[s
         sys.stdout.write(f"\n{json.dumps(figures, indent=1)}\n")
 
 
-def run_variant(ready: Prepared, folder: Path, variant: str) -> Found:
+def run_variant(ready: PreparedTenant, folder: Path, variant: str) -> Found:
     """The same load on one gate of another build, killed while it rests."""
     with World(ready, 500, plan(400, 0.0, gate=1), variant) as world:
         world.run_alone()

@@ -22,11 +22,11 @@ def assert_withstood(flood: Flood, seconds: float, timeout_sec: float) -> dict[s
     flood.run(seconds, timeout_sec)
     others = [each for each in flood.found(Decision) if each.agent_id != flood.flooder]
     assert {each.code for each in flood.found(Refused) if each.agent_id != flood.flooder} == set()
-    assert Counter(each.decision for each in others) == {"ALLOW": len(flood.submitted)}
-    assert {each.job_id for each in others} == flood.submitted
+    assert Counter(other.decision for other in others) == {"ALLOW": len(flood.submitted)}
+    assert {other.job_id for other in others} == flood.submitted
     answers = flood.answers()
-    assert set(Counter((each.cause.partition, each.cause.offset) for each in answers).values()) == {1}
-    mine = [each for each in answers if each.agent_id == flood.flooder]
+    assert set(Counter((answer.cause.partition, answer.cause.offset) for answer in answers).values()) == {1}
+    mine = [answer for answer in answers if answer.agent_id == flood.flooder]
     accepted = [each for each in mine if not isinstance(each, Refused)]
     refused = Counter(each.code for each in mine if isinstance(each, Refused))
     assert len(mine) == flood.intents_in_log

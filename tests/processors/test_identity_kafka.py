@@ -23,31 +23,31 @@ from identity_attacks_runs import on_runs
 from identity_world import VERIFY, WAIT_SEC, Attack, World, now_ms
 from waiting import until
 
-from sluicegate.admin.active_policy import control_state
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.active_policy import load_control_state
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.cli.audit.verify import verify_live
 from sluicegate.clients.worker import Worker
 from sluicegate.infra import acls
 from sluicegate.infra.supervisor import Supervisor
-from sluicegate.processors.verify.report import Report
+from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.errors import LoginRefused
 from sluicegate.schemas.events import Verdict
 from sluicegate.schemas.payload import unseal
-from sluicegate.streams.contract.topics import APPLICATIONS, names, spec_of
+from sluicegate.streams.contract.topics import APPLICATIONS, get_topic_spec, list_topic_names
 from sluicegate.streams.contract.topics import TOPICS as TABLE
 from sluicegate.streams.kafka.client import Publisher
-from sluicegate.streams.keys.folder import agent_signer, person_signer
-from sluicegate.streams.keys.logins import kafka_config, load_logins, login_of, save_logins
+from sluicegate.streams.keys.folder import load_agent_signer, load_person_signer
+from sluicegate.streams.keys.logins import build_kafka_config, load_logins, resolve_login, save_logins
 from sluicegate.streams.settings import Settings
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 TENANT: Final = "identity"
 AGENTS: Final = ("deployer", "researcher", "cleaner")
 POOLS: Final = ("default", "deploy")
-LOGINS: Final = acls.logins(AGENTS, POOLS)
-TOPICS: Final = names(POOLS)
+LOGINS: Final = acls.list_logins(AGENTS, POOLS)
+TOPICS: Final = list_topic_names(POOLS)
 SIGNED: Final = (
     "job.intents",
     "approval.verdicts",
@@ -76,7 +76,7 @@ class Told(NamedTuple):
     """What is known when all attacks are over."""
 
     world: World
-    report: Report
+    report: VerifyReport
     ran: list[str]
     pauses: tuple[str, ...]
     snapshots: int
@@ -105,7 +105,7 @@ def settings(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.Te
         request_timeout_sec=600,
         sealing="none",  # what is attacked here reaches the gate as it was written
     )
-    return prepare(found, shipped_policies()).settings
+    return prepare(found, get_built_in_folder()).settings
 
 
 @pytest.fixture(scope="module")
@@ -115,7 +115,7 @@ def told(settings: Settings, tmp_path_factory: pytest.TempPathFactory) -> Iterat
     world = World(settings)
     worker = Worker(settings, "default", {"*": calls})
     try:
-        with Supervisor(settings, ("gate", "outputs", "desk", "workflows", "watch")) as processes:
+        with Supervisor(settings, ("gate", "outputs", "desk", "workflows", "timers")) as processes:
             processes.start()
             processes.wait_ready(90)
             worker.start()
@@ -124,7 +124,7 @@ def told(settings: Settings, tmp_path_factory: pytest.TempPathFactory) -> Iterat
                 _all_attacks(world)
             finally:
                 worker.stop()
-        control = control_state(settings)
+        control = load_control_state(settings)
         yield Told(world, verify_live(settings), calls.jobs, control.pauses, len(control.snapshots))
     finally:
         world.close()
@@ -135,14 +135,14 @@ def _honest_jobs(world: World) -> None:
     jobs = [(f"read-{agent}", agent, "job.crm.read") for agent in AGENTS]
     jobs += [("deploy", "deployer", "job.deploy.web"), ("held", "deployer", "job.deploy.web")]
     for job_id, agent, topic in jobs:
-        signer = agent_signer(world.settings, agent)
+        signer = load_agent_signer(world.settings, agent)
         record = world.signed(signer, "job.intents", agent, attacks.intent(world.settings, agent, job_id, topic))
         world.write(f"agent.{agent}", "job.intents", *record)
     world.flush()
     held = ("deploy", "held")  # audits that are drawn open requests, too
     world.until("the requests", lambda: all(world.events("RequestOpened", job_id=job_id) for job_id in held))
     (request,) = world.events("ApprovalRequest", job_id="deploy")
-    ken = person_signer(world.settings, "ken")
+    ken = load_person_signer(world.settings, "ken")
     verdict = Verdict(
         verdict_id="verdict-honest",
         request_id=request.request_id,
@@ -190,7 +190,7 @@ def _read_answers(world: World) -> None:
 
 def test_the_matrix_is_the_topic_table() -> None:
     """A row more in the table is a topic more to attack."""
-    assert {spec_of(topic).name for topic in TOPICS} == {spec.name for spec in TABLE}
+    assert {get_topic_spec(topic).name for topic in TOPICS} == {spec.name for spec in TABLE}
     signed = {spec.name for spec in TABLE if set(spec.types) & SIGNED_TYPES}
     assert signed == set(SIGNED)
 
@@ -279,13 +279,13 @@ class Refusals(NamedTuple):
 
 
 def _quiet(settings: Settings, user: str, **extra: str) -> dict[str, Any]:
-    return {**kafka_config(settings, user, **extra), "log_level": 0}
+    return {**build_kafka_config(settings, user, **extra), "log_level": 0}
 
 
 def _may_write(login: str) -> set[str]:
     """By the topic table itself; no list is asked."""
     role = login.partition(".")[0]
-    return {topic for topic in TOPICS if role in spec_of(topic).writers and spec_of(topic).types}
+    return {topic for topic in TOPICS if role in get_topic_spec(topic).writers and get_topic_spec(topic).types}
 
 
 def _denied(broker: RunningBroker) -> dict[str, set[tuple[str, str, str]]]:
@@ -369,7 +369,7 @@ def test_an_agent_takes_no_transactional_id_of_another(settings: Settings, broke
 )
 def test_raw_outputs_are_for_output_review(settings: Settings, broker: RunningBroker, login: str) -> None:
     """Nobody else that acts reads what a worker returned before it was reviewed."""
-    consumer = Consumer(_quiet(settings, login, group_id=login_of(settings, login)))
+    consumer = Consumer(_quiet(settings, login, group_id=resolve_login(settings, login)))
     topic = f"{TENANT}.job.outputs"
     found = consumer.list_topics(topic, timeout=WAIT_SEC).topics[topic].error
     if found is None:  # who writes a topic may see that it is there

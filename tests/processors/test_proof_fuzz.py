@@ -19,12 +19,12 @@ from world import CODEC, TENANT, World, agent_key, policy_files
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents
-from sluicegate.policies.snapshot.subject import subject_of
+from sluicegate.policies.snapshot.subject import build_subject
 from sluicegate.schemas.events import DeadLetter, Decision, Grant, Intent
 from sluicegate.schemas.files.faults import Fault
 from sluicegate.schemas.payload import job_hash, parse_strict, seal, unseal
 from sluicegate.streams.contract.engine import Headers, Record
-from sluicegate.streams.keys.identity import sign
+from sluicegate.streams.keys.identity import sign_record
 
 SHORT: Final = 400
 LONG: Final = 100_000
@@ -116,7 +116,7 @@ def _broken_copy(chance: random.Random) -> str:
     bundle = _read(texts)
     if bundle is None:
         return "refused"
-    whole = {each: DOCUMENTS[f"{label.rpartition('/')[0]}/{each}"].decode() for each in texts}
+    whole = {text: DOCUMENTS[f"{label.rpartition('/')[0]}/{text}"].decode() for text in texts}
     return "same meaning" if _digest_elsewhere(whole) == bundle.snapshot_digest else "other meaning, other digest"
 
 
@@ -205,7 +205,7 @@ def _intent(chance: random.Random, world: World, agent: str) -> Intent:
 def _broken_headers(chance: random.Random, headers: Headers) -> Headers:
     """One header left out, flipped, doubled or replaced."""
     name, value = headers[chance.randrange(len(headers))]
-    others = tuple(each for each in headers if each[0] != name)
+    others = tuple(header for header in headers if header[0] != name)
     return chance.choice([others, (*others, (name, mutated(chance, value))), (*headers, (name, b"")), ()])
 
 
@@ -217,7 +217,7 @@ def _send(chance: random.Random, world: World) -> tuple[Record, bool]:
     broken = chance.choice(["nothing"] * 4 + ["before signing", "after signing", "after signing", "headers", "key"])
     if broken == "before signing":
         value = chance.choice([mutated(chance, value), value[: chance.randrange(len(value))]])
-    headers = sign(agent_key(agent), "job.intents", world.number("record"), world.log.clock_ms, key, value)
+    headers = sign_record(agent_key(agent), "job.intents", world.number("record"), world.log.clock_ms, key, value)
     sent = (key, value, dict(headers))
     if broken == "after signing":
         value = chance.choice([mutated(chance, value), value[: chance.randrange(len(value))]])
@@ -238,7 +238,7 @@ def _may_run(world: World, intent: Intent) -> bool:
     content, salt = unseal(intent.payload)
     policy = compile_bundle(parse_bundle(FILES))
     payload = parse_strict(content)
-    subject = subject_of(
+    subject = build_subject(
         policy,
         topic=intent.topic,
         agent_id=intent.agent_id,

@@ -26,16 +26,24 @@ FILES: Final = (
     *("snapshot/subject.py", "rules/declared.py", "rules/windows.py", "rules/actions.py", "rules/matching.py"),
 )
 NO_PART_OF_JUDGING: Final = {
-    *("CompiledPolicy.__init__", "CompiledPolicy.levels", "CompiledPolicy._facts_asked", "_own_rule"),
-    *("key_problem", "_range_problem", "fact_name_problem", "empty_range", "_vocabulary", "_begins_with", "is_known"),
+    *("CompiledPolicy.__init__", "CompiledPolicy.levels", "CompiledPolicy._iter_used_facts", "_make_built_in_rule"),
     *(
-        "may_meet",
-        "pattern_problem",
+        "find_key_problem",
+        "_find_range_problem",
+        "find_fact_name_problem",
+        "find_empty_range",
+        "_list_match_keys",
+        "_find_fact_prefix",
+        "is_known_fact",
+    ),
+    *(
+        "can_overlap",
+        "find_pattern_problem",
         "path_problem",
-        "window_problem",
+        "suggest_window_fix",
         "schema_problem",
-        "finished_subject",
-        "written_subject",
+        "build_audit_subject",
+        "build_subject_from_file",
     ),
 }
 """Functions of these files that only find faults of documents, answer questions about them or serve audits: other

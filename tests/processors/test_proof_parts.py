@@ -8,12 +8,21 @@ from typing import Any
 
 import pytest
 
-from sluicegate.policies.rules.constraints import problem_of
+from sluicegate.policies.rules.constraints import find_constraint_problem
 from sluicegate.policies.rules.facts import COMPUTED_FACTS
-from sluicegate.policies.rules.windows import BEYOND, SUM_MAX, UNITS, add, millionths, sum_of, value_of, window_of
+from sluicegate.policies.rules.windows import (
+    MILLIONTHS,
+    OVERFLOW_VALUE,
+    SUM_MAX,
+    add_to_window,
+    from_millionths,
+    parse_window,
+    sum_window,
+    to_millionths,
+)
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_documents
-from sluicegate.policies.snapshot.subject import own_share, subject_of
+from sluicegate.policies.snapshot.subject import build_subject, compute_window_share
 from sluicegate.schemas.paths import MISSING, compile_path, read_path, write_path
 
 PAYLOAD: dict[str, Any] = {
@@ -57,7 +66,7 @@ def test_a_window_never_holds_less_than_was_asked_for() -> None:
     """What is at most a window's length old is counted, to the millisecond; what is a slice older is not."""
     chance = random.Random(85)
     for name in ("count_1m", "amount_usd_24h", "amount_usd_7d", "count_1h", "count_7m"):
-        window = window_of(name)
+        window = parse_window(name)
         assert window is not None
         for _ in range(40):
             now = 1_767_225_600_000 + chance.randrange(10**9) // window.slice_ms * window.slice_ms
@@ -65,12 +74,12 @@ def test_a_window_never_holds_less_than_was_asked_for() -> None:
             times = sorted([*times, now - window.length_ms])
             slices: dict[int, int] = {}
             for at in times:
-                slices = add(slices, window, at, 1)
-            held = sum_of(slices, window, now)
+                slices = add_to_window(slices, window, at, 1)
+            held = sum_window(slices, window, now)
             assert held >= sum(now - at <= window.length_ms for at in times)
             assert held <= sum(now - at < window.length_ms + window.slice_ms for at in times)
-            kept = add(slices, window, now, 0)
-            assert sum_of(kept, window, now) == held
+            kept = add_to_window(slices, window, now, 0)
+            assert sum_window(kept, window, now) == held
             assert min(kept) >= (now - window.length_ms) // window.slice_ms
 
 
@@ -80,7 +89,7 @@ def test_a_window_never_holds_less_than_was_asked_for() -> None:
 )
 def test_the_longest_window_is_a_year(name: str, known: bool) -> None:
     """A leap year's 366 days are a window, one hour more is none."""
-    assert (window_of(name) is not None) is known
+    assert (parse_window(name) is not None) is known
 
 
 @pytest.mark.parametrize(
@@ -98,7 +107,7 @@ def test_the_longest_window_is_a_year(name: str, known: bool) -> None:
 )
 def test_amounts_add_up_in_whole_millionths(value: float, expected: int) -> None:
     """Rounded up, never negative, and bounded however large the amount is."""
-    assert millionths(value) == expected
+    assert to_millionths(value) == expected
 
 
 def _policy() -> CompiledPolicy:
@@ -136,7 +145,7 @@ POLICY = _policy()
 
 def _facts(topic: str, payload: Any, **more: Any) -> dict[str, Any]:
     intent: dict[str, Any] = {"agent_id": "new", "risk_tags": [], "confidence": 0.5, **more}
-    return dict(subject_of(POLICY, topic=topic, payload=payload, **intent).facts)
+    return dict(build_subject(POLICY, topic=topic, payload=payload, **intent).facts)
 
 
 SETTLED = {"first_time_action": True, "retry_count": 0, "anomaly_score": 0.0, "confidence": 0.5, "count_1h": 1}
@@ -176,14 +185,14 @@ def test_what_is_remembered_and_what_is_given_override_in_this_order() -> None:
     computed = {"retry_count": 4, "amount_usd_24h": 90.0}
     assert _facts("pay.x", {"sum": 20}, computed=computed) == {**FIRST, "amount_usd": 20, **computed}
     given = {"amount_usd": 7, "retry_count": None, "extra": 1}
-    assert _facts("pay.x", {"sum": 20}, given=given, computed=computed) == {
+    assert _facts("pay.x", {"sum": 20}, overrides=given, computed=computed) == {
         **FIRST,
         "amount_usd": 7,
         "amount_usd_24h": 90.0,
         "retry_count": None,
         "extra": 1,
     }
-    assert _facts("rest", {}, given={"amount_usd": 7})["amount_usd_24h"] == 7
+    assert _facts("rest", {}, overrides={"amount_usd": 7})["amount_usd_24h"] == 7
 
 
 def test_confidence_is_declared_unless_the_class_has_none() -> None:
@@ -193,7 +202,7 @@ def test_confidence_is_declared_unless_the_class_has_none() -> None:
     assert "confidence" not in _facts("rest", {}, agent_id="flow")
     assert "confidence" not in _facts("rest", {}, agent_id="old")
     assert POLICY.has_confidence("loud")
-    assert _facts("rest", {}, agent_id="flow", given={"confidence": 0.1})["confidence"] == 0.1
+    assert _facts("rest", {}, agent_id="flow", overrides={"confidence": 0.1})["confidence"] == 0.1
 
 
 @pytest.mark.parametrize(
@@ -205,9 +214,13 @@ def test_the_level_is_the_one_asked_for_or_else_the_agents(
 ) -> None:
     """Level 0 asked for is level 0; whoever is not enrolled begins at 0, in no class in particular."""
     fields: dict[str, Any] = {"topic": "rest", "risk_tags": [], "payload": {}, "confidence": None}
-    subject = subject_of(POLICY, agent_id=agent, level=asked, **fields)
-    assert (subject.level, subject.agent_class, POLICY.level(agent)) == (level, agent_class, 2 if agent == "old" else 0)
-    assert compile_bundle(parse_documents({"a.yaml": {"rules": RULE}})).level(agent) is None
+    subject = build_subject(POLICY, agent_id=agent, level=asked, **fields)
+    assert (subject.level, subject.agent_class, POLICY.get_initial_level(agent)) == (
+        level,
+        agent_class,
+        2 if agent == "old" else 0,
+    )
+    assert compile_bundle(parse_documents({"a.yaml": {"rules": RULE}})).get_initial_level(agent) is None
 
 
 RULE = [{"match": {"topics": ["*"]}, "decision": "deny"}]
@@ -215,7 +228,7 @@ RULE = [{"match": {"topics": ["*"]}, "decision": "deny"}]
 
 def test_an_action_is_every_fitting_entrys_tags_and_the_first_ones_rest() -> None:
     """Tags add up and an agent's own join them; pool, retry, facts and identity come from the first that says them."""
-    pay, other, rest = POLICY.action("pay.other"), POLICY.action("x.other"), POLICY.action("rest")
+    pay, other, rest = POLICY.get_action("pay.other"), POLICY.get_action("x.other"), POLICY.get_action("rest")
     assert (pay.risk_tags, pay.pool, pay.retry_safe, sorted(pay.facts)) == (
         ("a", "b", "c"),
         "p",
@@ -225,12 +238,12 @@ def test_an_action_is_every_fitting_entrys_tags_and_the_first_ones_rest() -> Non
     assert (other.risk_tags, other.pool, other.retry_safe, other.target) == (("c",), "q", False, ("who",))
     assert (rest.pool, rest.retry_safe, rest.target, rest.retry_identity) == ("r", False, None, (("id",),))
     assert rest.payload_schema is None
-    assert POLICY.action("pay.other") is pay
-    tags = subject_of(
+    assert POLICY.get_action("pay.other") is pay
+    tags = build_subject(
         POLICY, topic="pay.x", agent_id="new", risk_tags=("z", "a"), payload={}, confidence=None
     ).risk_tags
     assert tags == ("a", "b", "c", "z")
-    bare = compile_bundle(parse_documents({"a.yaml": {"rules": RULE}})).action("rest")
+    bare = compile_bundle(parse_documents({"a.yaml": {"rules": RULE}})).get_action("rest")
     assert (bare.pool, bare.retry_identity, bare.risk_tags) == ("default", (), ())
 
 
@@ -250,26 +263,28 @@ def test_an_action_is_every_fitting_entrys_tags_and_the_first_ones_rest() -> Non
 )
 def test_a_constraint_is_of_its_type_to_the_letter(name: str, good: list[Any], bad: list[Any]) -> None:
     """Whole numbers from 0, numbers from 0, lists of different texts, truths; what is like one is none."""
-    assert [value for value in good if problem_of(name, value) is not None] == []
-    assert [value for value in bad if problem_of(name, value) is None] == []
+    assert [value for value in good if find_constraint_problem(name, value) is not None] == []
+    assert [value for value in bad if find_constraint_problem(name, value) is None] == []
 
 
 def test_a_share_too_large_for_a_window_fills_it() -> None:
     """From the largest sum on, and for whole numbers that no float holds, a share is the largest sum."""
-    assert millionths(SUM_MAX // UNITS) == SUM_MAX
-    assert millionths(10**400) == SUM_MAX
-    assert millionths(SUM_MAX // UNITS - 1) == (SUM_MAX // UNITS - 1) * UNITS
+    assert to_millionths(SUM_MAX // MILLIONTHS) == SUM_MAX
+    assert to_millionths(10**400) == SUM_MAX
+    assert to_millionths(SUM_MAX // MILLIONTHS - 1) == (SUM_MAX // MILLIONTHS - 1) * MILLIONTHS
 
 
 def test_a_share_that_is_no_finite_number_is_unknown() -> None:
     """What is given as infinity or as no number leaves the window unknown, and unknown never makes it easier."""
-    assert [own_share("amount_usd", {"amount_usd": value}) for value in (math.inf, -math.inf, math.nan)] == [None] * 3
+    assert [compute_window_share("amount_usd", {"amount_usd": value}) for value in (math.inf, -math.inf, math.nan)] == [
+        None
+    ] * 3
 
 
 def test_a_sum_that_has_stopped_lies_beyond_every_threshold() -> None:
     """What the largest sum stands for is unknown upwards, so it is more than any document can ask for."""
-    assert value_of(SUM_MAX) == BEYOND
-    assert value_of(SUM_MAX - 1) < BEYOND
+    assert from_millionths(SUM_MAX) == OVERFLOW_VALUE
+    assert from_millionths(SUM_MAX - 1) < OVERFLOW_VALUE
 
 
 @pytest.mark.parametrize(
@@ -293,11 +308,11 @@ def test_a_value_is_written_where_one_stands(path: str, after: Any) -> None:
 
 def test_a_workflow_is_an_agent_though_nobody_lists_it() -> None:
     """`agents.yaml` may say more of it; an agent that is none of ours stays nobody."""
-    found = POLICY.agent("workflow/refund")
+    found = POLICY.get_agent("workflow/refund")
     assert found is not None
     assert (found.agent_class, found.key.kind, found.initial_level) == ("workflow", "hmac", None)
     listed = {"id": "workflow/refund", "owner": "ann", "version": "2", "key": {"kind": "hmac"}}
-    named = compile_bundle(parse_documents({"agents.yaml": {"agents": [listed]}})).agent("workflow/refund")
+    named = compile_bundle(parse_documents({"agents.yaml": {"agents": [listed]}})).get_agent("workflow/refund")
     assert named is not None
     assert named.owner == "ann"
-    assert POLICY.agent("refund") is None
+    assert POLICY.get_agent("refund") is None

@@ -26,7 +26,7 @@ from random_bundles import (
     subject_of_intent,
 )
 
-from sluicegate.policies.rules.constraints import is_tighter_or_equal, merge_all, merge_constraints
+from sluicegate.policies.rules.constraints import find_loosened_constraints, merge_all, merge_constraints
 from sluicegate.policies.rules.evaluate import RANKS, Judgement
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_documents
@@ -70,7 +70,7 @@ def _permits_no_more(case: Case, judgement: Judgement, than: Judgement) -> bool:
     if ours != theirs or judgement.decision == "DENY":
         return ours >= theirs
     kept = set(than.constraints) <= set(judgement.constraints)
-    return kept and case.policy.is_tighter_or_equal(judgement.constraints, than.constraints) == []
+    return kept and case.policy.find_loosened_constraints(judgement.constraints, than.constraints) == []
 
 
 def test_whatever_the_facts_are_a_judgement_comes_out_and_the_same_again() -> None:
@@ -290,4 +290,4 @@ def test_merging_is_idempotent_commutative_associative_and_tighter_over_declared
             assert merge_constraints(ab, b, types) == ab == merge_constraints(b, a, types)
             assert merge_constraints(ab, c, types) == merge_constraints(a, merge_constraints(b, c, types), types)
             for part in (a, b):
-                assert is_tighter_or_equal(ab, part, types) == []
+                assert find_loosened_constraints(ab, part, types) == []

@@ -8,8 +8,8 @@ import msgspec
 import pytest
 from world import CODEC, MASTER, OPERATORS, TENANT, World, agent_key, ids, policy_files
 
-from sluicegate.processors.turn.control import Control
-from sluicegate.processors.turn.turn import KEY_BYTES_MAX
+from sluicegate.processors.base.context import KEY_BYTES_MAX
+from sluicegate.processors.base.control import Control
 from sluicegate.schemas.events import (
     Ask,
     AttemptEnded,
@@ -23,8 +23,8 @@ from sluicegate.schemas.events import (
     Resolution,
     Result,
 )
-from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Out, size_bytes
-from sluicegate.streams.keys.identity import sign
+from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Out, measure_out
+from sluicegate.streams.keys.identity import sign_record
 
 DENY_DEPLOYS = """
 rules:
@@ -68,7 +68,7 @@ def test_a_huge_key_stops_no_gate(world: World, key: bytes, readable: bool) -> N
 def test_a_huge_header_stops_no_gate(world: World, name: str, readable: bool) -> None:
     """Headers are not signed and not bounded by the payload's limit; what is too long is not passed on."""
     value = CODEC.encode(world.intent("j1", "job.crm.read")) if readable else b"rubbish"
-    headers = sign(agent_key("deployer"), "job.intents", "r1", world.log.clock_ms, b"deployer", value)
+    headers = sign_record(agent_key("deployer"), "job.intents", "r1", world.log.clock_ms, b"deployer", value)
     world.log.produce("job.intents", b"deployer", value, (*headers, (name, b"x" * 985_000)))
     world.run()
     world.submit("j2", "job.crm.read")
@@ -124,9 +124,9 @@ def test_unknown_key_ids_are_not_remembered(world: World) -> None:
     """Whoever writes a record chooses its key id: what nobody is enrolled under leaves no trace in memory."""
     control = Control(world.state(), TENANT, MASTER, OPERATORS)
     for number in range(1000):
-        assert control.key(f"agent/stranger-{number}") is None
-    assert control.key("agent/deployer") is not None
-    assert len(control._keys) < 10
+        assert control.get_verifier(f"agent/stranger-{number}") is None
+    assert control.get_verifier("agent/deployer") is not None
+    assert len(control._verifiers) < 10
 
 
 # --- limits
@@ -389,8 +389,8 @@ def test_a_number_that_no_reader_holds_is_malformed(world: World, number: bytes)
 def test_a_trace_header_as_large_as_a_record_allows_is_not_passed_on(world: World) -> None:
     """What the step writes weighs more than what it reads, so nothing unbounded may come along."""
     value = CODEC.encode(world.intent("j1", "job.crm.list", payload=b"1"))
-    headers = sign(agent_key("deployer"), "job.intents", "r1", world.log.clock_ms, b"deployer", value)
-    room = RECORD_BYTES_MAX - size_bytes(Out("job.intents", b"deployer", value, (*headers, ("traceparent", b""))))
+    headers = sign_record(agent_key("deployer"), "job.intents", "r1", world.log.clock_ms, b"deployer", value)
+    room = RECORD_BYTES_MAX - measure_out(Out("job.intents", b"deployer", value, (*headers, ("traceparent", b""))))
     world.log.produce("job.intents", b"deployer", value, (*headers, ("traceparent", b"x" * room)))
     world.run()
     assert len(world.grants("j1")) == 1

@@ -6,9 +6,9 @@ import msgspec
 import pytest
 from world import CODEC, OPERATOR, World, agent_key, ids, policy_files
 
-from sluicegate.policies.rules.intents import CHARS_MAX, TAG_CHARS_MAX, TAGS_MAX
-from sluicegate.processors.gate.limits import INTENT_REST_BYTES_MAX
-from sluicegate.processors.turn.turn import KEY_BYTES_MAX
+from sluicegate.policies.rules.intents import NAME_CHARS_MAX, TAG_CHARS_MAX, TAGS_MAX
+from sluicegate.processors.base.context import KEY_BYTES_MAX
+from sluicegate.processors.gate.limits import INTENT_OVERHEAD_BYTES_MAX
 from sluicegate.schemas.events import (
     Ask,
     AttemptEnded,
@@ -71,11 +71,11 @@ def test_confidence_is_from_0_to_1(world: World, confidence: float, code: str | 
 @pytest.mark.parametrize(
     ("job_id", "topic", "tags", "code"),
     [
-        ("j" * CHARS_MAX, "job.crm.read", [], None),
-        ("j" * (CHARS_MAX + 1), "job.crm.read", [], "malformed"),
+        ("j" * NAME_CHARS_MAX, "job.crm.read", [], None),
+        ("j" * (NAME_CHARS_MAX + 1), "job.crm.read", [], "malformed"),
         ("", "job.crm.read", [], "malformed"),
-        ("j1", "t" * CHARS_MAX, [], None),
-        ("j1", "t" * (CHARS_MAX + 1), [], "malformed"),
+        ("j1", "t" * NAME_CHARS_MAX, [], None),
+        ("j1", "t" * (NAME_CHARS_MAX + 1), [], "malformed"),
         ("j1", "", [], "malformed"),
         ("j1", "job.crm.read", ["t" * TAG_CHARS_MAX], None),
         ("j1", "job.crm.read", [f"t{number}" for number in range(TAGS_MAX)], None),
@@ -100,10 +100,10 @@ def test_the_limit_of_the_whole_intent_is_exact(more: int, codes: list[str]) -> 
     """Context and names have room besides the payload, and no more."""
     world = World(None, payload_bytes_max=100)
     bare = world.intent("j1", "job.crm.read")
-    wide, room = INTENT_REST_BYTES_MAX // 2, 100 + INTENT_REST_BYTES_MAX + more
+    wide, room = INTENT_OVERHEAD_BYTES_MAX // 2, 100 + INTENT_OVERHEAD_BYTES_MAX + more
     besides = len(CODEC.encode(msgspec.structs.replace(bare, context=seal(bytes(wide), bytes(SALT_BYTES))))) - wide
     intent = msgspec.structs.replace(bare, context=seal(bytes(room - besides), bytes(SALT_BYTES)))
-    assert len(CODEC.encode(intent)) == 100 + INTENT_REST_BYTES_MAX + more
+    assert len(CODEC.encode(intent)) == 100 + INTENT_OVERHEAD_BYTES_MAX + more
     world.signed(agent_key("deployer"), "job.intents", "deployer", intent)
     world.run()
     assert gate_refusals(world) == codes

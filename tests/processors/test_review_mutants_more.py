@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from world import CODEC, OPERATOR, PEOPLE, TENANT, World, agent_key, ids
 
-from sluicegate.processors.turn.turn import JUDGE
+from sluicegate.processors.base.context import LOGIC_VERSION
 from sluicegate.processors.verify.verifier import Verifier
 from sluicegate.schemas.events import (
     AttemptEnded,
@@ -29,7 +29,7 @@ from sluicegate.schemas.events import (
     TimerRequest,
 )
 from sluicegate.streams.control.state import ControlState
-from sluicegate.streams.keys.identity import AHEAD_MAX_MS, STALE_AFTER_MS, check, sign
+from sluicegate.streams.keys.identity import AHEAD_MAX_MS, STALE_AFTER_MS, sign_record, verify_record
 
 
 @pytest.fixture
@@ -246,7 +246,7 @@ def test_a_command_counts_once(world: World) -> None:
 def test_a_pause_covers_what_it_names_and_nothing_else(scope: str, covers: bool) -> None:
     """Kind and value must both fit."""
     state = ControlState(pauses=(scope,))
-    assert state.paused("a", "job.x", ["prod"], "j") == (scope if covers else None)
+    assert state.find_pause("a", "job.x", ["prod"], "j") == (scope if covers else None)
 
 
 # --- identity
@@ -259,18 +259,20 @@ def test_a_pause_covers_what_it_names_and_nothing_else(scope: str, covers: bool)
 def test_the_age_of_a_signature_has_exact_bounds(ago_ms: int, code: str | None) -> None:
     """24 hours back and 5 minutes ahead are still good."""
     key = agent_key("a")
-    headers = sign(key, "t", "r", 10**12 - ago_ms, b"k", b"v")
-    assert check(headers, "t", b"k", b"v", 10**12, lambda _: key).code == code
+    headers = sign_record(key, "t", "r", 10**12 - ago_ms, b"k", b"v")
+    assert verify_record(headers, "t", b"k", b"v", 10**12, lambda _: key).code == code
 
 
 @pytest.mark.parametrize("at", ["topic", "key", "value"])
 def test_a_signature_covers_topic_key_and_value(at: str) -> None:
     """Each of them altered is a bad signature."""
     key = agent_key("a")
-    headers = sign(key, "t", "r", 10**12, b"k", b"v")
+    headers = sign_record(key, "t", "r", 10**12, b"k", b"v")
     seen: dict[str, Any] = {"topic": "t", "key": b"k", "value": b"v"}
     seen[at] += "x" if at == "topic" else b"x"
-    assert check(headers, seen["topic"], seen["key"], seen["value"], 10**12, lambda _: key).code == "bad_signature"
+    assert (
+        verify_record(headers, seen["topic"], seen["key"], seen["value"], 10**12, lambda _: key).code == "bad_signature"
+    )
 
 
 # --- verify
@@ -295,7 +297,7 @@ def test_verify_names_what_is_wrong(world: World) -> None:
     world.log.advance(30_000)
     world.submit("j1", "job.crm.read")
     assert "seq" in replaced(world, ("job.decisions", 1), seq=7)
-    assert "logic_version" in replaced(world, ("job.decisions", 0), logic_version=JUDGE + 1)
+    assert "logic_version" in replaced(world, ("job.decisions", 0), logic_version=LOGIC_VERSION + 1)
     assert "control_offset" in replaced(world, ("job.decisions", 1), control_offset=0)
     assert "control_offset" in replaced(world, ("job.decisions", 0), control_offset=99)
 

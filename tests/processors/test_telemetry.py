@@ -14,13 +14,13 @@ from world import World, agent_key, ids
 from sluicegate.processors.oversight.queue_metrics import QueueMetrics
 from sluicegate.processors.oversight.service_levels import ServiceLevels
 from sluicegate.processors.telemetry.jobs import Job
-from sluicegate.processors.telemetry.order import INPUTS, JOURNALS, CausalOrder, Place
-from sluicegate.processors.telemetry.reader import Telemetry, wants_traces
+from sluicegate.processors.telemetry.order import INPUTS, JOURNALS, CausalOrder, PartitionKey
+from sluicegate.processors.telemetry.reader import Telemetry, is_tracing_enabled
 from sluicegate.schemas.events import GrantRefused, RequestOpened
-from sluicegate.schemas.traceparent import traceparent_in
+from sluicegate.schemas.traceparent import get_traceparent
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import DEAD_LETTERS
-from sluicegate.streams.process.metrics import SERIES_MAX, Bounded
+from sluicegate.streams.process.metrics import SERIES_MAX, BoundedMetric
 from sluicegate.testing.tenant import CODEC
 
 
@@ -28,7 +28,7 @@ class Read:
     """A reader that starts when ``before`` is in the log, and gets the partitions in a random order."""
 
     def __init__(self, world: World, before: Sequence[Record] = (), seed: int = 0) -> None:
-        left: dict[Place, deque[Record]] = {}
+        left: dict[PartitionKey, deque[Record]] = {}
         for topic in (*JOURNALS, DEAD_LETTERS, *INPUTS):
             for record in world.log.records(topic):
                 left.setdefault((topic, record.partition), deque()).append(record)
@@ -36,7 +36,7 @@ class Read:
         self.registry, self.ended, chance = CollectorRegistry(), list[Job](), random.Random(seed)
         reader = Telemetry(CausalOrder(CODEC, dict.fromkeys(left, 0), ends), self.registry, self._trace)
         while unread := [records for records in left.values() if records]:
-            reader.take([chance.choice(unread).popleft()])
+            reader.feed([chance.choice(unread).popleft()])
         reader.read_to_ms = world.log.clock_ms
 
     def _trace(self, job: Job) -> str:
@@ -108,8 +108,8 @@ def test_a_job_begins_when_its_intent_was_appended() -> None:
     world.submit("j1", "job.report.read")
     intent = msgspec.structs.replace(world.log.records("job.intents")[0], timestamp_ms=5)
     order = CausalOrder(CODEC, {(intent.topic, intent.partition): 0}, {})
-    assert list(order.take(world.log.records("job.decisions"))) == []
-    assert [seen.input_ms for seen in order.take([intent])] == [5, 5]
+    assert list(order.feed(world.log.records("job.decisions"))) == []
+    assert [seen.input_ms for seen in order.feed([intent])] == [5, 5]
 
 
 def test_an_output_that_review_reads_before_the_start_comes_after_it() -> None:
@@ -147,13 +147,13 @@ def test_no_label_is_a_word_of_an_agent_or_a_worker() -> None:
     read = Read(world)
     assert b"mark" not in generate_latest(read.registry)
     assert (read("incidents_total", step="outputs"), read("dead_letters_total", step="gate")) == (1, 1)
-    assert traceparent_in([("traceparent", b"mark\xff")]) == ""
+    assert get_traceparent([("traceparent", b"mark\xff")]) == ""
 
 
 def test_a_metric_has_a_limited_number_of_series() -> None:
     """The sum stays right."""
     registry = CollectorRegistry()
-    counter = Bounded(Counter("x", "x", ["rule"], registry=registry))
+    counter = BoundedMetric(Counter("x", "x", ["rule"], registry=registry))
     for number in range(SERIES_MAX + 7):
         counter(str(number)).inc()
     assert registry.get_sample_value("x_total", {"rule": "other"}) == 7
@@ -166,13 +166,13 @@ def test_open_requests_are_counted_by_age() -> None:
     world.advance(400)
     world.submit("j2", "job.deploy.web")
     for event in world.events("approval.events", RequestOpened):
-        levels.see(event)
+        levels.apply(event)
     queues = QueueMetrics(levels, lambda: world.log.clock_ms)
     assert not any(metric.samples for metric in queues.collect())
     queues.complete = True
     waiting, oldest = queues.collect()
-    assert {each.labels["age"]: each.value for each in waiting.samples} == {"0-5m": 1, "5m-30m": 1}
-    assert [round(each.value) for each in oldest.samples] == [400]
+    assert {sample.labels["age"]: sample.value for sample in waiting.samples} == {"0-5m": 1, "5m-30m": 1}
+    assert [round(sample.value) for sample in oldest.samples] == [400]
 
 
 @pytest.mark.parametrize(
@@ -181,5 +181,5 @@ def test_open_requests_are_counted_by_age() -> None:
 def test_the_standard_variables_turn_traces_on_and_off(off: str) -> None:
     """An endpoint turns them on."""
     on, (name, value) = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://collector:4318"}, off.split("=")
-    assert wants_traces(on)
-    assert not wants_traces({**on, f"OTEL_{name}": value})
+    assert is_tracing_enabled(on)
+    assert not is_tracing_enabled({**on, f"OTEL_{name}": value})

@@ -19,24 +19,24 @@ from key_log import ledger_of
 from test_audits import run
 from world import CODEC, TENANT, policy_files
 
-from sluicegate.admin.policy_folder import shipped_policies
-from sluicegate.cli.audit.evidence import files_of
-from sluicegate.cli.audit.evidence_page import page_of
+from sluicegate.admin.policy_folder import get_built_in_folder
+from sluicegate.cli.audit.evidence import build_files
+from sluicegate.cli.audit.evidence_page import render_explanation
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.titles import DeskTitles
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
 from sluicegate.policies.authoring.explain import explain
-from sluicegate.policies.changes.actions import action_changes
+from sluicegate.policies.changes.actions import diff_actions
 from sluicegate.policies.documents.models import ActionsDocument
 from sluicegate.policies.parsing.titles import TitleTemplate
 from sluicegate.policies.rules.actions import Actions
 from sluicegate.policies.rules.intents import IntentDocument
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
-from sluicegate.processors.keys.service import KeyAnswers, KeyService
-from sluicegate.processors.notify.news import Newsroom
-from sluicegate.processors.notify.titles import NewsTitles
-from sluicegate.processors.verify.evidence import evidence_of, with_title
+from sluicegate.processors.keys.service import KeyResponder, KeyService
+from sluicegate.processors.notify.notifications import NotificationBuilder
+from sluicegate.processors.notify.titles import TitleResolver
+from sluicegate.processors.verify.evidence import add_title, collect_evidence
 from sluicegate.schemas.errors import SealingError, Unavailable
 from sluicegate.schemas.events import (
     TITLED_EVENTS,
@@ -51,11 +51,11 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.safe_text import BLANK
 from sluicegate.schemas.sealing import open_with
-from sluicegate.schemas.titles import UNCONFIRMED_SEC_MAX, Piece, Title, seal_title
+from sluicegate.schemas.titles import UNCONFIRMED_SEC_MAX, Title, TitlePart, seal_title
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.client import KeyClient
 from sluicegate.streams.keys.identity import HmacKey
-from sluicegate.streams.keys.request import Erasure, Key, KeyRefused, TitleKeys
+from sluicegate.streams.keys.request import Erasure, KeyRefused, KeyResponse, TitleKeys
 from sluicegate.streams.keys.titles import ServiceTitles
 
 ASKED, EDITED = "Pay “100” to “c-1”", "Pay “40” to “c-1”"
@@ -82,7 +82,7 @@ def line_of(title: Title | None) -> str | None:
 )
 def test_a_value_is_a_short_quotation(payload: Any, line: str | None) -> None:
     """Whatever a payload holds, it cannot end its quotation or start a line. Without values there is no title."""
-    assert line_of(TitleTemplate("Send {a} to {b.#}", ["env"]).fill(payload)) == line
+    assert line_of(TitleTemplate("Send {a} to {b.#}", ["env"]).render(payload)) == line
 
 
 def test_no_hidden_character_gets_into_a_title() -> None:
@@ -90,17 +90,17 @@ def test_no_hidden_character_gets_into_a_title() -> None:
     template = TitleTemplate("-{a}")
     for sign in map(chr, range(sys.maxunicode + 1)):
         if unicodedata.category(sign) in ("Cc", "Cf", "Zl", "Zp") or BLANK.match(sign):
-            assert line_of(template.fill({"a": sign})) in ("-“\ufffd”", "-“ ”"), hex(ord(sign))
+            assert line_of(template.render({"a": sign})) in ("-“\ufffd”", "-“ ”"), hex(ord(sign))
 
 
 def test_a_title_changes_no_decision() -> None:
     """An entry that only gives a title leaves its topic in the shared count, and is no change that allows more."""
     shared, titled = {"topics": ["job.*"]}, {"topics": ["job.a"], "title": "Do {it}"}
     actions = Actions(ActionsDocument.model_validate({"actions": [titled, shared]}))
-    assert actions.of("job.a").groups == actions.of("job.b").groups
+    assert actions.for_topic("job.a").groups == actions.for_topic("job.b").groups
 
     def wider(old: list[Any], new: list[Any]) -> list[bool]:
-        return [change.wider for change in action_changes(0, {"actions": old}, {"actions": new}, [])]
+        return [change.wider for change in diff_actions(0, {"actions": old}, {"actions": new}, [])]
 
     assert wider([shared], [titled, shared]) == wider([titled], [{**titled, "title": "Do"}]) == [False]
     assert any(wider([titled], [{**titled, "risk_tags": ["x"]}]))
@@ -108,20 +108,20 @@ def test_a_title_changes_no_decision() -> None:
 
 def test_every_job_of_play_has_a_whole_title() -> None:
     """The shipped titles fit the shipped payloads, and `policy explain` shows them."""
-    bundle = parse_bundle(read_folder(shipped_policies()))
+    bundle = parse_bundle(read_folder(get_built_in_folder()))
     policy = compile_bundle(bundle)
-    for job in (*play.NOW, *play.ROUTINE):
+    for job in (*play.WAITING_JOBS, *play.ROUTINE_JOBS):
         intent = IntentDocument(job_id="j", agent_id=job.agent, topic=job.topic, payload=job.payload)
         assert "?" not in (explain(bundle, policy, intent, {}).title or "?"), job.topic
 
 
 class Office:
-    """The steps, a real key service, and what the page keeps of the desk."""
+    """The steps, a real key service, and what the web UI keeps of the desk."""
 
     def __init__(self, folder: Path) -> None:
         self.world: Erasing = erasing(folder, title="Pay {amount} to {to}")
         self.ledger = ledger_of(self.world.store, [])
-        answers = KeyAnswers(self.ledger, TENANT, lambda by: HmacKey(by, bytes(32)), lambda *_: False, lambda _: ())
+        answers = KeyResponder(self.ledger, TENANT, lambda by: HmacKey(by, bytes(32)), lambda *_: False, lambda _: ())
         self.service = KeyService(answers, folder)
         self.away, self.now_sec = False, 0.0
         self.reader = ServiceTitles(self.client)
@@ -149,10 +149,10 @@ class Office:
         return list(map(line_of, self.reader.open(sealed)))
 
     def headings(self) -> list[str]:
-        room, cause = Newsroom(), Cause(topic="approval.events", partition=0, offset=0)
-        titles = NewsTitles(room, self.reader)
+        room, cause = NotificationBuilder(), Cause(topic="approval.events", partition=0, offset=0)
+        titles = TitleResolver(room, self.reader)
         events = [CODEC.decode(record.value) for record in self.world.records() if record.topic == cause.topic]
-        return [asyncio.run(titles.added(news)).heading for event in events if (news := room.news(event, cause))]
+        return [asyncio.run(titles.add_title(news)).heading for event in events if (news := room.build(event, cause))]
 
     def edit(self) -> None:
         key_id = self.world.request("j1").payload.key_id
@@ -229,7 +229,7 @@ def test_an_erased_title_leaves_a_running_page(office: Office) -> None:
 
 
 def test_titles_come_and_go_with_the_key_service(office: Office) -> None:
-    """A page that is cut off would miss an erasure, so it keeps its titles for a minute only."""
+    """A web UI that is cut off would miss an erasure, so it keeps its titles for a minute only."""
     pay(office.world)
     office.read()
     seen = []
@@ -240,7 +240,7 @@ def test_titles_come_and_go_with_the_key_service(office: Office) -> None:
 
 
 def test_who_reads_titles_reads_no_payload(office: Office) -> None:
-    """The page, notify and reviewers get the key of a title, and not that of its job. Others get neither here."""
+    """The web UI, notify and reviewers get the key of a title, and not that of its job. Others get neither here."""
     pay(office.world)
     payload = office.world.request("j1").payload
     for by in ("web/web", "notify/notify", "person/ken"):
@@ -248,7 +248,7 @@ def test_who_reads_titles_reads_no_payload(office: Office) -> None:
         with pytest.raises(SealingError):
             open_with(key, payload)
         with pytest.raises(KeyRefused):
-            office.client(by).ask(Key, key_id=payload.key_id)
+            office.client(by).ask(KeyResponse, key_id=payload.key_id)
     with pytest.raises(Unavailable, match="may not ask"):
         ServiceTitles(lambda: office.client("agent/other")).generation()
     with pytest.raises(Unavailable, match="may not ask"):
@@ -257,9 +257,9 @@ def test_who_reads_titles_reads_no_payload(office: Office) -> None:
 
 def test_many_titles_are_opened_at_once(office: Office) -> None:
     """More than fit into one question; envelopes that are wrong spoil no others."""
-    titles = [Title((Piece(str(number)),)) for number in range(600)]
+    titles = [Title((TitlePart(str(number)),)) for number in range(600)]
     key_ids = [job_key(TENANT, "deployer", now_ms(), title.text).text for title in titles]
-    office.ledger.seed(job_key(TENANT, "deployer", now_ms(), ""), create=True)
+    office.ledger.get_seed(job_key(TENANT, "deployer", now_ms(), ""), create=True)
     sealed = [seal_title(title, office.world.keys, key_id) for title, key_id in zip(titles, key_ids, strict=True)]
     names = ("", "x", "x" * 20_000, key_ids[1], key_ids[0].replace("deployer", "nobody"))
     wrong = [msgspec.structs.replace(sealed[0], key_id=name) for name in names]
@@ -279,13 +279,13 @@ def test_evidence_has_the_latest_title(office: Office) -> None:
     """As a quotation on its page, and as JSON; not after an erasure."""
     pay(office.world, to="<b>")
     office.edit()
-    case = evidence_of(office.world.records(), CODEC, TENANT, "j1")
+    case = collect_evidence(office.world.records(), CODEC, TENANT, "j1")
     assert case is not None
-    titled = with_title(case, office.reader)
-    assert 'Pay <q dir="auto">40</q> to <q dir="auto">&lt;b&gt;</q>' in page_of(titled, TENANT)
-    assert msgspec.json.decode(files_of(titled)["title.json"], type=Title).text == "Pay 40 to <b>"
+    titled = add_title(case, office.reader)
+    assert 'Pay <q dir="auto">40</q> to <q dir="auto">&lt;b&gt;</q>' in render_explanation(titled, TENANT)
+    assert msgspec.json.decode(build_files(titled)["title.json"], type=Title).text == "Pay 40 to <b>"
     office.world.erase("j1")
-    assert with_title(case, office.reader).title is None
+    assert add_title(case, office.reader).title is None
 
 
 def test_audits_emergencies_and_lost_attempts_have_titles() -> None:
@@ -298,7 +298,7 @@ def test_audits_emergencies_and_lost_attempts_have_titles() -> None:
     world.advance(600)
     broken(world)
     titled = {event.request_id for event in world.events("approval.events", RequestOpened) if event.title}
-    kinds = {each.kind for each in world.events("approval.requests", ApprovalRequest) if each.request_id in titled}
+    kinds = {event.kind for event in world.events("approval.requests", ApprovalRequest) if event.request_id in titled}
     assert kinds >= {"audit", "lost_attempt", "break_glass"}
 
 
@@ -319,6 +319,6 @@ def test_an_id_that_is_used_again_does_not_keep_its_title(office: Office) -> Non
     for record in world.records():
         if record.topic == "job.decisions":
             fold.see(CODEC.decode(record.value))
-    case = evidence_of(world.records(), CODEC, TENANT, "j1")
+    case = collect_evidence(world.records(), CODEC, TENANT, "j1")
     assert case is not None
-    assert (with_title(case, office.reader).title, fold.title) == (None, None)
+    assert (add_title(case, office.reader).title, fold.title) == (None, None)

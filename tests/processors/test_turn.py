@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from world import CODEC, World
 
+from sluicegate.processors.base.context import OUT_BYTES_MAX
 from sluicegate.processors.gate import step as gate
-from sluicegate.processors.turn.turn import OUT_BYTES_MAX
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import DeadLetter, Decision, Refused, Result
 from sluicegate.schemas.payload import SALT_BYTES
@@ -123,10 +123,10 @@ def test_trace_context_is_passed_on(world: World) -> None:
     """`traceparent` of the intent stands on what it causes."""
     from world import agent_key
 
-    from sluicegate.streams.keys.identity import sign
+    from sluicegate.streams.keys.identity import sign_record
 
     value = CODEC.encode(world.intent("j1", "job.crm.read"))
-    headers = sign(agent_key("deployer"), "job.intents", "r1", world.log.clock_ms, b"deployer", value)
+    headers = sign_record(agent_key("deployer"), "job.intents", "r1", world.log.clock_ms, b"deployer", value)
     world.log.produce("job.intents", b"deployer", value, (*headers, ("traceparent", b"00-aa-bb-01")))
     world.run()
     for topic in ("job.decisions", "job.grants.default"):

@@ -13,9 +13,9 @@ from auditors_page import PAGE, answered_by
 from house import ROOT
 from second_checker import check
 
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.clickhouse import AuditStore
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 
 class Played(NamedTuple):
@@ -115,7 +115,7 @@ def test_the_second_checker_finds_the_forged_grant(whole: Played) -> None:
 
 
 @pytest.mark.campaign
-def test_the_page_for_auditors_is_true(whole: Played, room: ReadingRoom) -> None:
+def test_the_page_for_auditors_is_true(whole: Played, room: AuditStore) -> None:
     """Each question on the page, asked about the demo's log, has the answer that is printed below it."""
     page = PAGE.read_text("utf-8")
     assert page.count("\n### ") == 15

@@ -12,8 +12,8 @@ from typing import Any, Final
 import pytest
 from house import ROOT
 
-from sluicegate.cli.light import LIGHT
-from sluicegate.cli.main import command_tree, run
+from sluicegate.cli.light import LIGHT_COMMANDS
+from sluicegate.cli.main import build_command_tree, run
 
 PAGES: Final = {
     path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8")
@@ -25,7 +25,7 @@ OLD: Final = frozenset({"CHANGELOG.md"})
 
 
 SHELL: Final = re.compile(r"^ *```sh\n(.*?)```", re.DOTALL | re.MULTILINE)
-CLI: Any = command_tree()
+CLI: Any = build_command_tree()
 INLINE: Final = re.compile(r"`(sluicegate [^`]+)`")
 
 
@@ -50,12 +50,12 @@ def unknown_word(line: str) -> str | None:
     """The first command or option of a `sluicegate` line that does not exist."""
     command = CLI
     words = re.sub(r"'[^']*'|\"[^\"]*\"", "TEXT", f"{line} ".partition(" -- ")[0]).split()[1:]
-    if words and words[0] in LIGHT:
+    if words and words[0] in LIGHT_COMMANDS:
         return unknown_light_word(words)
     for word in words:
         name = word.partition("=")[0]
         if name.startswith("-"):
-            if name not in {"-h", "--help", *(known for each in command.params for known in each.opts)}:
+            if name not in {"-h", "--help", *(known for param in command.params for known in param.opts)}:
                 return name
         elif hasattr(command, "commands") and name.islower():
             if name not in command.commands:

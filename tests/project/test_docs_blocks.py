@@ -20,7 +20,7 @@ from test_examples import run_example
 from sluicegate.cli.main import run
 from sluicegate.clients.auditor import Auditor
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 POLICIES = (ROOT / "docs" / "policies.md").read_text(encoding="utf-8")
@@ -74,9 +74,9 @@ def test_agent_worker_and_reviewer_of_the_readme_work_together(up: Tenant) -> No
     assert "'limit_sec': 300" in result
 
 
-def test_the_first_call_at_the_door_waits_for_a_person(up: Tenant) -> None:
-    """The block of docs/door.md, as printed."""
-    (shell,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs" / "door.md").read_text("utf-8"), re.DOTALL)
+def test_the_first_call_at_the_api_waits_for_a_person(up: Tenant) -> None:
+    """The block of docs/agent-api.md, as printed."""
+    (shell,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs" / "agent-api.md").read_text("utf-8"), re.DOTALL)
     environment = {**os.environ, **up.environment, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     said = subprocess.check_output(["sh", "-c", shell], env=environment, text=True, timeout=WAIT_SEC)
     assert '"state":"waiting"' in said
@@ -158,7 +158,7 @@ def test_commands_of_the_policies_guide_print_what_it_shows(
     ("name", "promised"),
     [
         ("gate_a_function.py", ["40 USD: succeeded {'refunded_usd': 40}", "400 USD: waiting"]),
-        ("approve_from_code.py", ["in queue support-leads", "accepted", "the job is granted", "the job is denied"]),
+        ("approve_from_code.py", ["in queue support-leads", "accepted", "the job is queued", "the job is denied"]),
         ("audit_query.py", ["ALLOW: ", "REQUIRE_APPROVAL: ", "without a grant: none", "everything about job-"]),
     ],
 )

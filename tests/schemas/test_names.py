@@ -11,7 +11,7 @@ from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Decision, Refused
-from sluicegate.schemas.files.names import OWN_TAG, TOPIC, misspelt
+from sluicegate.schemas.files.names import AGENT_TAG, TOPIC, check_spelling
 from sluicegate.streams.keys.identity import HmacKey
 
 ANOTHER_LETTER = "job.db.dr\u043ep"
@@ -22,7 +22,7 @@ AGENT = 'owner: rosa, version: "1", key: { kind: hmac }'
 @pytest.mark.parametrize("topic", ["job.db.drop", "job.made-up-1.read_all", "a", "7.x"])
 def test_a_plain_name_is_a_topic(topic: str) -> None:
     """Lower case words with dots between."""
-    assert misspelt(topic, TOPIC) is None
+    assert check_spelling(topic, TOPIC) is None
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,7 @@ def test_a_plain_name_is_a_topic(topic: str) -> None:
 )
 def test_another_spelling_is_refused_with_the_right_one(topic: str, advice: str) -> None:
     """Nothing that looks like a topic, and is another text, gets past a rule about it."""
-    found = misspelt(topic, TOPIC)
+    found = check_spelling(topic, TOPIC)
     assert found is not None
     assert found[0].isascii()
     assert found[1].startswith(advice)
@@ -49,8 +49,8 @@ def test_another_spelling_is_refused_with_the_right_one(topic: str, advice: str)
 
 def test_a_tag_has_one_spelling_too() -> None:
     """A rule about `prod` holds for every job that says so."""
-    assert misspelt("prod", OWN_TAG) is None
-    assert misspelt("Prod", OWN_TAG) == ("`Prod` is not spelled right", "write `prod`")
+    assert check_spelling("prod", AGENT_TAG) is None
+    assert check_spelling("Prod", AGENT_TAG) == ("`Prod` is not spelled right", "write `prod`")
 
 
 @pytest.mark.parametrize(("topic", "tags"), [("job.crm.Read", ()), (ANOTHER_LETTER, ()), ("job.crm.read", ("Prod",))])

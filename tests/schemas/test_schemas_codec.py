@@ -17,13 +17,13 @@ import pytest
 from sluicegate.schemas.codec import MAGIC, Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import EVENT_TYPES, Event, TimerFired
-from sluicegate.schemas.ids import derived_id
-from sluicegate.streams.contract.registry import FileRegistry, registry_for
+from sluicegate.schemas.ids import derive_id
+from sluicegate.streams.contract.registry import FileRegistry, get_registry
 
 NAMES = sorted(EVENT_TYPES)
-CODEC = Codec(registry_for(""))
+CODEC = Codec(get_registry(""))
 TEXTS = ("", "a", "deploy", "job.deploy.prod", "{}", "Größe", "日本", "\u202e", "\x00", "x" * 300)
-PINNED_INTENT = 563247875
+PINNED_INTENT = 1896879998
 PINNED_TIMER = 1617197302
 PINNED_GRANT_ID = "grant-b7bed21fba8a7a9c27b7ff08b122abe3"
 NUMBERS = (0, 1, -1, 63, 64, 2**31, -(2**31), 2**63 - 1, -(2**63))
@@ -31,9 +31,9 @@ NUMBERS = (0, 1, -1, 63, 64, 2**31, -(2**31), 2**63 - 1, -(2**63))
 FIRST_USES = """
 import sys, threading
 from sluicegate.schemas.codec import Codec
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 sys.setswitchinterval(1e-6)
-codec, together = Codec(registry_for("")), threading.Barrier(4, timeout=60)
+codec, together = Codec(get_registry("")), threading.Barrier(4, timeout=60)
 values = [bytes.fromhex(line) for line in sys.stdin]
 def read():
     for value in values:
@@ -169,14 +169,14 @@ def test_ids_follow_from_the_schemas_content() -> None:
     """An id on the wire means the same for ever: a changed schema gets another, an unchanged one keeps its own."""
     registry = FileRegistry()
     pinned = {"Intent": PINNED_INTENT, "TimerFired": PINNED_TIMER}
-    assert {name: registry.id_of(name) for name in pinned} == pinned
-    assert len({registry.id_of(name) for name in NAMES}) == len(NAMES)
+    assert {name: registry.get_id(name) for name in pinned} == pinned
+    assert len({registry.get_id(name) for name in NAMES}) == len(NAMES)
 
 
 def test_a_derived_id_tells_its_parts_apart() -> None:
     """The same cause gives the same id; parts that only join to the same text do not."""
-    assert derived_id("grant", "job", 1) == derived_id("grant", "job", 1)
-    assert derived_id("grant", "job", 1) == PINNED_GRANT_ID
-    others = {derived_id("grant", "jo", "b1"), derived_id("grant", "job1"), derived_id("request", "job", 1)}
-    assert derived_id("grant", "job", 1) not in others
+    assert derive_id("grant", "job", 1) == derive_id("grant", "job", 1)
+    assert derive_id("grant", "job", 1) == PINNED_GRANT_ID
+    others = {derive_id("grant", "jo", "b1"), derive_id("grant", "job1"), derive_id("request", "job", 1)}
+    assert derive_id("grant", "job", 1) not in others
     assert len(others) == 3

@@ -11,7 +11,7 @@ from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.schemas.export import export
 from sluicegate.streams.contract.log_format import RELEASED_FORMAT
-from sluicegate.streams.contract.registry import file_id
+from sluicegate.streams.contract.registry import compute_schema_id
 
 RELEASED = Path(__file__).parents[2] / "schemas" / "released"
 
@@ -46,4 +46,4 @@ def test_a_change_since_a_release_is_noticed(tmp_path: Path) -> None:
 
 def test_the_id_of_a_schema_stays() -> None:
     """Ids are in every record, so the way to compute them is part of the format."""
-    assert file_id({"type": "record", "name": "A", "fields": []}) == 277615924
+    assert compute_schema_id({"type": "record", "name": "A", "fields": []}) == 277615924

@@ -13,7 +13,7 @@ import pytest
 from growth import grows_with_its_input
 
 from sluicegate.schemas.errors import BadPayload, SealingError
-from sluicegate.schemas.payload import DEPTH_MAX, SALT_BYTES, framed, job_hash, parse_strict, seal, unseal
+from sluicegate.schemas.payload import DEPTH_MAX, SALT_BYTES, job_hash, join_framed, parse_strict, seal, unseal
 
 SALT = bytes(range(SALT_BYTES))
 JOB: dict[str, Any] = {
@@ -220,8 +220,8 @@ def test_a_byte_cannot_move_from_one_part_into_the_next() -> None:
     """Each part stands behind its length, so no two jobs share their bytes."""
     moved = {**JOB, "payload": JOB["payload"] + b"j", "topic": "ob.deploy.prod"}
     assert job_hash(**moved) != job_hash(**JOB)
-    assert framed(b"ab", b"c") != framed(b"a", b"bc")
-    assert framed(b"", b"a") != framed(b"a", b"")
+    assert join_framed(b"ab", b"c") != join_framed(b"a", b"bc")
+    assert join_framed(b"", b"a") != join_framed(b"a", b"")
 
 
 def test_the_job_hash_is_pinned() -> None:

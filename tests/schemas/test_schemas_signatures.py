@@ -16,21 +16,21 @@ from sluicegate.streams.keys.identity import (
     RECORD_ID,
     SIGNATURE,
     STALE_AFTER_MS,
-    Checked,
     Ed25519Signer,
     Ed25519Verifier,
     HmacKey,
+    SignatureCheck,
     Signer,
     Verifier,
-    agent_secret,
-    check,
-    public_key,
-    sign,
+    derive_agent_secret,
+    parse_public_key,
+    sign_record,
+    verify_record,
 )
 
 NOW_MS = 1_800_000_000_000
 MASTER = bytes(range(32))
-AGENT = HmacKey("agent/deployer", agent_secret(MASTER, "deployer"))
+AGENT = HmacKey("agent/deployer", derive_agent_secret(MASTER, "deployer"))
 PERSON = Ed25519Signer("person/rosa", bytes(range(32, 64)))
 VERIFIERS: dict[str, Verifier] = {"agent/deployer": AGENT, "person/rosa": Ed25519Verifier(PERSON.public())}
 RECORD: dict[str, Any] = {"topic": "job.intents", "key": b"deployer", "value": b"the exact bytes"}
@@ -39,11 +39,11 @@ BOTH = pytest.mark.parametrize("signer", SIGNERS, ids=["HMAC", "Ed25519"])
 
 
 def signed(signer: Signer, issued_at_ms: int = NOW_MS) -> Headers:
-    return sign(signer, RECORD["topic"], "record-1", issued_at_ms, RECORD["key"], RECORD["value"])
+    return sign_record(signer, RECORD["topic"], "record-1", issued_at_ms, RECORD["key"], RECORD["value"])
 
 
-def checked(headers: Headers, appended_at_ms: int = NOW_MS, **change: Any) -> Checked:
-    return check(headers, **{**RECORD, **change}, appended_at_ms=appended_at_ms, keys=VERIFIERS.get)
+def checked(headers: Headers, appended_at_ms: int = NOW_MS, **change: Any) -> SignatureCheck:
+    return verify_record(headers, **{**RECORD, **change}, appended_at_ms=appended_at_ms, keys=VERIFIERS.get)
 
 
 def altered(headers: Headers, name: str, value: bytes) -> Headers:
@@ -130,9 +130,9 @@ def test_a_record_from_the_future_is_refused(signer: Signer) -> None:
 
 def test_agents_have_keys_of_their_own() -> None:
     """Derived from one master, and none signs for another."""
-    other = HmacKey("agent/deployer", agent_secret(MASTER, "cleaner"))
+    other = HmacKey("agent/deployer", derive_agent_secret(MASTER, "cleaner"))
     assert checked(signed(other)).code == "bad_signature"
-    assert agent_secret(MASTER, "deployer") == agent_secret(MASTER, "deployer")
+    assert derive_agent_secret(MASTER, "deployer") == derive_agent_secret(MASTER, "deployer")
 
 
 @BOTH
@@ -146,4 +146,4 @@ def test_a_salt_follows_from_key_and_job(signer: HmacKey | Ed25519Signer) -> Non
 def test_a_bad_public_key_is_refused_with_what_to_do(text: str) -> None:
     """Before it is trusted, not when it is first used."""
     with pytest.raises(BadInput, match="base64"):
-        public_key(text)
+        parse_public_key(text)

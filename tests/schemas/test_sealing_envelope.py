@@ -11,13 +11,13 @@ import pytest
 from sluicegate.schemas.errors import SealingError
 from sluicegate.schemas.key_ids import (
     KeyId,
+    check_key_id,
     job_digits,
     job_key,
-    key_fault,
-    month_of,
     parse_key_id,
     quarantine_key,
     request_digits,
+    to_month,
 )
 from sluicegate.schemas.payload import SALT_BYTES, seal
 from sluicegate.schemas.records import Sealed
@@ -165,25 +165,25 @@ def test_a_name_is_written_in_one_way_only(text: str) -> None:
 )
 def test_a_month_is_that_of_the_time_given(at_ms: int, month: str) -> None:
     """In UTC, to the millisecond."""
-    assert month_of(at_ms) == month
+    assert to_month(at_ms) == month
 
 
 @pytest.mark.parametrize("at_ms", [10**18, -(10**18)])
 def test_what_is_no_time_has_no_month(at_ms: int) -> None:
     """A clock that says nothing sensible is named."""
     with pytest.raises(SealingError, match="check the clock"):
-        month_of(at_ms)
+        to_month(at_ms)
 
 
 def test_an_intent_sealed_under_anothers_key_is_found() -> None:
     """The key must be that of this agent and this job, and of no quarantine: else an erasure would miss it."""
     own = job_key("t", "a", NOVEMBER_MS, "j")
-    assert key_fault(own.text, "t", "a", "j") is None
+    assert check_key_id(own.text, "t", "a", "j") is None
     wrong = [
         job_key("t", "b", NOVEMBER_MS, "j"),
         job_key("u", "a", NOVEMBER_MS, "j"),
         job_key("t", "a", NOVEMBER_MS, "k"),
     ]
     for each in (*wrong, quarantine_key(own, "r")):
-        assert "does not belong to job `j` of `a`" in (key_fault(each.text, "t", "a", "j") or "")
-    assert "is not a key id" in (key_fault("", "t", "a", "j") or "")
+        assert "does not belong to job `j` of `a`" in (check_key_id(each.text, "t", "a", "j") or "")
+    assert "is not a key id" in (check_key_id("", "t", "a", "j") or "")

@@ -12,7 +12,7 @@ import pytest
 from sluicegate.adapters.connection import make_connection
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.contract.registry import ServerRegistry
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.settings import Settings
 
 PASSWORDS = [f"Hunter{sign}Tiger" for sign in ("", "@", "/", "#", "?", ":", " ", "%40", "[", "ü", "\n")]
@@ -31,9 +31,9 @@ def setting(name: str) -> Callable[[str], object]:
 
 
 USES: dict[str, Callable[[str], Any]] = {
-    "registry": lambda url: ServerRegistry(url).id_of("Intent"),
-    "clickhouse": lambda url: ReadingRoom(url, "default"),
-    "door": lambda url: make_connection(url, "token", None),
+    "registry": lambda url: ServerRegistry(url).get_id("Intent"),
+    "clickhouse": lambda url: AuditStore(url, "default"),
+    "api": lambda url: make_connection(url, "token", None),
     "a list": lambda url: Settings(registry_url=[url]),
     **{name: setting(name) for name in Settings.model_fields if name.endswith(("_url", "_dsn", "bootstrap"))},
 }

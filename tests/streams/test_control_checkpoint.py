@@ -24,9 +24,9 @@ from sluicegate.streams.control.state import LOGINS, ControlState, Snapshot
 from sluicegate.streams.control.terms import SnapshotTerms
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys import folder as keys
-from sluicegate.streams.keys.logins import OPERATOR, READER, WEB, kafka_config
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR, WEB, build_kafka_config
 from sluicegate.streams.settings import Settings
-from sluicegate.web.site.commands import Commands
+from sluicegate.web.site.commands import CommandHistory
 
 pytestmark = pytest.mark.kafka
 
@@ -36,8 +36,8 @@ class Site:
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
-        keys.new_operator(settings, OPERATOR)
-        keys.new_service(settings, "desk")
+        keys.create_operator_key(settings, OPERATOR)
+        keys.create_service_key(settings, "desk")
         self.operator = Operator(settings)
         self.compiled: list[str] = []
         self.unusable = ""
@@ -54,11 +54,13 @@ class Site:
         self.compiled.append(policy.name[0])
         return None if policy.name[0] == self.unusable else SnapshotTerms()
 
-    def folding(self, user: str = WEB, history: Commands | None = None) -> CheckpointedFold:
+    def folding(self, user: str = WEB, history: CommandHistory | None = None) -> CheckpointedFold:
         self.compiled.clear()
         return CheckpointedFold(self.settings, user, CODEC, self.terms_of, logins=True, history=history)
 
-    def read_as_process(self, history: Commands | None = None, answered: list[Record] | None = None) -> ControlState:
+    def read_as_process(
+        self, history: CommandHistory | None = None, answered: list[Record] | None = None
+    ) -> ControlState:
         """The state of a reader that starts, catches up and ends."""
 
         def acknowledge(state: ControlState, record: Record) -> Out | None:
@@ -66,7 +68,7 @@ class Site:
                 answered.append(record)
             return None
 
-        folding, connection = self.folding(history=history), kafka_config(self.settings, WEB)
+        folding, connection = self.folding(history=history), build_kafka_config(self.settings, WEB)
         config = ControlConfig(connection, WEB, "0", self.settings.tenant, 2_000, topics=folding.topics)
         reader = ControlReader(config, folding.fold, ControlState(), acknowledge=acknowledge, checkpoints=folding)
         reader.start()
@@ -84,7 +86,7 @@ def snapshot(name: str) -> Snapshot:
 
 @pytest.fixture
 def site(tenant: TenantFactory, kafka_dir: Path, tmp_path: Path) -> Iterator[Site]:
-    settings = tenant(services=(OPERATOR, READER, WEB, "desk"))
+    settings = tenant(services=(OPERATOR, AUDITOR_LOGIN, WEB, "desk"))
     own = {"run_dir": tmp_path, "logins_file": kafka_dir / "logins.json", "bootstrap": settings.servers}
     prepared = Site(settings.model_copy(update=own))
     with prepared.operator:
@@ -123,9 +125,9 @@ def test_a_checkpoint_in_doubt_is_ignored(site: Site, monkeypatch: pytest.Monkey
         path.write_bytes(content)
         assert_ignored()
     for name, other in (
-        ("password_of", lambda *_: "guessed"),
-        ("format_stamp", lambda: b"newer 9.9"),
-        ("trusted_operators", lambda _: {}),
+        ("read_password", lambda *_: "guessed"),
+        ("get_format_stamp", lambda: b"newer 9.9"),
+        ("load_trusted_operators", lambda _: {}),
     ):
         with monkeypatch.context() as patched:
             patched.setattr(checkpoint, name, other)
@@ -157,10 +159,10 @@ def test_a_run_folder_that_cannot_be_written_is_only_slower(site: Site) -> None:
 def test_a_restart_keeps_the_history_and_answers_the_last_command(site: Site) -> None:
     """The web UI still says who paused, and a gate that ended before its answer was in the log gives it now."""
     command_id = site.operator.command("pause", "everything", "a drill")
-    site.read_as_process(Commands())
-    history, answered = Commands(), list[Record]()
+    site.read_as_process(CommandHistory())
+    history, answered = CommandHistory(), list[Record]()
     site.read_as_process(history, answered)
-    assert [command.reason for command in history.latest()] == ["a drill"]
+    assert [command.reason for command in history.list_latest()] == ["a drill"]
     (event,) = [CODEC.decode(record.value) for record in answered]
     assert isinstance(event, Command)
     assert event.command_id == command_id
@@ -168,10 +170,10 @@ def test_a_restart_keeps_the_history_and_answers_the_last_command(site: Site) ->
 
 def test_a_reader_has_every_login_that_the_desk_has_written(site: Site) -> None:
     """Before its first answer, and after a restart."""
-    signer = keys.service_signer(site.settings, "desk")
+    signer = keys.load_service_signer(site.settings, "desk")
     with closing(Publisher(site.settings, "desk")) as publisher:
         for count, subject in enumerate(("u-1", "u-2"), 1):
             login = sample("LoginAccepted", subject=subject, valid_from_ms=2**60)
             publisher.publish_signed(signer, CODEC, LOGINS, b"desk", login, subject)
             assert len(site.read_as_process().logins) == count
-    assert list(site.folding(READER).read_current().logins) == ["u-1", "u-2"]
+    assert list(site.folding(AUDITOR_LOGIN).read_current().logins) == ["u-1", "u-2"]

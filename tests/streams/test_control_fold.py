@@ -24,16 +24,16 @@ from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.control import recent_ids
 from sluicegate.streams.control import scopes as control_scopes
 from sluicegate.streams.control.scopes import (
-    GLASSES_MAX,
-    REVOCATIONS_KEPT_MS,
+    BREAK_GLASS_MAX,
     REVOCATIONS_MAX,
-    STOPS_KEPT_MS,
+    REVOCATIONS_RETENTION_MS,
     STOPS_MAX,
+    STOPS_RETENTION_MS,
     Revocation,
     Stop,
-    kept_revocations,
-    kept_stops,
-    with_stop,
+    add_stop,
+    compact_revocations,
+    prune_stops,
 )
 from sluicegate.streams.control.terms import SnapshotTerms
 
@@ -51,9 +51,9 @@ def log() -> ControlLog:
 def test_a_stop_pauses_its_scope_until_it_is_resumed(log: ControlLog) -> None:
     """Nothing new starts in a stopped scope; a resume of the scope lets it go on."""
     log.say("stop", "agent:deployer")
-    assert log.state.paused(*JOB) == "agent:deployer"
+    assert log.state.find_pause(*JOB) == "agent:deployer"
     log.say("resume", "agent:deployer")
-    assert log.state.paused(*JOB) is None
+    assert log.state.find_pause(*JOB) is None
 
 
 def test_a_stop_covers_what_was_started_before_it_and_nothing_after(log: ControlLog) -> None:
@@ -61,23 +61,23 @@ def test_a_stop_covers_what_was_started_before_it_and_nothing_after(log: Control
     log.say("pause", "agent:other")
     started_under = log.state.offset
     command_id = log.say("stop", "tag:prod", reason="drill")
-    found = log.state.stops_after(started_under, *JOB)
+    found = log.state.find_stops_after(started_under, *JOB)
     assert [(stop.command_id, stop.scope, stop.reason, stop.by) for stop in found] == [
         (command_id, "tag:prod", "drill", OLGA.key_id)
     ]
-    assert log.state.stops_after(log.state.offset, *JOB) == ()
+    assert log.state.find_stops_after(log.state.offset, *JOB) == ()
 
 
 def test_a_stop_covers_only_its_scope(log: ControlLog) -> None:
     """Another agent's jobs run on."""
     log.say("stop", "agent:deployer")
-    assert log.state.stops_after(-1, "other", *JOB[1:]) == ()
+    assert log.state.find_stops_after(-1, "other", *JOB[1:]) == ()
 
 
 def test_every_stop_of_a_scope_is_answered_for_itself(log: ControlLog) -> None:
     """A second stop does not take the first one's place: whoever sent each waits for its answer."""
     first, second = log.say("stop"), log.say("stop")
-    assert [stop.command_id for stop in log.state.stops_after(-1, *JOB)] == [first, second]
+    assert [stop.command_id for stop in log.state.find_stops_after(-1, *JOB)] == [first, second]
 
 
 def test_stops_are_forgotten_by_later_commands_after_48_hours() -> None:
@@ -90,7 +90,7 @@ def test_stops_are_forgotten_by_later_commands_after_48_hours() -> None:
     log.now_ms += 1
     log.say("pause", "agent:y")
     assert not log.state.stops
-    assert log.state.paused(*JOB) == "agent:deployer"
+    assert log.state.find_pause(*JOB) == "agent:deployer"
 
 
 def test_no_stop_of_a_burst_is_dropped() -> None:
@@ -98,10 +98,10 @@ def test_no_stop_of_a_burst_is_dropped() -> None:
     log = ControlLog()
     for number in range(STOPS_MAX):
         log.say("stop", f"job:deployer/j{number}")
-    assert log.state.stops_after(-1, *JOB[:3], "j0") != ()
+    assert log.state.find_stops_after(-1, *JOB[:3], "j0") != ()
     log.say("stop", "agent:deployer")
     assert log.refused() == "too_many_stops"
-    assert log.state.paused(*JOB) == log.blind.paused(*JOB) == "agent:deployer"
+    assert log.state.find_pause(*JOB) == log.blind.find_pause(*JOB) == "agent:deployer"
     assert len(log.state.stops) == len(log.blind.stops) == STOPS_MAX
 
 
@@ -109,10 +109,10 @@ def test_no_stop_of_a_burst_is_dropped() -> None:
 def test_a_stop_that_covers_earlier_ones_finds_room(scope: str, kept: int) -> None:
     """The switch for everything always works: it reaches every attempt that those in whose place it stands reached."""
     stops = tuple(Stop(str(number), f"job:deployer/j{number}", number, 0, "", None) for number in range(STOPS_MAX))
-    found = with_stop(stops, Stop("last", scope, STOPS_MAX, 0, "", None))
+    found = add_stop(stops, Stop("last", scope, STOPS_MAX, 0, "", None))
     assert found is not None
     assert (len(found), found[-1].command_id) == (kept, "last")
-    assert kept_stops(found, STOPS_KEPT_MS) == found
+    assert prune_stops(found, STOPS_RETENTION_MS) == found
 
 
 # --- snapshots
@@ -197,19 +197,19 @@ def test_a_revocation_voids_the_grants_before_it_and_no_later_ones(log: ControlL
     """It names its command and who gave it; nothing is paused."""
     granted_under = log.state.offset
     command_id = log.say("revoke", "job:deployer/j1", reason="leaked")
-    found = log.state.revoked(granted_under, *JOB)
+    found = log.state.find_revocation(granted_under, *JOB)
     assert found is not None
     assert (found.command_id, found.by, found.reason) == (command_id, OLGA.key_id, "leaked")
-    assert log.state.revoked(log.state.offset, *JOB) is None
-    assert log.state.revoked(granted_under, *JOB[:3], "j2") is None
-    assert log.state.paused(*JOB) is None
+    assert log.state.find_revocation(log.state.offset, *JOB) is None
+    assert log.state.find_revocation(granted_under, *JOB[:3], "j2") is None
+    assert log.state.find_pause(*JOB) is None
 
 
 def test_a_resume_does_not_bring_a_revoked_grant_back(log: ControlLog) -> None:
     """What is void stays void."""
     log.say("revoke")
     log.say("resume")
-    assert log.state.revoked(-1, *JOB) is not None
+    assert log.state.find_revocation(-1, *JOB) is not None
 
 
 def _revocations(count: int) -> tuple[Revocation, ...]:
@@ -218,18 +218,18 @@ def _revocations(count: int) -> tuple[Revocation, ...]:
 
 def test_an_old_revocation_voids_more_and_never_less() -> None:
     """After 8 days it is one of everything at the same offset: an older grant of anybody is void."""
-    young = kept_revocations(_revocations(2), REVOCATIONS_KEPT_MS)
-    old = kept_revocations(_revocations(2), REVOCATIONS_KEPT_MS + 1)
+    young = compact_revocations(_revocations(2), REVOCATIONS_RETENTION_MS)
+    old = compact_revocations(_revocations(2), REVOCATIONS_RETENTION_MS + 1)
     assert [each.scope for each in young] == ["agent:x", "agent:x"]
     assert [(each.scope, each.offset) for each in old] == [("everything", 0), ("agent:x", 1)]
-    assert kept_revocations(old, REVOCATIONS_KEPT_MS + 2)[0].offset == 1
+    assert compact_revocations(old, REVOCATIONS_RETENTION_MS + 2)[0].offset == 1
 
 
 def test_too_many_revocations_void_more_and_never_less() -> None:
     """The oldest become one of everything; their number is bounded."""
-    kept = kept_revocations(_revocations(REVOCATIONS_MAX + 3), 0)
+    kept = compact_revocations(_revocations(REVOCATIONS_MAX + 3), 0)
     assert (len(kept), kept[0].scope, kept[0].offset) == (REVOCATIONS_MAX + 1, "everything", 2)
-    assert kept_revocations(_revocations(REVOCATIONS_MAX), 0)[0].scope == "agent:x"
+    assert compact_revocations(_revocations(REVOCATIONS_MAX), 0)[0].scope == "agent:x"
 
 
 # --- ids
@@ -317,9 +317,9 @@ def test_who_folds_without_bundles_reaches_the_same_pauses_stops_and_revocations
 
 def test_the_limits_are_named() -> None:
     """Everything has a limit with a name and a unit."""
-    assert (STOPS_KEPT_MS, recent_ids.KEPT_MS) == (48 * HOUR_MS, 48 * HOUR_MS)
-    assert control_scopes.REVOCATIONS_KEPT_MS == 192 * HOUR_MS
-    assert GLASSES_MAX == 100
+    assert (STOPS_RETENTION_MS, recent_ids.KEPT_MS) == (48 * HOUR_MS, 48 * HOUR_MS)
+    assert control_scopes.REVOCATIONS_RETENTION_MS == 192 * HOUR_MS
+    assert BREAK_GLASS_MAX == 100
 
 
 def test_states_share_their_recent_ids(log: ControlLog, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from sluicegate.policies.snapshot.load import snapshot_digest
-from sluicegate.processors.turn.control import snapshot_terms
+from sluicegate.policies.snapshot.load import compute_snapshot_digest
+from sluicegate.processors.base.control import load_snapshot_terms
 from sluicegate.streams.control.state import Snapshot
 
 RULES: dict[str, Any] = {"rules": [{"match": {"topics": ["*"]}, "decision": "allow"}]}
@@ -30,7 +30,7 @@ def _deep(levels: int) -> dict[str, Any]:
 def test_a_snapshot_that_cannot_be_read_has_no_terms(documents: str) -> None:
     """However it fails, an activation of it is refused and nothing ends."""
     digest = hashlib.sha256(documents.encode()).hexdigest()
-    assert snapshot_terms(Snapshot("v1:x", digest, documents, 0)) is None
+    assert load_snapshot_terms(Snapshot("v1:x", digest, documents, 0)) is None
 
 
 @pytest.mark.parametrize(
@@ -48,11 +48,13 @@ def test_a_snapshot_that_cannot_be_read_has_no_terms(documents: str) -> None:
 )
 def test_a_snapshot_whose_digest_is_right_and_whose_content_is_not_has_no_terms(documents: dict[str, Any]) -> None:
     """What no publisher of ours would have sent."""
-    digest = snapshot_digest(documents)
-    assert snapshot_terms(Snapshot("v1:x", digest, json.dumps(documents), 0)) is None
+    digest = compute_snapshot_digest(documents)
+    assert load_snapshot_terms(Snapshot("v1:x", digest, json.dumps(documents), 0)) is None
 
 
 def test_a_snapshot_with_a_payload_schema_has_terms() -> None:
     """The same documents with a schema that can be used."""
     documents = _with_schema({"type": "object", "properties": {"$ref": {"pattern": "^a{3}$"}}})
-    assert snapshot_terms(Snapshot("v1:x", snapshot_digest(documents), json.dumps(documents), 0)) is not None
+    assert (
+        load_snapshot_terms(Snapshot("v1:x", compute_snapshot_digest(documents), json.dumps(documents), 0)) is not None
+    )

@@ -22,13 +22,13 @@ from sluicegate.schemas.errors import (
     Unavailable,
 )
 from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Out, Record
-from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS, physical
+from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS, to_kafka_name
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.kafka.client import NotPermitted
-from sluicegate.streams.kafka.connection import await_broker, refuses_login
-from sluicegate.streams.kafka.transact import NothingWritten, Replaced, Transactor
+from sluicegate.streams.kafka.connection import await_broker, is_login_refused
+from sluicegate.streams.kafka.transact import NothingWritten, ProducerFenced, Transactor
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 State = tuple[str, ...]
 STARTS = "job.starts"
@@ -123,7 +123,7 @@ def test_a_renewed_state_has_what_was_written_before_it_was_asked_for(kafka_site
     found = reader(age_ms_max=60_000)
     assert found.current() == ()
     _command(kafka_site, "pause")
-    assert found.renewed() == ("pause",)
+    assert found.refresh() == ("pause",)
 
 
 def test_commands_in_a_transaction_do_not_hold_the_reader_up(kafka_site: KafkaSite, reader: Make) -> None:
@@ -180,7 +180,7 @@ def test_deleted_commands_end_the_reader(kafka_site: KafkaSite, reader: Make) ->
     """A log of commands that does not begin at its beginning may hide a pause: nothing is judged on it."""
     _command(kafka_site, "pause")
     admin = AdminClient(dict(kafka_site.connection("admin")))
-    name = physical(kafka_site.tenant, COMMANDS)
+    name = to_kafka_name(kafka_site.tenant, COMMANDS)
     for answer in admin.delete_records([TopicPartition(name, 0, -1)]).values():
         answer.result()
     with pytest.raises(InvariantBroken, match="deleted"):
@@ -228,15 +228,15 @@ def transactor(kafka_site: KafkaSite) -> Transactor:
 
 def _transactor(site: KafkaSite, **changes: str) -> Transactor:
     connection = {**site.connection("worker.default"), **changes}
-    return Transactor(connection, physical(site.tenant, "worker.default.0"), tenant=site.tenant)
+    return Transactor(connection, to_kafka_name(site.tenant, "worker.default.0"), tenant=site.tenant)
 
 
 def test_records_and_offsets_are_written_together(kafka_site: KafkaSite, transactor: Transactor) -> None:
     """One commit writes all records, moves the group's offset, and tells where and when each was appended."""
     consumer = Consumer(
-        {**kafka_site.connection("worker.default"), "group.id": physical(kafka_site.tenant, "worker.default")}
+        {**kafka_site.connection("worker.default"), "group.id": to_kafka_name(kafka_site.tenant, "worker.default")}
     )
-    grant = TopicPartition(physical(kafka_site.tenant, "job.grants.default"), 0, 5)
+    grant = TopicPartition(to_kafka_name(kafka_site.tenant, "job.grants.default"), 0, 5)
     written = transactor.commit(
         [Out(STARTS, b"a", b"1"), Out(STARTS, b"b", b"2")], [grant], consumer.consumer_group_metadata()
     )
@@ -254,9 +254,9 @@ def test_the_younger_transactor_fences_the_elder(kafka_site: KafkaSite, transact
     """Two workers of one name: the elder can write nothing more."""
     transactor.commit([Out(STARTS, b"a", b"1")])
     younger = _transactor(kafka_site)
-    with pytest.raises(Replaced, match="another process uses the name"):
+    with pytest.raises(ProducerFenced, match="another process uses the name"):
         transactor.commit([Out(STARTS, b"a", b"zombie")])
-    with pytest.raises(Replaced):
+    with pytest.raises(ProducerFenced):
         transactor.commit([Out(STARTS, b"a", b"zombie")])
     younger.commit([Out(STARTS, b"a", b"2")])
     assert [record.value for record in kafka_site.read(STARTS, 2)] == [b"1", b"2"]
@@ -274,13 +274,13 @@ def test_what_the_rights_forbid_is_not_written(transactor: Transactor, kafka_sit
 
 def test_an_offset_of_a_stranger_aborts_the_whole(transactor: Transactor, kafka_site: KafkaSite) -> None:
     """A member that has lost its place in the group commits nothing: neither offsets nor records."""
-    group = {**kafka_site.connection("worker.default"), "group.id": physical(kafka_site.tenant, "worker.default")}
+    group = {**kafka_site.connection("worker.default"), "group.id": to_kafka_name(kafka_site.tenant, "worker.default")}
     consumer = Consumer({**group, "group.instance.id": "lost"})
     stale = consumer.consumer_group_metadata()
     member = Consumer(group)
-    member.subscribe([physical(kafka_site.tenant, "job.grants.default")])
+    member.subscribe([to_kafka_name(kafka_site.tenant, "job.grants.default")])
     until(lambda: member.poll(0.1) is not None or len(member.assignment()) > 0)
-    grant = TopicPartition(physical(kafka_site.tenant, "job.grants.default"), 0, 5)
+    grant = TopicPartition(to_kafka_name(kafka_site.tenant, "job.grants.default"), 0, 5)
     with pytest.raises(NothingWritten):
         transactor.commit([Out(STARTS, b"a", b"1")], [grant], stale)
     member.close()
@@ -300,21 +300,21 @@ def test_a_record_above_the_limit_is_refused_before_anything_is_written(transact
 def test_a_late_commit_does_not_commit_half_of_the_next(kafka_site: KafkaSite, proxy: Proxy, cut: bool) -> None:
     """Librdkafka repeats a commit without saying so. The first request arrives during the next transaction."""
     through = {**kafka_site.connection("worker.default"), "bootstrap.servers": proxy.address}
-    name = physical(kafka_site.tenant, "worker.default.0")
+    name = to_kafka_name(kafka_site.tenant, "worker.default.0")
     transactor = Transactor(through, name, tenant=kafka_site.tenant, options={"socket.timeout.ms": 1_000})
 
     def half(producer: Producer) -> None:
-        producer.produce(physical(kafka_site.tenant, STARTS), b"half", b"a")
+        producer.produce(to_kafka_name(kafka_site.tenant, STARTS), b"half", b"a")
         transactor.flush()
         proxy.release()
         raise KafkaException(KafkaError(KafkaError._FAIL, "the other half"))
 
     proxy.hold_next(END_TXN, cut=cut)
     transactor.commit([Out(STARTS, b"a", b"1")])
-    assert transactor._starts(WAIT_SEC)
+    assert transactor._try_init_transactions(WAIT_SEC)
     with pytest.raises(NothingWritten, match="the other half"):
         transactor.transact(half)
-    assert transactor._starts(WAIT_SEC)
+    assert transactor._try_init_transactions(WAIT_SEC)
     transactor.commit([Out(STARTS, b"a", b"2")])
     assert [record.value for record in kafka_site.read(STARTS, 2)] == [b"1", b"2"]
 
@@ -342,4 +342,4 @@ def test_a_broker_that_is_not_there_is_told_with_its_address() -> None:
 )
 def test_a_login_that_was_lost_on_its_way_is_not_refused(text: str, refused: bool) -> None:
     """Under load a connection ends during its handshake; that is no wrong password."""
-    assert refuses_login(KafkaError(KafkaError._AUTHENTICATION, text)) is refused
+    assert is_login_refused(KafkaError(KafkaError._AUTHENTICATION, text)) is refused

@@ -22,7 +22,7 @@ from engine_worlds import (
 from sluicegate.schemas.errors import InvariantBroken, RecordTooLarge, StaleControl
 from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, STATE_BYTES_MAX, Out, Record, Store
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 
 @pytest.fixture(params=["memory", "kafka"])

@@ -18,7 +18,7 @@ from memory_faults import Crashed, Fault, Faults, FaultyEngine, FaultyLog, run_u
 
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.partitioner import murmur2, partition_for
+from sluicegate.streams.contract.partitioner import choose_partition, murmur2
 from sluicegate.streams.engines.memory import EPOCH_MS
 
 INPUTS = 8
@@ -143,4 +143,4 @@ def test_one_instance_name_runs_once() -> None:
 def test_murmur2_is_javas(key: bytes, expected: int) -> None:
     """The values are those that Kafka's own test of its hash expects."""
     assert murmur2(key) == expected & 0xFFFFFFFF
-    assert partition_for(key, 7) == (expected & 0x7FFFFFFF) % 7
+    assert choose_partition(key, 7) == (expected & 0x7FFFFFFF) % 7

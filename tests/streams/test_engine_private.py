@@ -17,8 +17,8 @@ import pytest
 from rocksdict import Rdict
 
 from sluicegate.streams.engines import faust_app, quix_application
-from sluicegate.streams.engines.quix_application import gathering_sec
-from sluicegate.streams.engines.standby import drop_outdated
+from sluicegate.streams.engines.quix_application import compute_linger_sec
+from sluicegate.streams.engines.standby import drop_outdated_state
 
 MODULES: Final = (quix_application, faust_app)
 ENTRY: Final = re.compile(r"^- `([\w.]+)\.(\w+)`: (.*(?:\n  .*)*)", re.MULTILINE)
@@ -60,8 +60,8 @@ def test_the_list_is_complete(module: ModuleType) -> None:
 
 def test_only_a_busy_engine_gathers() -> None:
     """One job waits for nothing, and no job waits longer than the commit interval."""
-    assert gathering_sec(1, 0.05) == gathering_sec(3, 0.05) == 0
-    assert 0 < gathering_sec(4, 0.05) < gathering_sec(1_000, 0.05) == 0.05
+    assert compute_linger_sec(1, 0.05) == compute_linger_sec(3, 0.05) == 0
+    assert 0 < compute_linger_sec(4, 0.05) < compute_linger_sec(1_000, 0.05) == 0.05
 
 
 def test_state_that_may_have_missed_a_deletion_is_dropped(tmp_path: Path) -> None:
@@ -70,5 +70,5 @@ def test_state_that_may_have_missed_a_deletion_is_dropped(tmp_path: Path) -> Non
         Rdict(str(tmp_path / name)).close()
     for file in (*(tmp_path / "old").iterdir(), tmp_path / "new" / "CURRENT"):
         os.utime(file, (0, time.time() - 86_400))
-    drop_outdated(tmp_path)
+    drop_outdated_state(tmp_path)
     assert [each.name for each in tmp_path.iterdir()] == ["new"]

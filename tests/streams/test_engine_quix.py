@@ -32,15 +32,15 @@ from quixstreams.state.recovery import RecoveryPartition
 from waiting import WAIT_SEC, until
 
 from sluicegate.schemas.errors import IndeterminateCommit, LoginRefused
-from sluicegate.streams.contract.changelog import changelog_name
+from sluicegate.streams.contract.changelog import build_changelog_name
 from sluicegate.streams.contract.engine import Out, Record, Store
-from sluicegate.streams.contract.partitioner import partition_for
-from sluicegate.streams.contract.topics import APPLICATIONS, physical
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.topics import APPLICATIONS, to_kafka_name
 from sluicegate.streams.engines import quix_application
 from sluicegate.streams.engines.quix import QuixEngine
 from sluicegate.streams.kafka.messages import UNREADABLE_HEADERS
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 Begin = Callable[..., EngineProcess]
 SESSION_SEC = 200  # a test that waited for its end would fail first
@@ -84,8 +84,8 @@ def test_the_changelog_has_the_name_that_was_made_for_it(kafka_site: KafkaSite) 
     assert application is not None
     names = [topic.name for topic in application._topic_manager.changelog_topics_list]
     world.stop()
-    assert names == [changelog_name(kafka_site.tenant, DESK)]
-    assert changelog_name("default", APPLICATIONS["gate"]) == (
+    assert names == [build_changelog_name(kafka_site.tenant, DESK)]
+    assert build_changelog_name("default", APPLICATIONS["gate"]) == (
         "changelog__gate--agent.incidents--approval.resolutions--job.intents--job.results--timer.fired.gate--default"
     )
 
@@ -188,7 +188,11 @@ def test_a_recovery_waits_for_the_last_owners_commit(kafka_site: KafkaSite) -> N
     late.begin_transaction()
     headers = {CHANGELOG_CF_MESSAGE_HEADER: b"default"}
     late.produce(
-        changelog_name(kafka_site.tenant, DESK), b"\xfe7", b"\0\0\0\1kseq", partition_for(b"k", 3), headers=headers
+        build_changelog_name(kafka_site.tenant, DESK),
+        b"\xfe7",
+        b"\0\0\0\1kseq",
+        choose_partition(b"k", 3),
+        headers=headers,
     )
     late.flush(WAIT_SEC)
     kafka_site.produce_all([(REQUESTS, b"k", b"")])
@@ -248,7 +252,7 @@ def test_the_status_says_what_is_processed_and_what_waits(kafka_site: KafkaSite)
 
 def test_headers_that_are_no_text_do_not_end_the_engine(kafka_site: KafkaSite) -> None:
     """Any writer can put bytes that are not UTF-8 into a header's name; such a record is met, its headers are not."""
-    produce_poison(kafka_site.connection("admin"), physical(kafka_site.tenant, REQUESTS), "key", "poison")
+    produce_poison(kafka_site.connection("admin"), to_kafka_name(kafka_site.tenant, REQUESTS), "key", "poison")
     kafka_site.produce_all([(REQUESTS, b"key", b"after")])
     world = KafkaWorld(kafka_site)
     world.start()
@@ -283,7 +287,7 @@ def test_expired_inputs_move_the_offset_and_keep_the_state(kafka_site: KafkaSite
 def _expire(site: KafkaSite, topic: str) -> None:
     """What retention does: every record so far goes."""
     admin = AdminClient(dict(site.connection("admin")))
-    name = physical(site.tenant, topic)
+    name = to_kafka_name(site.tenant, topic)
     for answer in admin.delete_records([TopicPartition(name, at, -1) for at in range(3)]).values():
         answer.result()
 

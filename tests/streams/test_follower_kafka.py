@@ -14,7 +14,7 @@ from waiting import until
 from world import CODEC
 
 from sluicegate.clients.reviewer import Reviewer
-from sluicegate.processors.keys.process import Requests
+from sluicegate.processors.keys.process import RequestIndex
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Event, Sealed, ViewAccepted
 from sluicegate.streams.contract.engine import Record
@@ -122,7 +122,7 @@ def test_a_new_reviewer_starts_at_the_oldest_open_request(log: Log, monkeypatch:
     log.journal(resolved("recent"), at_ms=now_ms(), open_since_ms=since_ms)
     with following(log, history=False) as (view, sink, _):
         assert (sink.count, list(view.open_requests)) == (5, ["open"])
-    keys.new_person(log.settings, "rosa")
+    keys.create_person_key(log.settings, "rosa")
     with Reviewer(log.settings, "rosa") as rosa:
         assert rosa.show("old", texts=False).outcome == "approved"
 
@@ -175,6 +175,6 @@ def test_the_key_service_knows_requests_and_views_after_a_restart(log: Log) -> N
     log.journal(views[0])
     log.gate.publish("approval.requests", b"desk", CODEC.encode(views[1]), ())
     for _ in range(2):
-        with closing(Requests(log.settings)) as requests:
-            assert (set(requests.carried("r1")), set(requests.carried("r2"))) == ({"k1"}, set())
-            assert (requests.viewed("r1", "a"), requests.viewed("r1", "b")) == (True, False)
+        with closing(RequestIndex(log.settings)) as requests:
+            assert (set(requests.get_key_ids("r1")), set(requests.get_key_ids("r2"))) == ({"k1"}, set())
+            assert (requests.has_viewed("r1", "a"), requests.has_viewed("r1", "b")) == (True, False)

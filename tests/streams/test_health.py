@@ -15,14 +15,14 @@ from typing import Any
 import pytest
 import structlog
 
-from sluicegate.processors.run import WATCHDOG, announced, probed
+from sluicegate.processors.run import WATCHDOG, serve_health, set_health_check
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.process.health import Health, HealthServer
 from sluicegate.streams.process.logs import set_up_logs
 from sluicegate.streams.process.loopback import LOOPBACK
 from sluicegate.streams.settings import Settings
 
-LABELS = {"application": "watch", "instance": "1"}
+LABELS = {"application": "timers", "instance": "1"}
 DETAILS = {"open_timers": 3, "commit_count": 2, "lag_records": {"timer.requests/0": 7}, "state": "running"}
 
 
@@ -51,7 +51,7 @@ def test_a_process_that_is_not_ready_answers_503() -> None:
 
 
 def test_a_report_that_fails_is_a_process_that_is_not_well() -> None:
-    """Fail closed: an exception behind the page is 503, and the next request is answered as well."""
+    """Fail closed: an exception behind the web UI is 503, and the next request is answered as well."""
 
     def broken() -> Health:
         raise RuntimeError("no status")
@@ -70,9 +70,9 @@ def test_the_figures_of_a_report_are_metrics() -> None:
     lines = body.decode().splitlines()
     assert status == 200
     assert kind.startswith("text/plain")
-    assert 'sluicegate_ready{application="watch"} 1.0' in lines
-    assert 'sluicegate_open_timers{application="watch"} 3.0' in lines
-    assert 'sluicegate_lag_records{application="watch",partition="0",topic="timer.requests"} 7.0' in lines
+    assert 'sluicegate_ready{application="timers"} 1.0' in lines
+    assert 'sluicegate_open_timers{application="timers"} 3.0' in lines
+    assert 'sluicegate_lag_records{application="timers",partition="0",topic="timer.requests"} 7.0' in lines
     assert "# TYPE sluicegate_commits_total counter" in lines
     assert not [line for line in lines if "state" in line]
 
@@ -107,8 +107,8 @@ def test_a_processor_answers_at_the_port_of_the_settings(tmp_path: Path) -> None
     """A monitoring system that scrapes `metrics_port` finds the process there."""
     with HealthServer(lambda: Health(True), LABELS) as server:
         port = server.port  # free again when the server is closed
-    with probed("watch", Settings(run_dir=tmp_path, metrics_host="127.0.0.2", metrics_port=port), "0"):
-        close = announced(lambda: Health(True, DETAILS))
+    with serve_health("timers", Settings(run_dir=tmp_path, metrics_host="127.0.0.2", metrics_port=port), "0"):
+        close = set_health_check(lambda: Health(True, DETAILS))
         try:
             assert b"sluicegate_open_timers" in ask(f"http://127.0.0.2:{port}/metrics")[2]
         finally:
@@ -124,9 +124,9 @@ def test_a_process_is_live_but_not_ready_while_it_starts_and_stops(
         port = json.loads((tmp_path / "run/gate.0.json").read_text())["health_port"]
         return [ask(f"http://{LOOPBACK}:{port}/{page}")[0] for page in ("live", "ready", "metrics")]
 
-    with probed("gate", Settings(run_dir=tmp_path), "0"), ExitStack() as stack:
+    with serve_health("gate", Settings(run_dir=tmp_path), "0"), ExitStack() as stack:
         assert statuses() == [200, 503, 200]
-        stack.callback(announced(lambda: Health(True)))
+        stack.callback(set_health_check(lambda: Health(True)))
         assert statuses() == [200, 200, 200]
         monkeypatch.setattr(WATCHDOG, "stopping", True)
         assert statuses() == [200, 503, 200]
@@ -151,7 +151,7 @@ def lines_of(stream: io.StringIO) -> list[dict[str, Any]]:
 def test_logs_are_json_lines_away_from_a_terminal() -> None:
     """One object a line, whoever wrote it: structlog, the standard library, an exception over many lines."""
     stream = io.StringIO()
-    set_up_logs("watch", "1", stream=stream)
+    set_up_logs("timers", "1", stream=stream)
     structlog.get_logger("ours").info("timers recovered", open=3)
     logging.getLogger("theirs").warning("slow %s", "broker", extra={"node": 1})
     try:
@@ -162,7 +162,7 @@ def test_logs_are_json_lines_away_from_a_terminal() -> None:
     assert (first["message"], first["open"], first["level"], first["logger"]) == ("timers recovered", 3, "info", "ours")
     assert (second["message"], second["node"], second["level"]) == ("slow broker", 1, "warning")
     assert "ValueError" in third["exception"]
-    assert {line["application"] for line in (first, second, third)} == {"watch"}
+    assert {line["application"] for line in (first, second, third)} == {"timers"}
     assert {line["instance"] for line in (first, second, third)} == {"1"}
 
 
@@ -170,7 +170,7 @@ def test_logs_are_json_lines_away_from_a_terminal() -> None:
 def test_chatty_libraries_are_heard_only_when_it_matters() -> None:
     """Their warnings stay, their life stories do not."""
     stream = io.StringIO()
-    set_up_logs("watch", "1", stream=stream)
+    set_up_logs("timers", "1", stream=stream)
     logging.getLogger("faust.app").info("starting")
     logging.getLogger("aiokafka.conn").error("gone")
     assert [line["message"] for line in lines_of(stream)] == ["gone"]
@@ -189,7 +189,7 @@ def test_a_terminal_gets_lines_for_people(monkeypatch: pytest.MonkeyPatch) -> No
     """No JSON there, and no colour where none is wanted."""
     monkeypatch.setenv("NO_COLOR", "1")
     stream = Terminal()
-    set_up_logs("watch", "1", stream=stream)
+    set_up_logs("timers", "1", stream=stream)
     logging.getLogger("ours").info("ready")
     assert "ready" in stream.getvalue()
     assert not stream.getvalue().startswith("{")
@@ -200,4 +200,4 @@ def test_a_terminal_gets_lines_for_people(monkeypatch: pytest.MonkeyPatch) -> No
 def test_an_unknown_level_is_named() -> None:
     """With the levels there are."""
     with pytest.raises(BadInput, match="`loud` is unknown; use one of debug, info"):
-        set_up_logs("watch", "1", level="loud")
+        set_up_logs("timers", "1", level="loud")

@@ -16,7 +16,7 @@ from world import World, policy_files
 from sluicegate.api.models import State
 from sluicegate.processors.gate.state import Job, state_of
 from sluicegate.processors.outputs.state import Attempt
-from sluicegate.schemas.codec import decoder_of
+from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.events import Closed, Decision, Event, Grant
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.topics import APPLICATIONS
@@ -56,7 +56,7 @@ def act(world: World, topic: str, action: str) -> None:
     elif action == "forbid":
         world.activate(DENYING, idempotency_window_sec=WINDOW_SEC)
     elif action in ("lease", "hours", "window"):
-        world.let_pass({"lease": 31, "hours": 7_200, "window": 2 * WINDOW_SEC}[action] * 1000)
+        world.advance_ms({"lease": 31, "hours": 7_200, "window": 2 * WINDOW_SEC}[action] * 1000)
         if action == "window":
             world.submit("j", topic)
     elif grants and action == "start":
@@ -72,12 +72,12 @@ def entry_of(world: World, step: str) -> bytes | None:
 
 
 def check(world: World, chance: random.Random) -> None:
-    job = decoder_of(Job).decode(entry_of(world, "gate") or b"")
+    job = get_decoder(Job).decode(entry_of(world, "gate") or b"")
     expected: str = state_of(job)
     gate_events = world.events("job.decisions", Event)
     assert reduce(apply, gate_events, JobView()).state == expected
     if job.phase == "granted":
-        attempt = decoder_of(Attempt).decode(entry_of(world, "outputs") or b"")
+        attempt = get_decoder(Attempt).decode(entry_of(world, "outputs") or b"")
         not_started = "ready" if job.by_agent else "queued"
         expected = {"open": not_started, "started": "running", "held": "output_held"}[attempt.phase]
     events = [event for topic in TOPICS for event in world.events(topic, Event)]

@@ -244,7 +244,7 @@ def test_bytes_that_sqlite_leaves_behind_are_found_and_overwritten(store: KeySto
     """The file is searched after each erasure and rebuilt if it must be: nothing rests on one setting of SQLite's."""
     store.leaf(key_of("j"), create=True)
     before = seeds_in(path)
-    store._file.connection().execute("PRAGMA secure_delete = OFF")
+    store._file.get_connection().execute("PRAGMA secure_delete = OFF")
     store.erase_agent("t", "support", *WHY)
     assert not any(seed in on_disk(path) for seed in before)
 
@@ -256,7 +256,7 @@ def test_a_killed_process_leaves_nothing_of_an_erased_key(store: KeyStore, path:
     program = (
         "import os\nfrom sluicegate.streams.keys.file import KeyFile\nwipe = KeyFile.wipe_journal\n"
         "def dying(self, connection):\n"
-        "    wipe(self, connection) if self._open is None else os._exit(9)\n"
+        "    wipe(self, connection) if self._pid_and_connection is None else os._exit(9)\n"
         "KeyFile.wipe_journal = dying\n"
         "store.erase_job('t', 'support', 'j', 'why', 'me')\n"
     )
@@ -334,8 +334,8 @@ def test_processes_that_begin_at_once_agree_on_a_key(path: Path) -> None:
     program = "print(store.leaf(sys.argv[2], create=True).hex())"
     found: list[str] = []
     threads = [threading.Thread(target=lambda: found.append(run(program, path, key_of("j")))) for _ in range(4)]
-    for each in threads:
-        each.start()
+    for thread in threads:
+        thread.start()
     for each in threads:
         each.join()
     assert len(found) == 4
@@ -357,8 +357,8 @@ def test_threads_share_a_store(store: KeyStore) -> None:
             raised.append(error)
 
     threads = [threading.Thread(target=work, args=(number,)) for number in range(4)]
-    for each in threads:
-        each.start()
+    for thread in threads:
+        thread.start()
     for each in threads:
         each.join()
     assert raised == []
@@ -372,7 +372,7 @@ def test_a_forked_process_opens_the_file_anew(store: KeyStore) -> None:
     child = os.fork()
     if child == 0:
         found = store.leaf(key_of("j"))
-        own = store._file._open is not None and store._file._open[0] == os.getpid()
+        own = store._file._pid_and_connection is not None and store._file._pid_and_connection[0] == os.getpid()
         os.write(writing, found if own else b"the parent's connection")
         os._exit(0)
     os.waitpid(child, 0)

@@ -13,11 +13,11 @@ from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import SnapshotPublished
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.log_format import FORMAT_HEADER, format_stamp, log_format
+from sluicegate.streams.contract.log_format import FORMAT_HEADER, get_format_stamp, get_log_format
 from sluicegate.streams.contract.topics import SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import ControlState
-from sluicegate.streams.keys.identity import Ed25519Signer, Signer, sign
+from sluicegate.streams.keys.identity import Ed25519Signer, Signer, sign_record
 from sluicegate.streams.settings import Settings
 
 STAMPS = [(None, "0.2.0 (commit 8118a3c)"), (b"0123abcd 0.3.0.dev7", "0.3.0.dev7"), (b"\xff", "damaged")]
@@ -50,7 +50,7 @@ def test_an_older_run_folder_is_left_as_it_is(
 
 
 def fold_snapshot(signer: Signer, stamp: bytes | None, offset: int = 0, value: bytes = SNAPSHOT) -> ControlState:
-    headers = dict(sign(signer, SNAPSHOTS, "r", 1, b"0", value)) | {FORMAT_HEADER: stamp}
+    headers = dict(sign_record(signer, SNAPSHOTS, "r", 1, b"0", value)) | {FORMAT_HEADER: stamp}
     record = Record(SNAPSHOTS, 0, offset, b"0", value, tuple((name, text) for name, text in headers.items() if text), 1)
     return ControlFold(CODEC, TENANT, OPERATORS)(ControlState(), record)
 
@@ -69,11 +69,11 @@ def test_only_an_operators_first_snapshot_tells_the_format(stamp: bytes | None, 
 def test_a_registry_with_other_ids_stops_the_process() -> None:
     """A registry that has lost its data would make a dead letter of every record."""
     with pytest.raises(BadInput, match="other schema ids"):
-        fold_snapshot(OLGA, format_stamp(), value=b"\0\0\0\0\x07" + SNAPSHOT[5:])
+        fold_snapshot(OLGA, get_format_stamp(), value=b"\0\0\0\0\x07" + SNAPSHOT[5:])
 
 
 def test_a_changed_schema_is_a_new_format(monkeypatch: pytest.MonkeyPatch) -> None:
     """Until 0.3.0 nobody has to remember to raise a number."""
-    before = log_format()
+    before = get_log_format()
     monkeypatch.setitem(schema_json("Result"), "fields", [])
-    assert log_format.__wrapped__() != before
+    assert get_log_format.__wrapped__() != before

@@ -7,25 +7,25 @@ import hashlib
 from collections.abc import Mapping
 from functools import reduce
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any
 
 import pytest
 from world import CODEC, OPERATOR, OPERATORS, PEOPLE, TENANT, World, ids
 
-from sluicegate.cli.operate.enrol import Role
-from sluicegate.cli.operate.run import Processor
-from sluicegate.clients.grants.grants import signature_fault
+from sluicegate.cli.operate.enrol import ROLES
+from sluicegate.clients.grants.consumer import find_signature_fault
+from sluicegate.processors.base.control import Control
 from sluicegate.processors.run import StepControl
-from sluicegate.processors.turn.control import Control
-from sluicegate.processors.verify.evidence import evidence_of
+from sluicegate.processors.verify.evidence import collect_evidence
 from sluicegate.schemas.errors import BadInput, LoginRefused
 from sluicegate.schemas.events import Command, Decision, MemberEnrolled, MemberRevoked, Refused, Started, TokenChanged
+from sluicegate.streams.contract.services import SERVICES
 from sluicegate.streams.contract.topics import COMMANDS
-from sluicegate.streams.control.members import until_revoked
+from sluicegate.streams.control.members import with_revocation_check
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys import folder as keys
-from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, without_member
-from sluicegate.streams.keys.members import SIGNS_FOR, consent_message
+from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, strip_member
+from sluicegate.streams.keys.members import PRINCIPALS_BY_ROLE, build_consent_message
 from sluicegate.streams.settings import Settings
 
 ROOT = Ed25519Signer("operator/operator", b"r" * 32)
@@ -47,7 +47,7 @@ class Hosts(World):
     def say(self, by: Ed25519Signer, cls: Any, **fields: Any) -> str | None:
         """Write a command; the code of its refusal."""
         self.log.advance(1)
-        event = cls(command_id=self.number("command"), by=without_member(by.key_id), **fields)
+        event = cls(command_id=self.number("command"), by=strip_member(by.key_id), **fields)
         self.signed(by, COMMANDS, fields.get("scope", "member"), event)
         last = self.state().last
         assert last is not None
@@ -65,7 +65,7 @@ class Hosts(World):
 
     def judged(self) -> list[str]:
         self.run()
-        return [each.job_id for each in self.events("job.decisions", Decision)]
+        return [event.job_id for event in self.events("job.decisions", Decision)]
 
 
 def test_what_a_member_wrote_before_its_revocation_counts_and_nothing_after() -> None:
@@ -88,37 +88,37 @@ def test_what_a_member_wrote_before_its_revocation_counts_and_nothing_after() ->
         ("agent", "deployer", ["agent/deployer"]),
         ("agent", "stranger", []),
         ("worker", "default", ["pool/default"]),
-        ("door", "", ["agent/reader", "pool/agent-itself"]),
+        ("api", "", ["agent/reader", "pool/agent-itself"]),
         ("gate", "", ["gate/gate"]),
         ("desk", "", ["desk/desk"]),
         ("reviewer", "ken", []),
         ("notify", "", ["notify/notify"]),
-        ("watch", "", []),
+        ("timers", "", []),
     ],
 )
 def test_a_member_signs_only_for_its_own_principals(role: str, subject: str, allowed: list[str]) -> None:
-    """A door signs only for agents with a token; a reviewer's host needs that person's consent."""
+    """An agent API signs only for agents with a token; a reviewer's host needs that person's consent."""
     world = Hosts()
     assert world.enrol(role, subject) is None
     world.say(OPERATOR, TokenChanged, scope="agent:reader", token_sha256="0" * 64)
     tried = "agent/deployer agent/reader agent/stranger agent/workflow/x agent/* pool/default pool/agent-itself"
     names = f"{tried} gate/gate desk/desk person/ken operator/operator oversight/oversight notify/notify".split()
-    assert [name for name in names if Control(world.state(), TENANT, None, {}).key(f"{name}#h")] == allowed
+    assert [name for name in names if Control(world.state(), TENANT, None, {}).get_verifier(f"{name}#h")] == allowed
     world.revoke()
-    assert [name for name in names if Control(world.state(), TENANT, None, {}).key(f"{name}#h")] == []
+    assert [name for name in names if Control(world.state(), TENANT, None, {}).get_verifier(f"{name}#h")] == []
 
 
 @pytest.mark.parametrize("agreed", ["ken", "rosa"])
 def test_a_verdict_of_a_member_needs_the_consent_of_its_person_and_is_evidence(agreed: str) -> None:
     """Another person's consent is none. The evidence holds the key, and the enrolment that makes it count."""
     world, own = Hosts(), host("person/ken")
-    world.enrol("reviewer", "ken", consent=PEOPLE[agreed].sign(consent_message(TENANT, public(own))))
+    world.enrol("reviewer", "ken", consent=PEOPLE[agreed].sign(build_consent_message(TENANT, public(own))))
     world.submit("j", "job.deploy.web")
     verdict = world.verdict("j", "approve")
     world.signed(own, "approval.verdicts", verdict.desk, verdict)
     world.run()
     assert len(world.grants("j")) == (agreed == "ken")
-    found = evidence_of(world.records(), CODEC, TENANT, "j", trusted={ROOT.key_id: public(ROOT)})
+    found = collect_evidence(world.records(), CODEC, TENANT, "j", trusted={ROOT.key_id: public(ROOT)})
     assert found is not None
     keys = {each.kind: each.signature.public_key for each in found.of("Verdict", "MemberEnrolled") if each.signature}
     assert keys == {"Verdict": public(own), "MemberEnrolled": public(ROOT)}
@@ -135,16 +135,16 @@ def test_workers_and_verify_take_the_grants_of_an_enrolled_gate_until_a_second_a
     world.revoke()
     for job_id, taken in (("at-once", True), ("late", False)):
         world.submit(job_id, "job.a.read")
-        (grant,) = [each for each in world.log.records("job.grants.default") if each.key == job_id.encode()]
-        assert (signature_fault(grant, TENANT, {}, world.state().members) is None) == taken
+        (grant,) = [record for record in world.log.records("job.grants.default") if record.key == job_id.encode()]
+        assert (find_signature_fault(grant, TENANT, {}, world.state().members) is None) == taken
         assert (not world.verified().faults) == taken
         world.log.advance(1_000)
 
 
 @pytest.mark.parametrize("early", [False, True])
-@pytest.mark.parametrize(("role", "pool"), [("worker", "default"), ("worker", "other"), ("door", "agent-itself")])
+@pytest.mark.parametrize(("role", "pool"), [("worker", "default"), ("worker", "other"), ("api", "agent-itself")])
 def test_a_member_reports_only_for_grants_of_its_own_pool(role: str, pool: str, early: bool) -> None:
-    """The id of a grant is no secret: a door reads it, and it can be computed before the grant exists."""
+    """The id of a grant is no secret: an agent API reads it, and it can be computed before the grant exists."""
     world, rehearsal = Hosts(), Hosts()
     world.enrol(role, pool)
     rehearsal.submit("j", "job.a.read")
@@ -156,7 +156,7 @@ def test_a_member_reports_only_for_grants_of_its_own_pool(role: str, pool: str, 
     world.run()
     if early:
         world.submit("j", "job.a.read")
-    assert [each.code for each in world.events("job.results", Refused)] == ["wrong_signer"] * (pool != "default")
+    assert [event.code for event in world.events("job.results", Refused)] == ["wrong_signer"] * (pool != "default")
 
 
 def test_an_enrolled_operator_pauses_but_does_not_enrol() -> None:
@@ -193,7 +193,7 @@ def test_bad_and_repeated_enrolments_are_refused() -> None:
 
 def test_every_process_can_be_enrolled() -> None:
     """The lists of roles agree."""
-    assert set(get_args(Processor)) < set(get_args(Role)) == set(SIGNS_FOR)
+    assert set(SERVICES) < set(ROLES) == set(PRINCIPALS_BY_ROLE)
 
 
 @pytest.fixture
@@ -230,7 +230,7 @@ def test_a_damaged_file_is_refused_without_its_content(file: Path, damage: tuple
 def test_a_process_ends_at_its_own_revocation(file: Path) -> None:
     """It says why, instead of writing records that nobody accepts."""
     world = Hosts()
-    fold = until_revoked(world.fold, Settings().enrolment)
+    fold = with_revocation_check(world.fold, Settings().enrolment)
     world.enrol("gate")
     reduce(fold, world.log.records(COMMANDS), ControlState())
     world.revoke()
@@ -242,11 +242,11 @@ def test_a_process_ends_at_its_own_revocation(file: Path) -> None:
 def test_a_gate_that_lacks_a_file_names_it_before_it_connects(tmp_path: Path, missing: str) -> None:
     """There is no Kafka here. Without the check it would take partitions, and refuse what is rightly signed."""
     settings = Settings(run_dir=tmp_path)
-    for make in (keys.new_operator, keys.new_monitor, keys.new_pool, keys.new_service):
+    for make in (keys.create_operator_key, keys.create_monitor_key, keys.create_pool_key, keys.create_service_key):
         make(settings, "gate")
     keys.make_master(settings)
     keys.make_audit_master(settings)
-    (keys.keys_dir(settings) / missing).unlink()
+    (keys.get_keys_dir(settings) / missing).unlink()
     with pytest.raises(BadInput, match=missing):
         StepControl(settings, "gate", "0", CODEC)
 
@@ -254,8 +254,8 @@ def test_a_gate_that_lacks_a_file_names_it_before_it_connects(tmp_path: Path, mi
 def test_no_operator_is_added_behind_the_back_of_enrolled_hosts(tmp_path: Path) -> None:
     """They would not obey that operator's pause."""
     settings = Settings(run_dir=tmp_path)
-    first = keys.new_operator(settings, "operator")
-    keys.write_private(keys.keys_dir(settings) / keys.HANDED_OUT, b"")
-    assert keys.new_operator(settings, "operator") == first
+    first = keys.create_operator_key(settings, "operator")
+    keys.write_private(keys.get_keys_dir(settings) / keys.ENROLLED_MARKER, b"")
+    assert keys.create_operator_key(settings, "operator") == first
     with pytest.raises(BadInput, match="enrol operator"):
-        keys.new_operator(settings, "ida")
+        keys.create_operator_key(settings, "ida")

@@ -9,9 +9,15 @@ import pytest
 import yaml
 from house import ROOT
 
-from sluicegate.processors.notify.channels import channels_of
+from sluicegate.processors.notify.channels import build_channels
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.process.notify_file import NotifyDocument, TellEntry, load_notify, wants_notify, webhook_key
+from sluicegate.streams.process.notify_file import (
+    FilterEntry,
+    NotifyDocument,
+    is_notify_configured,
+    load_notify,
+    parse_webhook_key,
+)
 from sluicegate.streams.settings import Settings
 
 GUIDE = ROOT / "docs" / "notify.md"
@@ -68,9 +74,9 @@ def test_a_missing_secret_is_named_by_its_place(tmp_path: Path, monkeypatch: pyt
     """Notify does not start without it, and says which variable or file it looked for."""
     document = load(tmp_path, slack=SLACK, channels={"ops": {"slack": "C1", "tell": TELL}})
     with pytest.raises(BadInput, match="`SLACK_TOKEN_OF_A_TEST` is empty or not set"):
-        channels_of(document)
+        build_channels(document)
     monkeypatch.setenv("SLACK_TOKEN_OF_A_TEST", "xoxb-1")
-    assert set(channels_of(document)) == {"ops"}
+    assert set(build_channels(document)) == {"ops"}
 
 
 def test_a_password_is_not_sent_in_the_clear(tmp_path: Path) -> None:
@@ -82,30 +88,30 @@ def test_a_password_is_not_sent_in_the_clear(tmp_path: Path) -> None:
 
 def test_entries_choose_by_kind_queue_and_tier() -> None:
     """What is left out is everything; what has no queue or no tier is told."""
-    entry = TellEntry(kinds=["opened", "alarm"], queues=["ops"], tiers=["high"])
-    assert entry.fits("opened", "ops", "high")
-    assert not entry.fits("resolved", "ops", "high")
-    assert not entry.fits("opened", "finance", "high")
-    assert not entry.fits("opened", "ops", "low")
-    assert entry.fits("alarm", None, None)
-    assert TellEntry().fits("resolved", "any", "low")
+    entry = FilterEntry(kinds=["opened", "alarm"], queues=["ops"], tiers=["high"])
+    assert entry.matches("opened", "ops", "high")
+    assert not entry.matches("resolved", "ops", "high")
+    assert not entry.matches("opened", "finance", "high")
+    assert not entry.matches("opened", "ops", "low")
+    assert entry.matches("alarm", None, None)
+    assert FilterEntry().matches("resolved", "any", "low")
 
 
 def test_the_secret_of_a_webhook_is_one_of_the_standard() -> None:
     """Receivers check with the libraries of Standard Webhooks, so a text of somebody's own would never fit."""
-    assert webhook_key("whsec_" + "a2tr" * 8, "it") == b"kkk" * 8
+    assert parse_webhook_key("whsec_" + "a2tr" * 8, "it") == b"kkk" * 8
     for wrong in ("a2tr" * 8, "whsec_a2tr", "whsec_ä"):
         with pytest.raises(BadInput, match="it must be `whsec_`") as caught:
-            webhook_key(wrong, "it")
+            parse_webhook_key(wrong, "it")
         assert wrong not in str(caught.value)
 
 
 def test_nobody_is_told_without_a_file(tmp_path: Path) -> None:
     """`up` starts notify only where somebody is to be told."""
-    assert not wants_notify(Settings(run_dir=tmp_path))
+    assert not is_notify_configured(Settings(run_dir=tmp_path))
     (tmp_path / "notify.yaml").touch()
-    assert wants_notify(Settings(run_dir=tmp_path))
-    assert wants_notify(Settings(run_dir=tmp_path / "other", notify_file=tmp_path / "missing.yaml"))
+    assert is_notify_configured(Settings(run_dir=tmp_path))
+    assert is_notify_configured(Settings(run_dir=tmp_path / "other", notify_file=tmp_path / "missing.yaml"))
 
 
 def test_the_guides_example_is_one(tmp_path: Path) -> None:

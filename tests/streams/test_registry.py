@@ -16,7 +16,7 @@ from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable, Undecodable
 from sluicegate.schemas.events import Intent
-from sluicegate.streams.contract.registry import FileRegistry, ServerRegistry, registry_for
+from sluicegate.streams.contract.registry import FileRegistry, ServerRegistry, get_registry
 
 
 class Server:
@@ -131,7 +131,7 @@ def test_no_record_makes_a_process_ask_the_server(server: Server, intent: Intent
 @pytest.mark.parametrize("schema", FOREIGN)
 def test_a_codec_reads_with_no_foreign_schema(schema: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whichever registry it is given."""
-    monkeypatch.setattr(FileRegistry, "schema_of", lambda *_: schema)
+    monkeypatch.setattr(FileRegistry, "get_schema", lambda *_: schema)
     with pytest.raises(Undecodable, match="is not an event"):
         Codec(FileRegistry()).decode(b"\0\0\0\0\x01" + HUGE_COUNT)
 
@@ -167,8 +167,8 @@ def test_an_outage_makes_no_record_malformed(server: Server, intent: Intent, ans
 @pytest.mark.parametrize("password", ["p%40ss%2Fword", "p@ss/word"])
 def test_a_login_in_the_url_is_used(server: Server, password: str) -> None:
     """Also one that may only read."""
-    schema_id, server.read_only = ServerRegistry(server.url).id_of("Intent"), True
-    assert ServerRegistry(server.url.replace("//", f"//ann:{password}@")).id_of("Intent") == schema_id
+    schema_id, server.read_only = ServerRegistry(server.url).get_id("Intent"), True
+    assert ServerRegistry(server.url.replace("//", f"//ann:{password}@")).get_id("Intent") == schema_id
     assert server.logins[-1] == "Basic " + base64.b64encode(b"ann:p@ss/word").decode()
 
 
@@ -186,10 +186,10 @@ def test_a_server_that_is_away_is_named(server: Server) -> None:
     server.thread = threading.Thread(target=server.http.serve_forever, args=(0.02,), daemon=True)
     server.thread.start()
     with pytest.raises(Unavailable, match="does not answer"):
-        ServerRegistry(server.url).id_of("Intent")
+        ServerRegistry(server.url).get_id("Intent")
 
 
 def test_one_setting_chooses() -> None:
     """Empty means the files."""
-    assert isinstance(registry_for(""), FileRegistry)
-    assert isinstance(registry_for("http://127.0.0.1:1"), ServerRegistry)
+    assert isinstance(get_registry(""), FileRegistry)
+    assert isinstance(get_registry("http://127.0.0.1:1"), ServerRegistry)

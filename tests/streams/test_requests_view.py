@@ -15,13 +15,13 @@ from desk_world import CONTRACT, Desk, changed
 from hypothesis.stateful import invariant, run_state_machine_as_test
 from world import CODEC
 
-from sluicegate.processors.desk.resolve import REMEMBERED_MS
-from sluicegate.processors.desk.state import OnDuty, Open
-from sluicegate.processors.notify.news import Newsroom
+from sluicegate.processors.desk.resolve import RESOLVED_RETENTION_MS
+from sluicegate.processors.desk.state import RequestEntry, ReviewerDuty
+from sluicegate.processors.notify.notifications import NotificationBuilder
 from sluicegate.schemas.events import Cause, Event, Resolved
 from sluicegate.streams.contract.topics import APPLICATIONS, DAY_MS
 from sluicegate.streams.views.requests import CLOSED_KEPT_MS, RequestState, RequestsView
-from sluicegate.web.index.areas import AREAS
+from sluicegate.web.index.projections import PROJECTIONS
 from sluicegate.web.index.store import Index
 
 TOPICS = ("approval.events", "approval.requests")
@@ -44,14 +44,14 @@ def stored(desk: Desk, prefix: str) -> dict[str, bytes]:
     return {name.removeprefix(prefix): value for name, value in entries.items() if name.startswith(prefix)}
 
 
-def compare(state: RequestState, entry: Open, now_ms: int) -> None:
+def compare(state: RequestState, entry: RequestEntry, now_ms: int) -> None:
     assert (state.queues, state.expires_at_ms, state.escalations) == (
         entry.queues[-len(state.queues) :] if entry.of_request_id else entry.queues,
         entry.expires_at_ms,
         entry.escalations,
     )
     assert (state.of_request_id, len(state.inquiries)) == (entry.of_request_id, entry.questions)
-    assert state.held_by(now_ms) == list(entry.held_by(now_ms))
+    assert state.held_by(now_ms) == list(entry.get_holders(now_ms))
     if entry.outcome is None:
         assert (state.escalates_at_ms or 0, state.second_look) == (entry.escalates_at_ms, entry.second_look)
         assert state.voters == tuple(vote.ref.approver_id for vote in entry.votes)
@@ -68,7 +68,9 @@ class ComparedDesk(DeskMachine):
         if not hasattr(self, "desk"):
             return
         now_ms = self.desk.log.clock_ms
-        entries = {name: msgspec.msgpack.decode(raw, type=Open) for name, raw in stored(self.desk, "request/").items()}
+        entries = {
+            name: msgspec.msgpack.decode(raw, type=RequestEntry) for name, raw in stored(self.desk, "request/").items()
+        }
         ends = self.desk.events("approval.events", Resolved)
         late_start = events_since(self.desk, ends[-1].open_since_ms if ends else 0, TOPICS[:1])
         whole, least = fold(events_since(self.desk, 0), RequestsView()), fold(late_start, RequestsView("journal", 0))
@@ -77,8 +79,8 @@ class ComparedDesk(DeskMachine):
             for state in (*view.open_requests.values(), *view.closed_requests.values()):
                 compare(state, entries[state.request_id], now_ms)
             for person, raw in stored(self.desk, "person/").items():
-                duty, record = msgspec.msgpack.decode(raw, type=OnDuty), view.people.record(person, now_ms)
-                assert (record.rests_until_ms or 0) == duty.rests_until_ms(now_ms)
+                duty, record = msgspec.msgpack.decode(raw, type=ReviewerDuty), view.people.build_record(person, now_ms)
+                assert (record.rests_until_ms or 0) == duty.get_rest_end_ms(now_ms)
                 lasting = {acting.person for acting in duty.acts_for if acting.until_ms > now_ms}
                 assert {acting.absent for acting in record.acts_for} == lasting
         assert len(whole.open_requests) + len(whole.closed_requests) == len(entries)
@@ -87,9 +89,11 @@ class ComparedDesk(DeskMachine):
         """The web index agrees, too."""
         if not hasattr(self, "desk"):
             return
-        entries = {name: msgspec.msgpack.decode(raw, type=Open) for name, raw in stored(self.desk, "request/").items()}
-        with tempfile.TemporaryDirectory() as folder, closing(Index(Path(folder), AREAS, int)) as index:
-            index.see(events_since(self.desk, 0, TOPICS[:1]))
+        entries = {
+            name: msgspec.msgpack.decode(raw, type=RequestEntry) for name, raw in stored(self.desk, "request/").items()
+        }
+        with tempfile.TemporaryDirectory() as folder, closing(Index(Path(folder), PROJECTIONS, int)) as index:
+            index.apply(events_since(self.desk, 0, TOPICS[:1]))
             rows = {
                 row[0]: (row[1], row[2]) for row in index.rows("SELECT request_id, outcome, ended_by FROM requests")
             }
@@ -98,7 +102,7 @@ class ComparedDesk(DeskMachine):
 
 def test_the_view_agrees_with_the_desk_whatever_people_do() -> None:
     """Queues, deadlines, claims, verdicts, second reviews, breaks and delegations."""
-    assert CLOSED_KEPT_MS == REMEMBERED_MS
+    assert CLOSED_KEPT_MS == RESOLVED_RETENTION_MS
     run_state_machine_as_test(ComparedDesk, settings=tried(15, 30))
 
 
@@ -155,11 +159,11 @@ def test_what_is_open_stays_and_what_is_closed_expires() -> None:
 
 def test_no_number_of_newer_requests_pushes_an_open_one_out() -> None:
     """Notify forgot it after 20,000."""
-    newsroom, newer = Newsroom(), request_opened()
-    newsroom.see(request_opened("first"))
+    newsroom, newer = NotificationBuilder(), request_opened()
+    newsroom.remember(request_opened("first"))
     for number in range(20_001):
-        newsroom.see(msgspec.structs.replace(newer, request_id=f"r{number}"))
-    news = newsroom.news(resolved("first"), Cause(topic="approval.events", partition=0, offset=0))
+        newsroom.remember(msgspec.structs.replace(newer, request_id=f"r{number}"))
+    news = newsroom.build(resolved("first"), Cause(topic="approval.events", partition=0, offset=0))
     assert news is not None
     assert news.topic == "job.deploy.prod"
 
@@ -177,7 +181,7 @@ def test_an_id_that_the_desk_has_forgotten_names_a_new_request(topics: tuple[str
     desk.ask("r1")
     desk.judge("r1", "deny", "ann")
     view = fold(events_since(desk, 0), RequestsView())
-    desk.log.advance(REMEMBERED_MS + 1_000)
+    desk.log.advance(RESOLVED_RETENTION_MS + 1_000)
     since_ms, request = desk.log.clock_ms, desk.ask("r1")
     state = fold(events_since(desk, since_ms, topics), view).open_requests["r1"]
     assert (state.asked, state.votes, view.closed_requests) == (request, [], {})

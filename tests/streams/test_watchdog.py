@@ -10,13 +10,13 @@ from contextlib import contextmanager
 
 import pytest
 
-from sluicegate.streams.process.watchdog import HUNG
+from sluicegate.streams.process.watchdog import EXIT_HUNG
 
 BEGIN = """
 import ctypes, signal, sys, threading, time
 from sluicegate.streams.process import watchdog
-watchdog.STOP_SEC_MAX = watchdog.TURN_SEC_MAX = 0.2
-watchdog.LOOK_SEC = 0.05
+watchdog.STOP_SEC_MAX = watchdog.ITERATION_SEC_MAX = 0.2
+watchdog.POLL_SEC = 0.05
 dog = watchdog.Watchdog()
 dog.start()
 asked = threading.Event()
@@ -49,7 +49,7 @@ def test_a_process_that_waits_in_a_call_ends_after_a_signal() -> None:
     with program(HANDLED + READY + WAITS_IN_A_CALL) as process:
         process.send_signal(signal.SIGTERM)
         _, said = process.communicate(timeout=30)
-    assert process.returncode == HUNG
+    assert process.returncode == EXIT_HUNG
     assert "did not stop within 0.2 s after a signal" in said
     assert 'File "<string>"' in said
 
@@ -60,7 +60,7 @@ def test_a_process_whose_turn_does_not_end_is_ended() -> None:
         READY + "began = time.monotonic()\ndog.turn_sec = lambda: time.monotonic() - began\n" + WAITS_IN_A_CALL
     ) as process:
         _, said = process.communicate(timeout=30)
-    assert process.returncode == HUNG
+    assert process.returncode == EXIT_HUNG
     assert "its work has not moved on for 0.2 s" in said
 
 

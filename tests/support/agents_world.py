@@ -1,4 +1,4 @@
-"""A month of a tenant on the page, in which the apprentice was demoted, stopped, resumed and promoted."""
+"""A month of a tenant in the web UI, in which the apprentice was demoted, stopped, resumed and promoted."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 from web_world import NUMBERS, Page, journal
 
-from bench.page.history import DAY_MS, History, tenant
+from bench.page.history import DAY_MS, History, generate_history
 from sluicegate.schemas.events import Command, IncidentRecorded, LevelChanged
 
 
@@ -28,7 +28,7 @@ def level_changed(at_ms: int, change: Any, level: int, reason: str, **more: Any)
 def month(page: Page, jobs: int = 200) -> None:
     """Let it happen."""
     now_ms, history = page.world.clock(), History()
-    page.desk.see(*tenant(jobs, now_ms=now_ms, history=history))
+    page.desk.see(*generate_history(jobs, now_ms=now_ms, history=history))
     said = "privacy: an article named a customer"
     page.desk.see(
         IncidentRecorded(**journal(now_ms - DAY_MS), agent_id="apprentice", detail=said),

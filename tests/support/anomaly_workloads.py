@@ -17,8 +17,8 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.policies.rules.anomaly import Sketch, bins_of, score
-from sluicegate.policies.rules.features import Bins, Observation, shape_of, target_of
+from sluicegate.policies.rules.anomaly import Sketch, compute_anomaly_score, compute_bins
+from sluicegate.policies.rules.features import Bins, Observation, hash_shape, hash_target
 
 ALARM_ABOVE: Final = 0.8
 NOMINAL_PER_1000: Final = 4.0
@@ -85,11 +85,11 @@ class Workload(msgspec.Struct):
     kinds: tuple[str, ...]
 
 
-REFUND_SHAPE: Final = shape_of({"order": "o", "amount": 1, "reason": "late"})
-REFUND_SHORT_SHAPE: Final = shape_of({"order": "o", "amount": 1})
-BATCH_SHAPE: Final = shape_of({"table": "t", "rows": [{"id": 1}]})
-PIPE_SHAPE: Final = shape_of({"source": "s", "rows": 1, "schema": {"id": "int"}})
-FOREIGN_SHAPE: Final = shape_of({"order": "o", "amount": 1, "iban": "x", "callback": {"url": "u"}})
+REFUND_SHAPE: Final = hash_shape({"order": "o", "amount": 1, "reason": "late"})
+REFUND_SHORT_SHAPE: Final = hash_shape({"order": "o", "amount": 1})
+BATCH_SHAPE: Final = hash_shape({"table": "t", "rows": [{"id": 1}]})
+PIPE_SHAPE: Final = hash_shape({"source": "s", "rows": 1, "schema": {"id": "int"}})
+FOREIGN_SHAPE: Final = hash_shape({"order": "o", "amount": 1, "iban": "x", "callback": {"url": "u"}})
 
 
 def _day(at_ms: int) -> float:
@@ -118,7 +118,7 @@ def _refund(rng: random.Random, at_ms: int, number: int) -> Event:
         affected_users=1.0,
         payload_bytes=int(rng.gauss(420, 60)),
         shape=REFUND_SHAPE if rng.random() < 0.8 else REFUND_SHORT_SHAPE,
-        target=target_of(f"customer-{rng.randrange(4_000)}"),
+        target=hash_target(f"customer-{rng.randrange(4_000)}"),
     )
 
 
@@ -139,7 +139,7 @@ def _batch(rng: random.Random, at_ms: int, number: int) -> Event:
         affected_users=float(int(rng.lognormvariate(5, 0.5))),
         payload_bytes=int(rng.gauss(6_000, 500)),
         shape=BATCH_SHAPE,
-        target=target_of(f"table-{rng.randrange(30)}"),
+        target=hash_target(f"table-{rng.randrange(30)}"),
     )
 
 
@@ -156,7 +156,7 @@ def _pipe(rng: random.Random, at_ms: int, number: int) -> Event:
         affected_users=float(int(rng.lognormvariate(7, 0.5) * grown)),
         payload_bytes=int(rng.lognormvariate(9, 0.4) * grown),
         shape=PIPE_SHAPE,
-        target=target_of(f"store-{min(int(rng.expovariate(0.3)), 40)}"),
+        target=hash_target(f"store-{min(int(rng.expovariate(0.3)), 40)}"),
     )
 
 
@@ -233,7 +233,7 @@ def _disfigure(event: Event, kind: str, odd_hour: int, rng: random.Random) -> No
     elif kind == "foreign shape":
         event.shape = FOREIGN_SHAPE
     elif kind == "new target":
-        event.target = target_of(f"foreign-{event.number}-{rng.random()}")
+        event.target = hash_target(f"foreign-{event.number}-{rng.random()}")
     elif kind == "odd hour":
         event.at_ms = event.at_ms // _DAY * _DAY + int((odd_hour + 2 * rng.random()) * _HOUR)
 
@@ -246,12 +246,12 @@ def play(events: list[Event], seed: int, pooled: Sketch | None = None) -> Played
     waiting: list[tuple[int, int, Bins]] = []
     for event in events:
         while waiting and waiting[0][0] <= event.at_ms:
-            sketch.learn(heapq.heappop(waiting)[2])
+            sketch.add_event(heapq.heappop(waiting)[2])
         recent.append(event.at_ms)
         while recent[0] <= event.at_ms - _RECENT:
             recent.popleft()
-        bins = bins_of(sketch, _observed(event, len(recent)))
-        found = score(sketch, pooled, bins)
+        bins = compute_bins(sketch, _observed(event, len(recent)))
+        found = compute_anomaly_score(sketch, pooled, bins)
         alarm = found.value > ALARM_ABOVE
         _count(played, event, found.source, alarm)
         played.bins.append((event.at_ms, bins))

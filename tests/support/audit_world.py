@@ -11,7 +11,7 @@ from test_audits import ACTIONS, AUDIT, RULES, begin_epoch, find, run
 from test_control_world import GLASS, say
 from world import CODEC, OPERATORS, PEOPLE, TENANT, World, policy_files
 
-from sluicegate.processors.reports.audit import AuditReport, report_of_log
+from sluicegate.processors.reports.audit import AuditReport, build_audit_report
 from sluicegate.schemas.events import AuditDrawn, Event, Resolution
 from sluicegate.schemas.records import VerdictRef
 from sluicegate.streams.contract.engine import Record
@@ -86,7 +86,7 @@ def broken(world: World) -> None:
 
 def with_time_out(records: list[Record], approvers: tuple[str, ...] = ()) -> list[Record]:
     """The records and one resolution more: approved, by nobody or by these."""
-    place = next(each for each in reversed(records) if isinstance(CODEC.decode_or_none(each.value), Resolution))
+    place = next(record for record in reversed(records) if isinstance(CODEC.decode_or_none(record.value), Resolution))
     event = CODEC.decode(place.value)
     assert isinstance(event, Resolution)
     verdicts = [
@@ -120,12 +120,12 @@ def place_of(records: list[Record], cls: type[Event]) -> int:
 
 def of_log(records: list[Record], begins: int = 0, ends: int | None = None, agent: str | None = None) -> AuditReport:
     """The report on records of the whole tenant."""
-    newest = max(each.timestamp_ms for each in records)
+    newest = max(record.timestamp_ms for record in records)
     period = (begins, newest + 1 if ends is None else ends)
-    return report_of_log(records, CODEC, TENANT, OPERATORS, period, agent)
+    return build_audit_report(records, CODEC, TENANT, OPERATORS, period, agent)
 
 
 def drawn_in(records: list[Record]) -> list[AuditDrawn]:
     """Every draw of the records."""
-    found = [CODEC.decode_or_none(each.value) for each in records if each.topic == "agent.audits"]
+    found = [CODEC.decode_or_none(record.value) for record in records if record.topic == "agent.audits"]
     return [each for each in found if isinstance(each, AuditDrawn)]

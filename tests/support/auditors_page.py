@@ -1,4 +1,4 @@
-"""The page for auditors, with its answers made anew from the demo's log: if the page is right, nothing changes.
+"""The page for auditors, with its answers made anew from the demo's log: if the web UI is right, nothing changes.
 
 After a change of the demo's scenes: `make demo DEMO_FLAGS="--all --copy COPY"`, then
 `python tests/support/auditors_page.py COPY`.
@@ -16,9 +16,9 @@ from typing import Any, Final
 from fixtures_clickhouse import project
 from house import ROOT
 
-from sluicegate.processors.clickhouse.ddl import ddl
-from sluicegate.processors.clickhouse.service import Audit
-from sluicegate.streams.log.clickhouse import Answer, ReadingRoom
+from sluicegate.processors.clickhouse.ddl import build_ddl
+from sluicegate.processors.clickhouse.service import AuditQueries
+from sluicegate.streams.log.clickhouse import AuditStore, QueryResult
 from sluicegate.streams.log.copy import read_records
 
 PAGE: Final = ROOT / "docs" / "audit.md"
@@ -26,22 +26,22 @@ NO_ROWS: Final = "*No rows.*\n"
 QUESTION: Final = re.compile(r"(?P<asked>```sql\n(?P<sql>.*?)\n```\n\n)(?:(?:\|[^\n]*\n)+|\*No rows\.\*\n)", re.DOTALL)
 
 
-def answered_by(copy: Path, room: ReadingRoom) -> str:
-    """The page, each query of it followed by what the log in ``copy`` says to it; ``room`` is empty and prepared."""
+def answered_by(copy: Path, room: AuditStore) -> str:
+    """The web UI, each query of it followed by what the log in ``copy`` says to it; ``room`` is empty and prepared."""
     records = list(read_records(copy))
     project(room, records)
     ends = {(record.topic, record.partition): record.offset + 1 for record in records}
     told = [(topic, partition, end, end, 0) for (topic, partition), end in ends.items()]
     names = ["topic", "partition", "projected_to", "log_end", "measured_at"]
     room.insert("log_ends", names, list(zip(*told, strict=True)))
-    return _answered(PAGE.read_text("utf-8"), Audit(room).query)
+    return _answered(PAGE.read_text("utf-8"), AuditQueries(room).query)
 
 
-def _answered(page: str, ask: Callable[[str], Answer]) -> str:
+def _answered(page: str, ask: Callable[[str], QueryResult]) -> str:
     return QUESTION.sub(lambda found: found["asked"] + _table(ask(found["sql"])), page)
 
 
-def _table(answer: Answer) -> str:
+def _table(answer: QueryResult) -> str:
     if not answer.rows:
         return NO_ROWS
     rows = [answer.columns, ["---"] * len(answer.columns), *answer.rows]
@@ -55,10 +55,10 @@ def _cell(value: Any) -> str:
 
 
 def main(copy: str) -> None:
-    """Write the page anew."""
+    """Write the web UI anew."""
     with tempfile.TemporaryDirectory() as folder:
-        room = ReadingRoom(f"chdb://{folder}", "sluicegate")
-        room.prepare(ddl("sluicegate"))
+        room = AuditStore(f"chdb://{folder}", "sluicegate")
+        room.prepare(build_ddl("sluicegate"))
         PAGE.write_text(answered_by(Path(copy), room), "utf-8")
         room.close()
 

@@ -1,4 +1,4 @@
-"""The page in Chromium: on a real `make play` (`enter`), or on constructed events (`world` and `shown`)."""
+"""The web UI in Chromium: on a real `make play` (`enter`), or on constructed events (`world` and `shown`)."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from typing import Any, Final, Literal
 import pytest
 import web_world
 from house import ROOT
-from play import WAITING
+from play import OPEN_REQUESTS
 from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
 from waiting import until
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
-from sluicegate.streams.process.listening import listen, serving
+from sluicegate.streams.process.listening import listen, serve_in_thread
 from sluicegate.streams.settings import Settings
-from sluicegate.web.login_link import login_link
-from sluicegate.web.server import ENDPOINT
+from sluicegate.web.login_link import create_login_link
+from sluicegate.web.server import ENDPOINT_FILE
 
 AXE: Final = (ROOT / "tests" / "vendor" / "axe-core-4.14.1" / "axe.min.js").read_text("utf-8")
 CHROMIUM: Final = shutil.which("chromium") or shutil.which("google-chrome")
@@ -48,7 +48,7 @@ def play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settings]:
         assert process.stdout is not None
         said = "".join(itertools.takewhile(lambda line: "Ctrl-C" not in line, process.stdout))
         try:
-            assert f"{WAITING} requests wait" in said, said
+            assert f"{OPEN_REQUESTS} requests wait" in said, said
             assert said.count("/login?code=") == 2
             yield Settings(run_dir=folder, pools=("default", "deploy"))
         finally:
@@ -113,7 +113,7 @@ def enter(play: Settings, new_tab: Enter) -> Enter:
 
     def let_in(person: str, **how: Any) -> Page:
         page = new_tab(**how)
-        page.goto(login_link(play, person))
+        page.goto(create_login_link(play, person))
         return logged_in(page)
 
     return let_in
@@ -124,8 +124,8 @@ def world(tmp_path: Path) -> Iterator[web_world.Page]:
     """A page that is served without Kafka; the test says what has happened."""
     found = web_world.Page(tmp_path)
     with (
-        listen(tmp_path / ENDPOINT, "web_port", 0, "127.0.0.1", "http") as port,
-        serving(found.app, port),
+        listen(tmp_path / ENDPOINT_FILE, "web_port", 0, "127.0.0.1", "http") as port,
+        serve_in_thread(found.app, port),
         closing(found),
     ):
         found.world.web_url = f"http://127.0.0.1:{port.getsockname()[1]}"

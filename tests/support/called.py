@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 import pytest
 
-from sluicegate.cli.configuration import settings
+from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.main import run
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
@@ -56,7 +56,7 @@ class Cli:
 
     def held(self) -> tuple[str, str]:
         """Submit a job that waits for a person; its id and its request's id."""
-        with Agent(settings(), "deployer") as agent:
+        with Agent(load_settings(), "deployer") as agent:
             judged = agent.submit("job.deploy.staging", {}).decision(JUDGED_SEC_MAX)
         assert isinstance(judged, Judged)
         assert judged.decision == "REQUIRE_APPROVAL"

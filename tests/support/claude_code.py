@@ -71,7 +71,7 @@ class _Messages(BaseHTTPRequestHandler):
         if not request.get("stream"):
             self.send_error(404)
             return
-        events = [f"event: {each['type']}\ndata: {json.dumps(each)}\n\n" for each in self.server.events(request)]
+        events = [f"event: {event['type']}\ndata: {json.dumps(event)}\n\n" for event in self.server.events(request)]
         self.send_response(200)
         self.send_header("Content-Type", "text/event-stream")
         self.end_headers()

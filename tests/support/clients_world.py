@@ -11,12 +11,12 @@ from clients_events import grant
 
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Event, Grant
-from sluicegate.schemas.ids import derived_id
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import physical
+from sluicegate.schemas.ids import derive_id
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.control.state import ControlState
-from sluicegate.streams.kafka.client import Published, Publisher, Tail, event_headers, signed_headers
-from sluicegate.streams.keys.folder import service_signer
+from sluicegate.streams.kafka.client import Publisher, RecordMetadata, Tail, build_event_headers, build_signed_headers
+from sluicegate.streams.keys.folder import load_service_signer
 from sluicegate.streams.settings import Settings
 
 WAIT_SEC = 30.0
@@ -44,11 +44,11 @@ class Hand:
 
     def __init__(self, settings: Settings, user: str) -> None:
         self._settings, self._user = settings, user
-        self._codec = Codec(registry_for(""))
+        self._codec = Codec(get_registry(""))
         self._publisher = Publisher(settings, user)
 
-    def write(self, topic: str, key: str, event: Event) -> Published:
-        headers = event_headers(event, self._user, derived_id("test", time.time_ns()))
+    def write(self, topic: str, key: str, event: Event) -> RecordMetadata:
+        headers = build_event_headers(event, self._user, derive_id("test", time.time_ns()))
         return self._publisher.publish(topic, key.encode(), self._codec.encode(event), headers)
 
     def grant(self, grant_id: str, *, agent_id: str = "a", start_by_ms: int | None = None, **more: Any) -> Grant:
@@ -56,9 +56,11 @@ class Hand:
         due = now_ms() + 60_000 if start_by_ms is None else start_by_ms
         made = grant(grant_id=grant_id, start_by_ms=due, tenant=self._settings.tenant, agent_id=agent_id, **more)
         key, value, topic = made.job_id.encode(), self._codec.encode(made), "job.grants.default"
-        where = physical(self._settings.tenant, topic)
-        record_id = derived_id("test", time.time_ns())
-        headers = signed_headers(service_signer(self._settings, "gate"), where, made, record_id, now_ms(), key, value)
+        where = to_kafka_name(self._settings.tenant, topic)
+        record_id = derive_id("test", time.time_ns())
+        headers = build_signed_headers(
+            load_service_signer(self._settings, "gate"), where, made, record_id, now_ms(), key, value
+        )
         self._publisher.publish(topic, key, value, headers)
         return made
 

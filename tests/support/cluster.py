@@ -20,12 +20,12 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 from waiting import until
 
-from sluicegate.infra.broker import HOST, EmbeddedBroker, free_port
+from sluicegate.infra.broker import HOST, EmbeddedBroker, find_free_port
 from sluicegate.infra.java import Java
-from sluicegate.infra.properties import server_properties
+from sluicegate.infra.properties import render_server_properties
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.keys.folder import write_private
-from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, load_logins, new_password, save_logins
+from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, generate_password, load_logins, save_logins
 from sluicegate.streams.settings import PREFIX, Settings
 
 WHOLE_SEC_MAX: Final = 180.0
@@ -64,24 +64,24 @@ class Node(EmbeddedBroker):
     def bootstrap(self) -> str:
         return f"{self.host.address}:{self.ports[0]}"
 
-    def _ports(self) -> tuple[int, int]:
+    def _choose_ports(self) -> tuple[int, int]:
         return self.ports
 
-    def _cluster_id(self) -> str:
+    def _generate_cluster_id(self) -> str:
         return "sluicegateTestClusterA"
 
-    def _java(self, java: Java, jars: list[Path]) -> list[str]:
-        return [*self.host.enter, *super()._java(java, jars)]
+    def _build_java_command(self, java: Java, jars: list[Path]) -> list[str]:
+        return [*self.host.enter, *super()._build_java_command(java, jars)]
 
     def _was_killed(self) -> bool:
         return len(self._cluster.nodes) == 1 and super()._was_killed()
 
-    def _await_answer(self) -> None:
+    def _await_ready(self) -> None:
         pass
 
     def _write_properties(self, client_port: int, controller_port: int) -> None:
         cluster = self._cluster
-        alone = server_properties(
+        alone = render_server_properties(
             host=self.host.address,
             client_port=client_port,
             controller_port=controller_port,
@@ -115,12 +115,12 @@ class Cluster:
         self.folder = folder.resolve()
         self.ca = self.folder / "ca.pem"
         self.properties = dict(properties or {})
-        self.passwords = {user: new_password() for user in (ADMIN, BROKER, CONTROLLER)}
+        self.passwords = {user: generate_password() for user in (ADMIN, BROKER, CONTROLLER)}
         self.nodes: list[Node] = []
         for number, host in enumerate(hosts, 1):
             taken = [port for node in self.nodes for port in node.ports]
-            client = free_port(*taken)
-            self.nodes.append(Node(self, number, host, (client, free_port(client, *taken))))
+            client = find_free_port(*taken)
+            self.nodes.append(Node(self, number, host, (client, find_free_port(client, *taken))))
         self.bootstrap = ",".join(node.bootstrap for node in self.nodes)
         self.connection = {
             "bootstrap.servers": self.bootstrap,
@@ -175,14 +175,14 @@ class Cluster:
 
         def whole() -> bool:
             for node in self.nodes:
-                assert node.running, node._last_words()
+                assert node.running, node._read_log_tail()
             with suppress(KafkaException):
                 found = client.list_topics(timeout=2)
                 parts = [part for topic in found.topics.values() for part in topic.partitions.values()]
                 return len(found.brokers) == len(self.nodes) and all(len(p.isrs) == len(p.replicas) for p in parts)
             return False
 
-        until(whole, lambda: [node._last_words() for node in self.nodes], WHOLE_SEC_MAX)
+        until(whole, lambda: [node._read_log_tail() for node in self.nodes], WHOLE_SEC_MAX)
 
     def _make_certificate(self) -> None:
         """One for all addresses, which is its own authority."""

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 
 class Gate(NamedTuple):
-    """Where the door is. A tool's topic is `job.GROUP.TOOL`."""
+    """Where the agent API is. A tool's topic is `job.GROUP.TOOL`."""
 
     url: str
     token: str

@@ -8,7 +8,7 @@ from typing import Any
 
 from conformance import Call, Gate, Seen, describe_content
 
-from sluicegate.adapters import Door, gated
+from sluicegate.adapters import Client, gated
 
 
 @dataclass(repr=False)
@@ -41,6 +41,6 @@ def _run_one(call: Call, gate: Gate | None) -> Seen:
         except LookupError as error:
             read = {"error": {"type": "LookupError", "message": str(error)}}
     else:
-        with Door(gate.url, gate.token) as door:
-            read = gated(f"job.{gate.group}.{call.tool}", door=door)(tool)(call.argument).output
+        with Client(gate.url, gate.token) as api:
+            read = gated(f"job.{gate.group}.{call.tool}", client=api)(tool)(call.argument).output
     return Seen(next(iter(got), None), ascii(read))

@@ -27,7 +27,7 @@ class Planned(BaseChatModel):
         return self
 
     def _generate(self, messages: Any, *_: Any, **__: Any) -> ChatResult:
-        made_count = sum(each.type == "ai" for each in messages)
+        made_count = sum(message.type == "ai" for message in messages)
         call_id = f"call_x7Qm2LpV9sKd4RtB8nYw3Zh{made_count}"  # as random as a provider's
         calls = [{"name": name, "args": args, "id": call_id} for name, args in self.calls[made_count:][:1]]
         message = AIMessage("" if calls else str(messages[-1].text), tool_calls=calls)
@@ -40,7 +40,7 @@ def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[Seen]:
     from sluicegate.adapters.langchain import Sluicegate
 
     middleware = Sluicegate(gate.group, url=gate.url, token=gate.token)
-    with middleware.door:
+    with middleware.api:
         return [_run_one(call, [middleware]) for call in calls]
 
 

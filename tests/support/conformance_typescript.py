@@ -41,4 +41,4 @@ def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[Seen]:
     text = json.dumps(script, default=lambda content: base64.b64encode(content).decode())
     text = re.sub(r'(?<=": )NaN\b', '"not a number"', text)
     printed = subprocess.check_output(["node", "conformance.js"], input=text, cwd=folder, text=True, timeout=900)
-    return [Seen(*each) for each in json.loads(printed)]
+    return [Seen(*load) for load in json.loads(printed)]

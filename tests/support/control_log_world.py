@@ -10,14 +10,14 @@ import msgspec
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command, Event, SnapshotPublished
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.control.state import ControlState, Folded
+from sluicegate.streams.control.state import ControlState, FoldResult
 from sluicegate.streams.control.terms import Person, SnapshotTerms
-from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, Signer, sign
+from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, Signer, sign_record
 
-CODEC = Codec(registry_for(""))
+CODEC = Codec(get_registry(""))
 TENANT = "default"
 OLGA = Ed25519Signer("operator/olga", b"o" * 32)
 REX = Ed25519Signer("operator/rex", b"x" * 32)
@@ -77,7 +77,9 @@ class ControlLog:
     def write(self, signer: Signer, topic: str, key: str, event: Event, issued_ms: int | None = None) -> Record:
         """Append a record."""
         value = CODEC.encode(event)
-        headers = sign(signer, topic, "record", self.now_ms if issued_ms is None else issued_ms, key.encode(), value)
+        headers = sign_record(
+            signer, topic, "record", self.now_ms if issued_ms is None else issued_ms, key.encode(), value
+        )
         record = Record(topic, 0, self._offsets[topic], key.encode(), value, headers, self.now_ms)
         self._offsets[topic] += 1
         return self.append(record)
@@ -117,7 +119,7 @@ class ControlLog:
         self.now_ms += int(hours * 3_600_000)
 
     @property
-    def last(self) -> Folded:
+    def last(self) -> FoldResult:
         """What became of the last command."""
         assert self.state.last is not None
         return self.state.last

@@ -31,7 +31,7 @@ from sluicegate.schemas.events import (
     Result,
 )
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 
 FINISHED: Final = ("succeeded", "failed")
 TOLD_AFTER_MS: Final = 90_000
@@ -42,7 +42,7 @@ class _Book:
     """The events of one log about audit. Epochs are (offset, appended at, command), in the order of the log."""
 
     def __init__(self, records: Iterable[Record]) -> None:
-        codec = Codec(registry_for(""))
+        codec = Codec(get_registry(""))
         self.decisions: dict[str, list[Decision]] = defaultdict(list)
         self.closed: dict[str, list[Closed]] = defaultdict(list)
         self.drawn: dict[str, list[AuditDrawn]] = defaultdict(list)
@@ -195,7 +195,7 @@ def _expect_findings(book: _Book, expect: Expect) -> None:
     expect("a drawn job has not one request", [each for each in drawn if len(book.asked[each or ""]) != 1])
     expect("a sample has not one resolution", [each for each in drawn if len(book.resolutions[each or ""]) != 1])
     expect("a resolved sample has not one finding", [
-        each for each in book.resolutions if len(book.findings[each]) != len(book.resolutions[each][:1])
+        key for key in book.resolutions if len(book.findings[key]) != len(book.resolutions[key][:1])
     ])  # fmt: skip
     expect("a finding of nothing resolved", [each for each, found in book.findings.items() if found and (
         not book.resolutions[each]

@@ -10,12 +10,12 @@ from sluicegate.processors.oversight.process import MARGIN_MS
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import AuditDrawn, Command, Event
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.control.epochs import REVEAL_AFTER_MS, commitment_of, epoch_key
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.control.epochs import REVEAL_AFTER_MS, compute_commitment, derive_epoch_key
 from sluicegate.streams.control.scopes import EVERYTHING
-from sluicegate.streams.kafka.client import Publisher, signed_headers
-from sluicegate.streams.keys.folder import load_audit_master, oversight_signer
+from sluicegate.streams.kafka.client import Publisher, build_signed_headers
+from sluicegate.streams.keys.folder import load_audit_master, load_oversight_signer
 from sluicegate.streams.settings import Settings
 
 COMMANDS: Final = "control.commands"
@@ -66,19 +66,19 @@ class Epochs:
         self._next_moment()
         if self._publisher is None:
             return
-        signer, number = oversight_signer(self._settings), self._number + 1
+        signer, number = load_oversight_signer(self._settings), self._number + 1
         command = Command(
             command_id=f"command-by-hand-{number}",
             kind="epoch",
             scope=EVERYTHING,
             by=signer.key_id,
             epoch=number,
-            commitment=commitment_of(epoch_key(load_audit_master(self._settings), number)),
+            commitment=compute_commitment(derive_epoch_key(load_audit_master(self._settings), number)),
             scale=SCALES[number % len(SCALES)],
         )
-        key, value = command.scope.encode(), Codec(registry_for(self._settings.registry_url)).encode(command)
-        topic, now_ms = physical(self._settings.tenant, COMMANDS), time.time_ns() // 1_000_000
-        headers = signed_headers(signer, topic, command, command.command_id, now_ms, key, value)
+        key, value = command.scope.encode(), Codec(get_registry(self._settings.registry_url)).encode(command)
+        topic, now_ms = to_kafka_name(self._settings.tenant, COMMANDS), time.time_ns() // 1_000_000
+        headers = build_signed_headers(signer, topic, command, command.command_id, now_ms, key, value)
         self._publisher.publish(COMMANDS, key, value, headers)
 
     def close(self) -> None:

@@ -25,7 +25,7 @@ from sluicegate.schemas.events import (
     Started,
 )
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 
 JOURNALS: Final = ("job.decisions", "job.results")
 PERMITS: Final = ("ALLOW", "ALLOW_WITH_CONSTRAINTS")
@@ -60,7 +60,7 @@ class _Book:
     """The events of one log, sorted by what the promises are about."""
 
     def __init__(self, records: Iterable[Record]) -> None:
-        codec = Codec(registry_for(""))
+        codec = Codec(get_registry(""))
         self.intents: dict[tuple[int, int], Intent] = {}
         self.answers: Counter[tuple[int, int]] = Counter()
         self.decisions: dict[str, list[Decision]] = defaultdict(list)
@@ -128,7 +128,7 @@ def findings(
     """
     book, expect = _Book(records), Expect()
     permitted = {job for job, allowed in submitted.items() if allowed}
-    expect("an intent is not in the log", submitted.keys() - {each.job_id for each in book.intents.values()})
+    expect("an intent is not in the log", submitted.keys() - {intent.job_id for intent in book.intents.values()})
     expect("an intent has no decision", submitted.keys() - book.decisions.keys())
     expect("an intent has two decisions", [job for job, found in book.decisions.items() if len(found) > 1])
     expect("an intent has no answer", book.intents.keys() - book.answers.keys())

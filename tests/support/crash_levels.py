@@ -17,7 +17,15 @@ from crash_load import AUTONOMY, first_levels
 from crash_review import Entry, Place
 
 from sluicegate.policies.documents.models import AutonomyDocument
-from sluicegate.policies.trust.autonomy import AutonomyTerms, Change, Happened, Job, Score, Word, counts
+from sluicegate.policies.trust.autonomy import (
+    AutonomyTerms,
+    LevelTransition,
+    ScoredJob,
+    TrustEvent,
+    TrustEventKind,
+    TrustScore,
+    get_counts,
+)
 from sluicegate.processors.gate.trust import ENTRY, Trust
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
@@ -35,7 +43,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.records import Cause
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 
 BEYOND: Final = ("overran", "exceeded")
 """Ends of an attempt that break a constraint."""
@@ -49,7 +57,7 @@ class _Book:
     """Each agent's journal, and what its events were caused by."""
 
     def __init__(self, records: Iterable[Record]) -> None:
-        codec = Codec(registry_for(""))
+        codec = Codec(get_registry(""))
         self.journal: dict[str, list[Decision | Closed | Noted | BreachRecorded]] = defaultdict(list)
         self.inputs: dict[Place, Any] = {}
         self.findings: dict[Place, Finding] = {}
@@ -75,14 +83,14 @@ class _Replay:
     def __init__(self, book: _Book, agent: str, terms: AutonomyTerms) -> None:
         self._book, self._terms = book, terms
         self._said = book.changes[agent]
-        self._jobs: dict[str, Job] = defaultdict(Job)
+        self._jobs: dict[str, ScoredJob] = defaultdict(ScoredJob)
         self._violated: set[str] = set()
         self._moves: dict[str, int] = {}
         """How often the level had moved when a job ended: found right at another level it is no evidence."""
         self._open: str | None = None
         """The request in which a promotion is asked for now."""
-        self.score = Score(level=first_levels().get(agent, 0))
-        self.changes: list[Change] = []
+        self.score = TrustScore(level=first_levels().get(agent, 0))
+        self.changes: list[LevelTransition] = []
         self.found = 0
         self.other_levels: list[tuple[str, int | None, int]] = []
         for event in book.journal[agent]:
@@ -93,15 +101,15 @@ class _Replay:
             if isinstance(event, Closed):
                 self._moves[event.job_id] = self.score.moves
 
-    def _happened(self, at_ms: int, word: Word, job_id: str | None) -> None:
+    def _happened(self, at_ms: int, word: TrustEventKind, job_id: str | None) -> None:
         job = None if job_id is None else self._jobs[job_id]
-        for change in self._terms.weigh(self.score, Happened(at_ms * 1_000, word), job):
+        for change in self._terms.apply_event(self.score, TrustEvent(at_ms * 1_000, word), job):
             self.changes.append(change)
             number = len(self.changes)
             asked = change.change == "requested" and number <= len(self._said)
             self._open = self._said[number - 1].request_id if asked else None
 
-    def _words(self, event: Decision | Closed | Noted | BreachRecorded) -> Iterator[tuple[Word, str | None]]:
+    def _words(self, event: Decision | Closed | Noted | BreachRecorded) -> Iterator[tuple[TrustEventKind, str | None]]:
         """What an event of the journal says of the agent: by what caused it, not by what the gate made of that."""
         cause = self._book.inputs.get(_place(event.cause))
         if isinstance(event, Closed) and isinstance(cause, Result):
@@ -114,7 +122,7 @@ class _Replay:
         elif isinstance(event, Noted) and event.kind == "finding" and isinstance(cause, Resolution):
             if _place(event.cause) in self._book.findings:
                 self.found += 1
-                words: dict[str | None, Word] = {"correct": "found_correct", "wrong": "found_wrong"}
+                words: dict[str | None, TrustEventKind] = {"correct": "found_correct", "wrong": "found_wrong"}
                 if cause.choice != "correct" or self._moves.get(cause.job_id) == self.score.moves:
                     yield words.get(cause.choice, "found_harmful"), cause.job_id
         elif isinstance(event, Noted) and isinstance(cause, Resolution) and cause.kind == "level":
@@ -123,7 +131,7 @@ class _Replay:
             if is_open and cause.outcome != "withdrawn":
                 yield "signed_off" if cause.outcome == "approved" else "sign_off_refused", None
 
-    def _result(self, result: Result) -> Iterator[tuple[Word, str]]:
+    def _result(self, result: Result) -> Iterator[tuple[TrustEventKind, str]]:
         if result.job_id in self._violated:
             return
         if not result.succeeded or result.choice == "destroy":
@@ -142,14 +150,14 @@ def level_findings(records: Iterable[Record], gates: Sequence[Entry]) -> tuple[d
     expect("an agent's level moved otherwise", [
         (agent, *_first_difference(replay, book.changes[agent]))
         for agent, replay in replays.items()
-        if [_moved(each) for each in replay.changes] != [_said(each) for each in book.changes[agent]]
+        if [_moved(change) for change in replay.changes] != [_said(each) for each in book.changes[agent]]
     ])  # fmt: skip
     expect("a number of levels has a gap", [
         agent for agent, found in book.changes.items() if [each.number for each in found] != [*range(1, len(found) + 1)]
     ])  # fmt: skip
     expect("a level moved of nobody's agent", book.changes.keys() - agents)
     expect(
-        "a decision was taken at another level", [each for replay in replays.values() for each in replay.other_levels]
+        "a decision was taken at another level", [level for replay in replays.values() for level in replay.other_levels]
     )
     found = sum(replay.found for replay in replays.values())
     expect("a finding did not count once", [(len(book.findings), found)] if len(book.findings) != found else [])
@@ -169,7 +177,7 @@ def level_findings(records: Iterable[Record], gates: Sequence[Entry]) -> tuple[d
     return {**{f"levels {word}": count for word, count in sorted(words.items())}, **ends}, expect.broken
 
 
-def _moved(change: Change) -> tuple[Any, ...]:
+def _moved(change: LevelTransition) -> tuple[Any, ...]:
     before = change.before
     return change.change, before.level, change.level, before.successes, before.errors, before.right, before.wrong
 
@@ -181,12 +189,12 @@ def _said(event: LevelChanged) -> tuple[Any, ...]:
 
 def _first_difference(replay: _Replay, said: list[LevelChanged]) -> tuple[Any, ...]:
     """Where the two part: which change, as counted here and as the log has it."""
-    here, there = [_moved(each) for each in replay.changes], [_said(each) for each in said]
+    here, there = [_moved(change) for change in replay.changes], [_said(each) for each in said]
     at = next((at for at, (one, other) in enumerate(zip(here, there, strict=False)) if one != other), None)
     at = min(len(here), len(there)) if at is None else at
     return at + 1, here[at : at + 1], there[at : at + 1]
 
 
-def _score(score: Score) -> tuple[Any, ...]:
+def _score(score: TrustScore) -> tuple[Any, ...]:
     """What of a score does not depend on how finely time is sliced."""
-    return *msgspec.structs.astuple(counts(score)), score.asked, score.drift, score.begun, score.moves
+    return *msgspec.structs.astuple(get_counts(score)), score.asked, score.drift, score.begun, score.moves

@@ -12,19 +12,19 @@ from typing import Any, Final
 
 from confluent_kafka import KafkaError, Message, Producer
 
-from sluicegate.admin.prepare import Prepared, prepare
+from sluicegate.admin.prepare import PreparedTenant, prepare
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import FindingWord
 from sluicegate.schemas.payload import NONE
 from sluicegate.schemas.sealing import Keyring, NoKeyring
-from sluicegate.streams.contract.partitioner import partition_for
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.kafka.client import signed_headers
-from sluicegate.streams.keys.folder import agent_signer
-from sluicegate.streams.keys.logins import kafka_config
-from sluicegate.streams.keys.store import KeyStore, StoreKeyring, key_store_path
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.kafka.client import build_signed_headers
+from sluicegate.streams.keys.folder import load_agent_signer
+from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.streams.keys.store import KeyStore, StoreKeyring, get_key_store_path
 from sluicegate.streams.settings import Settings
 
 PARTITIONS: Final = 3
@@ -179,7 +179,7 @@ def agent_names() -> list[str]:
     number = 0
     while any(len(names) < AGENTS_PER_PARTITION for names in found.values()):
         name, number = f"crasher-{number}", number + 1
-        names = found[partition_for(name.encode(), PARTITIONS)]
+        names = found[choose_partition(name.encode(), PARTITIONS)]
         if len(names) < AGENTS_PER_PARTITION:
             names.append(name)
     return sorted(name for names in found.values() for name in names)
@@ -228,7 +228,7 @@ def payload_of(number: int, intents: int) -> dict[str, Any]:
     }
 
 
-def prepared(settings: Settings, folder: Path) -> Prepared:
+def prepared(settings: Settings, folder: Path) -> PreparedTenant:
     """The tenant with the crash test's policy and agents; with an embedded broker where the settings name none."""
     folder.mkdir(parents=True)
     for name, document in documents().items():
@@ -240,8 +240,8 @@ class Load:
     """Writes signed intents of several agents, as fast as they are decided."""
 
     def __init__(self, settings: Settings, intents: int) -> None:
-        self._settings, self._codec = settings, Codec(registry_for(settings.registry_url))
-        self._topic = physical(settings.tenant, "job.intents")
+        self._settings, self._codec = settings, Codec(get_registry(settings.registry_url))
+        self._topic = to_kafka_name(settings.tenant, "job.intents")
         self.intents = intents
         self.submitted: dict[str, bool] = {}
         """Whether policy permits it, by job."""
@@ -252,12 +252,12 @@ class Load:
         self._agents: deque[str] = deque(agent_names())
         self._keys: Keyring = NoKeyring()
         if settings.sealing != NONE:
-            self._keys = StoreKeyring(KeyStore(key_store_path(settings), make=True), creates=True)
-        self._signers = {name: agent_signer(settings, name) for name in self._agents}
+            self._keys = StoreKeyring(KeyStore(get_key_store_path(settings), make=True), creates=True)
+        self._signers = {name: load_agent_signer(settings, name) for name in self._agents}
         self._producers = {name: self._producer(name) for name in self._agents}
 
     def _producer(self, agent: str) -> Producer:
-        connection = kafka_config(self._settings, f"agent.{agent}")
+        connection = build_kafka_config(self._settings, f"agent.{agent}")
         more: dict[str, Any] = {"enable.idempotence": True, "message.timeout.ms": 0, "linger.ms": 2}
         return Producer({**connection, "partitioner": "murmur2_random", **more})
 
@@ -294,7 +294,7 @@ class Load:
         key, value = agent.encode(), self._codec.encode(intent)
         for copy in range(2 if number % AGAIN_EVERY == 0 else 1):
             now_ms = time.time_ns() // 1_000_000
-            headers = signed_headers(signer, self._topic, intent, f"{job_id}/{copy}", now_ms, key, value)
+            headers = build_signed_headers(signer, self._topic, intent, f"{job_id}/{copy}", now_ms, key, value)
             self._producers[agent].produce(self._topic, value, key, headers=list(headers), on_delivery=self._delivered)
 
     def _delivered(self, error: KafkaError | None, message: Message) -> None:

@@ -43,12 +43,12 @@ from sluicegate.processors.run import run_processor
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.events import Verdict
-from sluicegate.schemas.ids import derived_id
+from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.engine import Headers, Out
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import VERDICTS, physical
-from sluicegate.streams.kafka.client import Publisher, signed_headers
-from sluicegate.streams.keys.folder import person_signer
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import VERDICTS, to_kafka_name
+from sluicegate.streams.kafka.client import Publisher, build_signed_headers
+from sluicegate.streams.keys.folder import load_person_signer
 from sluicegate.streams.process.logs import set_up_logs
 from sluicegate.streams.settings import Settings
 
@@ -142,7 +142,7 @@ def make_at_least_once(rest: Rest) -> None:
             changes, self._changes = self._changes, []
             self.transactor.transact(self._write_records)
             rest()
-            self.held, self._changes = [], changes
+            self.outputs, self._changes = [], changes
             super().commit_transaction(timeout)
 
     quix_application._Producer = Plain  # type: ignore[misc]  # as above
@@ -170,7 +170,7 @@ def run_worker(settings: Settings, instance: str) -> int:
 
     worker = Worker(settings, POOL, instance=instance)
     worker.handles("*", spends=(BUDGET,))(handle)
-    WorkerEvents.output = written_again(WorkerEvents.output)  # type: ignore[method-assign]  # the test's takes its place
+    WorkerEvents.build_output = written_again(WorkerEvents.build_output)  # type: ignore[method-assign]  # the test's takes its place
     signal.signal(signal.SIGTERM, lambda *_: worker.stop())
     try:
         worker.run()
@@ -219,7 +219,7 @@ def run_reviewer(settings: Settings, person: str) -> int:
                 # From both ends: two people share the work, and meet.
                 for request in held[:: 1 if person == PEOPLE[0] else -1]:
                     decide(reviewer, request.request_id, json.loads(request.payload)["fate"])
-                due = [each for each in requests if each.kind != "output" and verdicts.is_due(each)]
+                due = [request for request in requests if request.kind != "output" and verdicts.is_due(request)]
                 for request in due[:AT_ONCE_MAX]:
                     verdicts.write(request)
     except SluicegateError as error:
@@ -232,8 +232,8 @@ class Verdicts:
     """Writes one person's signed verdicts on samples and promotions, too many to wait for the desk each time."""
 
     def __init__(self, settings: Settings, person: str) -> None:
-        self._person, self._topic = person, physical(settings.tenant, VERDICTS)
-        self._signer, self._codec = person_signer(settings, person), Codec(registry_for(settings.registry_url))
+        self._person, self._topic = person, to_kafka_name(settings.tenant, VERDICTS)
+        self._signer, self._codec = load_person_signer(settings, person), Codec(get_registry(settings.registry_url))
         self._publisher = Publisher(settings, "reviewer")
         self._written: dict[str, float] = {}
 
@@ -251,7 +251,7 @@ class Verdicts:
         """Say what the request is fated to."""
         now_ms = time.time_ns() // 1_000_000
         verdict = Verdict(
-            verdict_id=derived_id("verdict", request.request_id, self._person, now_ms),
+            verdict_id=derive_id("verdict", request.request_id, self._person, now_ms),
             request_id=request.request_id,
             desk=DEFAULT_DESK,
             approver_id=self._person,
@@ -261,7 +261,7 @@ class Verdicts:
             **said_of(request.kind, request.request_id, request.job_id),
         )
         key, value = DEFAULT_DESK.encode(), self._codec.encode(verdict)
-        headers = signed_headers(self._signer, self._topic, verdict, verdict.verdict_id, now_ms, key, value)
+        headers = build_signed_headers(self._signer, self._topic, verdict, verdict.verdict_id, now_ms, key, value)
         self._publisher.publish(VERDICTS, key, value, headers)
         self._written[request.request_id] = time.monotonic()
 

@@ -16,10 +16,10 @@ from crash_findings import Expect
 from crash_load import fate_of, returns_of
 from crash_process import SSN, mark_of, secret_of
 
-from sluicegate.processors.desk.state import DeskCard
-from sluicegate.processors.gate.state import GateCard
-from sluicegate.processors.outputs.state import OutputsCard
-from sluicegate.processors.turn.turn import CARD
+from sluicegate.processors.base.context import STATE_ENTRY
+from sluicegate.processors.desk.state import DeskState
+from sluicegate.processors.gate.state import GateState
+from sluicegate.processors.outputs.state import OutputsState
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import (
@@ -35,11 +35,11 @@ from sluicegate.schemas.events import (
     VerdictAccepted,
 )
 from sluicegate.schemas.sealing import Keyring, NoKeyring
-from sluicegate.streams.contract.changelog import changelog_name
+from sluicegate.streams.contract.changelog import build_changelog_name
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import APPLICATIONS
-from sluicegate.streams.kafka.client import BrokerErrors, partition_count, plain_consumer
+from sluicegate.streams.kafka.client import BrokerErrors, count_partitions, create_consumer
 from sluicegate.streams.keys.logins import ADMIN
 from sluicegate.streams.settings import Settings
 
@@ -64,7 +64,7 @@ class _Book:
     """The events about outputs, sorted by what the promises are about."""
 
     def __init__(self, records: Iterable[Record]) -> None:
-        codec = Codec(registry_for(""))
+        codec = Codec(get_registry(""))
         self.outputs: dict[str, list[Place]] = defaultdict(list)
         """By grant, as all that is of one attempt."""
         self.answers: Counter[Place] = Counter()
@@ -227,7 +227,7 @@ def _expect_nothing_out(book: _Book, expect: Expect, numbers: Mapping[str, int],
     """What is held stands nowhere; what is released is the job's own, and as the result's word says."""
     expect(
         "what was not reviewed stands elsewhere",
-        [(each.topic, each.partition, each.offset) for each in book.others if LEAKS.search(each.value)],
+        [(other.topic, other.partition, other.offset) for other in book.others if LEAKS.search(other.value)],
     )
     leaks, alien, altered = [], [], []
     for event, choice in book.results():
@@ -255,13 +255,13 @@ def _expect_nothing_out(book: _Book, expect: Expect, numbers: Mapping[str, int],
 
 def entries(settings: Settings, application: str) -> Iterator[Entry]:
     """Key, name and value of every entry that an application left in its state, as its changelog has it."""
-    topic, errors = changelog_name(settings.tenant, APPLICATIONS[application]), BrokerErrors(ADMIN)
-    consumer = plain_consumer(settings, ADMIN, errors, enable_partition_eof=True)
+    topic, errors = build_changelog_name(settings.tenant, APPLICATIONS[application]), BrokerErrors(ADMIN)
+    consumer = create_consumer(settings, ADMIN, errors, enable_partition_eof=True)
     found: dict[bytes, bytes | None] = {}
     try:
         from confluent_kafka import KafkaError, TopicPartition
 
-        left = set(range(partition_count(consumer, topic, ADMIN)))
+        left = set(range(count_partitions(consumer, topic, ADMIN)))
         consumer.assign([TopicPartition(topic, partition, 0) for partition in left])
         while left:
             for message in consumer.consume(1_000, 1.0):
@@ -282,18 +282,20 @@ def entries(settings: Settings, application: str) -> Iterator[Entry]:
 def state_findings(settings: Settings, gates: Sequence[Entry]) -> dict[str, list[str]]:
     """What the applications still count as open, though every job is closed. ``gates`` are the gate's entries."""
     expect = Expect()
-    gate = [msgspec.msgpack.decode(value, type=GateCard) for _, name, value in gates if name == CARD]
+    gate = [msgspec.msgpack.decode(value, type=GateState) for _, name, value in gates if name == STATE_ENTRY]
     samples = [(key, name) for key, name, _ in gates if name.startswith("audit/")]
     expect("a sample is still open", samples)
     expect("no gate left a card", [] if gate else ["none"])
     expect("jobs are in flight", [card for card in gate if card.in_flight or card.open_requests])
     desk = [
-        msgspec.msgpack.decode(value, type=DeskCard) for _, name, value in entries(settings, "desk") if name == CARD
+        msgspec.msgpack.decode(value, type=DeskState)
+        for _, name, value in entries(settings, "desk")
+        if name == STATE_ENTRY
     ]
     expect("no desk left a card", [] if desk else ["none"])
     expect("requests are open", [card for card in desk if card.open])
     outputs = list(entries(settings, "outputs"))
-    cards = [msgspec.msgpack.decode(value, type=OutputsCard) for _, name, value in outputs if name == CARD]
+    cards = [msgspec.msgpack.decode(value, type=OutputsState) for _, name, value in outputs if name == STATE_ENTRY]
     expect("events are parked", [card for card in cards if card.parked])
     kept = ("kept/", "raw/", "redacted/", "parked/")
     expect("an output is still kept", [(key, name) for key, name, _ in outputs if name.startswith(kept)])

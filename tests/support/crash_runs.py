@@ -14,13 +14,13 @@ from crash_load import PEOPLE, TRIGGER, agent_names, documents
 from crash_process import effects_dir
 from crash_world import BACKOFF_SEC, Fault, Process
 
-from sluicegate.admin.prepare import Prepared, prepare
+from sluicegate.admin.prepare import PreparedTenant, prepare
 from sluicegate.clients.runs import Runs
-from sluicegate.infra.supervisor import last_lines
+from sluicegate.infra.supervisor import read_last_lines
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Intent, Resolved, RunEnded, RunStarted, StepChanged
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import RUNS
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.settings import Settings
@@ -31,7 +31,7 @@ ASKED_EVERY: Final = 5
 """Each so-manieth run has a step that people approve or deny."""
 
 
-def prepared(settings: Settings, folder: Path) -> Prepared:
+def prepared(settings: Settings, folder: Path) -> PreparedTenant:
     """The tenant of the crash tests with a workflow; without samples and levels, which another test is about."""
     folder.mkdir(parents=True)
     found = {name: each for name, each in documents().items() if name not in ("audit-policy.yaml", "autonomy.yaml")}
@@ -43,16 +43,16 @@ def prepared(settings: Settings, folder: Path) -> Prepared:
 class RunsWorld:
     """A tenant whose runs go on while its processes are killed. Use it in ``with``."""
 
-    def __init__(self, found: Prepared, runs: int, faults: Sequence[Fault]) -> None:
+    def __init__(self, found: PreparedTenant, runs: int, faults: Sequence[Fault]) -> None:
         self.settings, self.broker = found.settings, found.broker
         self.runs, self.begun, self.ended = runs, 0, 0
         self.kills: Counter[str] = Counter()
         self._faults = deque(faults)
-        names = ("gate", "outputs", "desk", "workflows", "watch")
+        names = ("gate", "outputs", "desk", "workflows", "timers")
         self.processes = [Process(self.settings, name, "0") for name in names]
         self.processes += [Process(self.settings, "worker", instance, "worker") for instance in ("1", "2")]
         self.processes += [Process(self.settings, "reviewer", person, "reviewer") for person in PEOPLE]
-        self._codec = Codec(registry_for(self.settings.registry_url))
+        self._codec = Codec(get_registry(self.settings.registry_url))
         self._tail = Tail(self.settings, "auditor", (RUNS,), start="beginning")
         self._client = Runs(self.settings, agent_names()[0])
 
@@ -100,7 +100,7 @@ class RunsWorld:
             self.broker.kill()
             self.broker.start()
         else:
-            next(each for each in self.processes if each.name == fault.name).kill(fault.down_sec)
+            next(process for process in self.processes if process.name == fault.name).kill(fault.down_sec)
         self.kills[fault.name] += 1
 
     def _tend(self, now: float) -> None:
@@ -116,7 +116,7 @@ class RunsWorld:
     def _stuck(self) -> str:
         said = [f"begun {self.begun}, ended {self.ended} of {self.runs}, kills {dict(self.kills)}"]
         for process in self.processes:
-            said += [f"{process.label}:", *last_lines(process.log, 4)]
+            said += [f"{process.label}:", *read_last_lines(process.log, 4)]
         return "\n".join(said)
 
     def effects(self) -> Counter[str]:
@@ -135,7 +135,7 @@ class RunFindings(msgspec.Struct):
 
 def run_findings(records: Iterable[Record], runs: int, effects: Counter[str]) -> RunFindings:
     """Hold the log against what is promised of runs; it asks no step of ours."""
-    codec, started = Codec(registry_for("")), Counter[str]()
+    codec, started = Codec(get_registry("")), Counter[str]()
     broken: dict[str, str] = {}
     ended: dict[str, list[RunEnded]] = defaultdict(list)
     steps, intents, resolved = Counter[tuple[str, str, int, str]](), Counter[str](), Counter[str]()

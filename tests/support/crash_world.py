@@ -26,9 +26,9 @@ from crash_load import PEOPLE, Load
 from crash_mixed import Mixed
 from crash_process import effects_dir, resting_file
 
-from sluicegate.admin.prepare import Prepared
-from sluicegate.infra.forks import Fork
-from sluicegate.infra.supervisor import last_lines, ready_file, settings_environment
+from sluicegate.admin.prepare import PreparedTenant
+from sluicegate.infra.forks import ForkedProcess
+from sluicegate.infra.supervisor import get_ready_path, read_last_lines, settings_to_env
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import (
     AuditDrawn,
@@ -44,7 +44,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.payload import NONE
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.settings import Settings
 
@@ -79,11 +79,11 @@ class Process:
         self.name, self.instance, self.label = name, instance, f"{name}.{instance}"
         self._module = "crash_process" if kind else "sluicegate.cli.main"
         self._arguments = (*([kind] if kind else ["run", name]), "--instance", instance)
-        self._environment = {**os.environ, **settings_environment(settings)}
-        self._ready_file = ready_file(settings.run_dir, name, instance)
+        self._environment = {**os.environ, **settings_to_env(settings)}
+        self._ready_file = get_ready_path(settings.run_dir, name, instance)
         self.log = settings.run_dir / "logs" / f"{self.label}.log"
         self.resting = resting_file(settings, instance)
-        self.process: Fork | None = None
+        self.process: ForkedProcess | None = None
         self.start_at = 0.0
         self.wanted = True
         self.killed = False
@@ -97,7 +97,7 @@ class Process:
         self.resting.unlink(missing_ok=True)
         self.log.parent.mkdir(parents=True, exist_ok=True)
         self.health, self.journal_before, self.killed = {}, None, False
-        self.process = Fork(self._module, self._arguments, self._environment, self.log)
+        self.process = ForkedProcess(self._module, self._arguments, self._environment, self.log)
 
     def look(self) -> None:
         """Ask for its health, if it has said where."""
@@ -184,7 +184,7 @@ class World:
 
     def __init__(
         self,
-        found: Prepared,
+        found: PreparedTenant,
         intents: int,
         faults: Sequence[Fault],
         variant: str = "",
@@ -209,12 +209,12 @@ class World:
         self._due_since = 0.0
         self._holders: dict[int, str] = {}
         self._journal: Counter[int] = Counter()
-        self._codec = Codec(registry_for(self.settings.registry_url))
+        self._codec = Codec(get_registry(self.settings.registry_url))
         self._random = random.Random(7)
         self._looked_at = 0.0
         gates = [Process(self.settings, "gate", instance, variant) for instance in ("0", "1")]
         sealing = () if self.settings.sealing == NONE else ("keys",)
-        others = [Process(self.settings, name, "0") for name in ("desk", "watch", "oversight", *sealing)]
+        others = [Process(self.settings, name, "0") for name in ("desk", "timers", "oversight", *sealing)]
         others += [Process(self.settings, "outputs", str(number)) for number in range(reviews)]
         others += [Process(self.settings, "worker", instance, "worker") for instance in ("1", "2")]
         others += [Process(self.settings, "reviewer", person, "reviewer") for person in PEOPLE]
@@ -269,7 +269,7 @@ class World:
         while self._faults or len(self.load.submitted) < self.load.intents or time.monotonic() - since < quiet_sec:
             self._turn()
             assert time.monotonic() < deadline, self._stuck()
-            ready = all(each.journal_before is not None for each in self.processes)
+            ready = all(process.journal_before is not None for process in self.processes)
             if self._journal.total() != last or not ready:
                 last, since = self._journal.total(), time.monotonic()
         self.load.finish()
@@ -392,7 +392,9 @@ class World:
         self._due_since = 0.0
 
     def _victim(self, name: str) -> Process | None:
-        found = [each for each in self.processes if each.name == name and not (each.killed or each.frozen)]
+        found = [
+            process for process in self.processes if process.name == name and not (process.killed or process.frozen)
+        ]
         found = [each for each in found if name != "gate" or self._productive(each)]
         if name == "worker" and self.permitted - self.closed < RUNNING_MIN:
             return None
@@ -411,7 +413,7 @@ class World:
         said += [f"runs begun {self.runs.begun}, ended {self.runs.ended} of {self.runs.count}"]
         said += [f"kills {dict(self.kills)}, still to come {len(self._faults)}, ended {self.ended[-5:]}"]
         for process in self.processes:
-            said += [f"{process.label}:", *last_lines(process.log, 4)]
+            said += [f"{process.label}:", *read_last_lines(process.log, 4)]
         return "\n".join(said)
 
     def effects_dir(self) -> Path:

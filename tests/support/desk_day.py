@@ -80,7 +80,7 @@ class Day:
         seq = len(self.events) + 1
         event = cls(cause=cause, at_ms=self.now_ms, seq=seq, control_offset=0, logic_version=1, **fields)
         self.events.append(event)
-        self.levels.see(event)
+        self.levels.apply(event)
 
     def open(
         self, name: str, queue: str = "ops", lasts_sec: int = 3_600, kind: str = "intent", tier: str = "medium"

@@ -159,7 +159,7 @@ class DeskMachine(RuleBasedStateMachine):
 
     def _one(self, pick: int) -> str:
         """Mostly a request that is open; now and then one that is not."""
-        opened = [each.request_id for each in self.desk.events("approval.events", RequestOpened)]
+        opened = [event.request_id for event in self.desk.events("approval.events", RequestOpened)]
         still = [each for each in opened if each not in self.account.ended]
         ids = still if still and pick % 8 else opened
         return ids[pick % len(ids)]
@@ -228,7 +228,7 @@ class DeskMachine(RuleBasedStateMachine):
 
     @rule(sec=st.sampled_from([1, 20, 20, 60, 60, 300, 900]), watched=st.sampled_from([True, True, False]))
     def wait(self, sec: int, watched: bool) -> None:
-        """Time passes; the watch fires what is due, or is away."""
+        """Time passes; the timer service fires what is due, or is away."""
         if watched:
             self.desk.advance(sec)
         else:
@@ -247,8 +247,8 @@ class DeskMachine(RuleBasedStateMachine):
         for _ in range(12):
             self.desk.advance(4 * 3600)
         self.account.check()
-        opened = {each.request_id for each in self.desk.events("approval.events", RequestOpened)}
-        resolutions = [each.request_id for each in self.desk.events("approval.resolutions", Resolution)]
+        opened = {event.request_id for event in self.desk.events("approval.events", RequestOpened)}
+        resolutions = [event.request_id for event in self.desk.events("approval.resolutions", Resolution)]
         assert sorted(opened) == sorted(resolutions)
 
 

@@ -183,7 +183,7 @@ class Desk(World):
 
     def ended(self, request_id: str = "r1") -> Resolution | None:
         """How a request ended; None while it is open."""
-        found = [each for each in self.events("approval.resolutions", Resolution) if each.request_id == request_id]
+        found = [event for event in self.events("approval.resolutions", Resolution) if event.request_id == request_id]
         assert len(found) <= 1, f"{request_id} ended {len(found)} times"
         return found[0] if found else None
 

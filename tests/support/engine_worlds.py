@@ -15,9 +15,9 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from memory_faults import FaultyEngine, FaultyLog, ForeignTransaction
 
 from sluicegate.streams.contract.engine import ControlSource, Headers, Out, Record, Step, Store
-from sluicegate.streams.contract.topics import APPLICATIONS, Application, physical
+from sluicegate.streams.contract.topics import APPLICATIONS, Application, to_kafka_name
 from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
-from sluicegate.streams.kafka.messages import record_of
+from sluicegate.streams.kafka.messages import to_record
 
 DESK: Final = APPLICATIONS["desk"]
 REQUESTS, VERDICTS, FIRED = DESK.inputs
@@ -170,13 +170,13 @@ class KafkaSite:
     def produce_all(self, inputs: Sequence[tuple[str, bytes, bytes]]) -> None:
         producer = self.producer()
         for topic, key, value in inputs:
-            producer.produce(physical(self.tenant, topic), value, key)
+            producer.produce(to_kafka_name(self.tenant, topic), value, key)
             producer.poll(0)
         assert producer.flush(WAIT_SEC_MAX) == 0
 
     def read(self, topic: str, count: int, wait_sec: float = WAIT_SEC_MAX) -> list[Record]:
         """All committed records of a topic, once there are ``count`` and the end is reached."""
-        name = physical(self.tenant, topic)
+        name = to_kafka_name(self.tenant, topic)
         consumer = Consumer(
             {
                 **self.connection("admin"),
@@ -197,7 +197,7 @@ class KafkaSite:
                 for message in consumer.consume(1000, POLL_SEC):
                     error = message.error()
                     if error is None:
-                        found.append(record_of(topic, message))
+                        found.append(to_record(topic, message))
                         ended.discard(message.partition() or 0)
                     elif error.code() == KafkaError._PARTITION_EOF:
                         ended.add(message.partition() or 0)
@@ -217,14 +217,14 @@ class KafkaWorld:
         self._failures: dict[str, Exception] = {}
 
     def produce(self, topic: str, key: bytes, value: bytes, headers: Headers = ()) -> None:
-        self._producer.produce(physical(self.site.tenant, topic), value, key, headers=list(headers))
+        self._producer.produce(to_kafka_name(self.site.tenant, topic), value, key, headers=list(headers))
         assert self._producer.flush(WAIT_SEC_MAX) == 0
 
     def open_transaction(self, topic: str, key: bytes, value: bytes) -> Callable[[bool], None]:
         producer = self.site.producer(**{"transactional.id": f"foreign-{time.monotonic_ns()}"})
         producer.init_transactions(WAIT_SEC_MAX)
         producer.begin_transaction()
-        producer.produce(physical(self.site.tenant, topic), value, key)
+        producer.produce(to_kafka_name(self.site.tenant, topic), value, key)
         assert producer.flush(WAIT_SEC_MAX) == 0
         return lambda commit: producer.commit_transaction() if commit else producer.abort_transaction()
 

@@ -11,7 +11,7 @@ import msgspec
 import yaml
 from world import CODEC, TENANT, World, policy_files
 
-from sluicegate.processors.verify.report import Report
+from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.events import Held, Quarantined, Refused, Result
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.contract.engine import Record
@@ -145,7 +145,7 @@ def incidents(world: Erasing) -> list[Any]:
     ]
 
 
-def changed(world: Erasing, cls: type[Any], change: Callable[[Any], Any]) -> Report:
+def changed(world: Erasing, cls: type[Any], change: Callable[[Any], Any]) -> VerifyReport:
     """Verified with the last event of a class as somebody altered it, wherever that class stands in the journals."""
     found: list[Record] = []
     for record in world.records():

@@ -22,8 +22,8 @@ from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.events import Closed, Decision, Intent
-from sluicegate.streams.contract.partitioner import partition_for
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
@@ -50,7 +50,7 @@ class Load:
     def __init__(self, cluster: Cluster, settings: Settings, jobs_per_sec: int) -> None:
         self._jobs_per_sec = jobs_per_sec
         self._settings = settings
-        names = {partition_for(name.encode(), settings.partitions): name for name in AGENTS}
+        names = {choose_partition(name.encode(), settings.partitions): name for name in AGENTS}
         assert len(names) == settings.partitions, names
         self._agents = [Agent(settings, name) for name in names.values()]
         admin = cluster.admin()
@@ -101,7 +101,7 @@ class Load:
 
     def faults(self, effects: Path) -> list[str]:
         """All that was lost or done twice, by the agents, the handlers' own notes, the log and `verify`."""
-        codec = Codec(registry_for(""))
+        codec = Codec(get_registry(""))
         events = [codec.decode_or_none(record.value) for record in read_log(self._settings).records]
         counts = Counter((type(e).__name__, e.job_id) for e in events if isinstance(e, Intent | Decision | Closed))
         counts.update(("run", line.split()[0]) for file in effects.iterdir() for line in file.read_text().splitlines())

@@ -20,10 +20,10 @@ from confluent_kafka import ElectionType, KafkaException
 from failure_load import Load
 from waiting import until
 
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
-from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor, settings_environment
-from sluicegate.streams.keys.logins import DOOR
+from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor, settings_to_env
+from sluicegate.streams.keys.logins import API_LOGIN
 
 HERE: Final = "10.26.0.254"
 SECOND: Final = 4
@@ -82,14 +82,14 @@ class World:
             run(f"mount -t tmpfs -o size=512m none {node.folder}/data")
         stack.enter_context(self.cluster)
         keys: dict[str, Any] = {"keys_host": HERE, "keys_port": 8443, "keys_url": f"https://{HERE}:8443"}
-        self.settings = prepare(self.cluster.settings(folder / "run", **keys), shipped_policies()).settings
-        self.supervisor = stack.enter_context(Supervisor(self.settings, FEW if few else (*PROCESSORS, WEB, DOOR)))
+        self.settings = prepare(self.cluster.settings(folder / "run", **keys), get_built_in_folder()).settings
+        self.supervisor = stack.enter_context(Supervisor(self.settings, FEW if few else (*PROCESSORS, WEB, API_LOGIN)))
         self.supervisor.start()
         self.supervisor.wait_ready(START_SEC_MAX)
         logs, second = self.settings.run_dir / "logs", self._host(SECOND)
         special = (sys.executable, str(Path(__file__).with_name("crash_process.py")))
         worker = (*special, "worker", "--instance", "1")
-        self.kept = {"worker": Kept(worker, settings_environment(self.settings), logs / "worker.log")}
+        self.kept = {"worker": Kept(worker, settings_to_env(self.settings), logs / "worker.log")}
         for name, program in (("gate", (*special, "deadly")), ("outputs", (*COMMAND, "run", "outputs"))):
             command = (*second.enter, *program, "--instance", "second")
             self.kept[f"{name}.second"] = Kept(command, self._enrolled(name), logs / f"{name}.second.log")
@@ -101,7 +101,7 @@ class World:
 
     def _enrolled(self, name: str) -> dict[str, str]:
         """The environment of a process that has one file and an empty run folder."""
-        file, environment = self.folder / f"{name}.yaml", os.environ | settings_environment(self.settings)
+        file, environment = self.folder / f"{name}.yaml", os.environ | settings_to_env(self.settings)
         command = (*COMMAND, "enrol", name, "second", "--out", str(file))
         subprocess.run(command, env=environment, check=True, stdout=subprocess.DEVNULL)
         return {"SLUICEGATE_CONFIG": str(file), "SLUICEGATE_RUN_DIR": str(self.folder / name)}
@@ -150,7 +150,9 @@ class World:
         def working() -> int:
             with suppress(KafkaException):
                 groups = admin.describe_consumer_groups(["gate", "outputs"], request_timeout=5).values()
-                return sum(bool(each.assignment.topic_partitions) for one in groups for each in one.result().members)
+                return sum(
+                    bool(member.assignment.topic_partitions) for one in groups for member in one.result().members
+                )
             return 0
 
         until(lambda: working() == 4, lambda: f"see the logs in {self.settings.run_dir}", START_SEC_MAX)

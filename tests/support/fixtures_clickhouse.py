@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 import pytest
 
-from sluicegate.processors.clickhouse.ddl import ddl
+from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.projection import Batch
 from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.codec import Codec
@@ -19,7 +19,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import FileRegistry
 
 if TYPE_CHECKING:
-    from sluicegate.streams.log.clickhouse import ReadingRoom
+    from sluicegate.streams.log.clickhouse import AuditStore
 
 CODEC: Final = Codec(FileRegistry())
 SECRET: Final = b"0123456789abcdef" + b'{"iban": "DE02-TOP-SECRET"}'
@@ -30,10 +30,10 @@ _NUMBERS: Final = itertools.count(1)
 @pytest.fixture(scope="session")
 def chdb_dsn(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The run's one embedded store, kept open so that no test waits for its start."""
-    from sluicegate.streams.log.clickhouse import ReadingRoom  # loading the store's engine takes half a second
+    from sluicegate.streams.log.clickhouse import AuditStore  # loading the store's engine takes half a second
 
     dsn = f"chdb://{tmp_path_factory.mktemp('reading-room')}"
-    keeper = ReadingRoom(dsn, "default")
+    keeper = AuditStore(dsn, "default")
     yield dsn
     keeper.close()
 
@@ -41,13 +41,13 @@ def chdb_dsn(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 @pytest.fixture(scope="session")
 def clickhouse_dsn(request: pytest.FixtureRequest) -> Iterator[str]:
     """The ClickHouse that `--clickhouse` chooses. A server must have no database of ours, and has none afterwards."""
-    from sluicegate.streams.log.clickhouse import ReadingRoom
+    from sluicegate.streams.log.clickhouse import AuditStore
 
     chosen = request.config.getoption("--clickhouse")
     if not chosen:
         yield request.getfixturevalue("chdb_dsn")
         return
-    with _container() if chosen == "docker" else nullcontext(chosen) as dsn, closing(ReadingRoom(dsn, "")) as admin:
+    with _container() if chosen == "docker" else nullcontext(chosen) as dsn, closing(AuditStore(dsn, "")) as admin:
         ours = "SELECT name FROM system.databases WHERE name LIKE 'sluicegate%'"
         assert not admin._writer.query(ours).result_rows, "Sluicegate uses this server; name one that is only for tests"
         yield dsn
@@ -62,10 +62,10 @@ def _container() -> Iterator[str]:
     from testcontainers.core.container import DockerContainer
     from testcontainers.core.wait_strategies import HttpWaitStrategy
 
-    from sluicegate.infra.broker import HOST, free_port
-    from sluicegate.streams.keys.logins import new_password
+    from sluicegate.infra.broker import HOST, find_free_port
+    from sluicegate.streams.keys.logins import generate_password
 
-    port, password = free_port(), new_password()
+    port, password = find_free_port(), generate_password()
     release = ".".join(str(chdb.engine_version).split(".")[:2])
     container = (
         DockerContainer(f"clickhouse/clickhouse-server:{release}")
@@ -81,30 +81,30 @@ def _container() -> Iterator[str]:
 @pytest.fixture(scope="session")
 def prepared_database(clickhouse_dsn: str) -> str:
     """A database with all tables and views. Making them takes two seconds, so tests of one run share it."""
-    from sluicegate.streams.log.clickhouse import ReadingRoom
+    from sluicegate.streams.log.clickhouse import AuditStore
 
     database = f"sluicegate_t{next(_NUMBERS)}"
-    room = ReadingRoom(clickhouse_dsn, database)
-    room.prepare(ddl(database))
+    room = AuditStore(clickhouse_dsn, database)
+    room.prepare(build_ddl(database))
     room.close()
     return database
 
 
 @pytest.fixture(scope="session")
-def opened_room(clickhouse_dsn: str, prepared_database: str) -> Iterator[ReadingRoom]:
-    from sluicegate.streams.log.clickhouse import ReadingRoom
+def opened_room(clickhouse_dsn: str, prepared_database: str) -> Iterator[AuditStore]:
+    from sluicegate.streams.log.clickhouse import AuditStore
 
-    found = ReadingRoom(clickhouse_dsn, prepared_database)
+    found = AuditStore(clickhouse_dsn, prepared_database)
     found.prepare([])
     yield found
     found.close()
 
 
 @pytest.fixture
-def room(opened_room: ReadingRoom) -> Iterator[ReadingRoom]:
+def room(opened_room: AuditStore) -> Iterator[AuditStore]:
     """All tables and views, and nothing in them."""
     yield opened_room
-    for table in opened_room.filled():
+    for table in opened_room.list_nonempty_tables():
         opened_room._writer.command(f"TRUNCATE TABLE `{opened_room.database}`.`{table}`")
 
 
@@ -137,17 +137,17 @@ def record(topic: str, offset: int, event: Event | bytes, *, key: str = "agent-1
     return Record(topic, partition, offset, key.encode(), value, (), 1_767_225_600_000 + offset * 1000)
 
 
-def project(room: ReadingRoom, records: Iterable[Record], *, until: int | None = None) -> None:
+def project(room: AuditStore, records: Iterable[Record], *, until: int | None = None) -> None:
     """Do with records what the projector does, from resuming to writing; ``until`` breaks off after so many writes."""
-    next_offsets = room.resume()
+    next_offsets = room.find_resume_point()
     batch = Batch()
     for one in records:
         if one.offset >= next_offsets.get((one.topic, one.partition), 0):
             batch.add(one, CODEC)
-    for table, names, columns in batch.writes()[:until]:
+    for table, names, columns in batch.build_inserts()[:until]:
         room.insert_missing(table, names, columns)
 
 
-def rows(room: ReadingRoom, sql: str) -> list[list[Any]]:
+def rows(room: AuditStore, sql: str) -> list[list[Any]]:
     """The rows of a SELECT."""
     return room.read(sql).rows

@@ -10,10 +10,10 @@ import pytest
 from engine_worlds import KafkaSite
 from fixtures_kafka import RunningBroker, passing_tenant
 
-from sluicegate.streams.keys.logins import kafka_config
+from sluicegate.streams.keys.logins import build_kafka_config
 
 
 @pytest.fixture
 def kafka_site(broker: RunningBroker, kafka_dir: Path, tmp_path: Path) -> Iterator[KafkaSite]:
     with passing_tenant(kafka_dir, services=("desk", "gate", "outputs"), partitions=3) as settings:
-        yield KafkaSite(settings.tenant, partial(kafka_config, settings), tmp_path)
+        yield KafkaSite(settings.tenant, partial(build_kafka_config, settings), tmp_path)

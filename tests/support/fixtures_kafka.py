@@ -13,20 +13,20 @@ from typing import IO, Any, Final, NamedTuple, Protocol
 import pytest
 
 from sluicegate.infra import acls, admin
-from sluicegate.infra.admin import ANSWER_SEC_MAX, admin_client, ensure_users, rules_of
+from sluicegate.infra.admin import REQUEST_TIMEOUT_SEC, build_login_filter, connect_admin, ensure_users
 from sluicegate.infra.broker import EmbeddedBroker
 from sluicegate.infra.embedded import ensure_tenant
-from sluicegate.infra.plan.wanted import wanted_topics
-from sluicegate.infra.properties import FIXED
-from sluicegate.streams.contract.topics import physical
+from sluicegate.infra.plan.desired import plan_topics
+from sluicegate.infra.properties import FIXED_PROPERTIES
+from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import (
     ADMIN,
+    AUDITOR_LOGIN,
     BROKER,
-    READER,
     SERVICES,
+    generate_password,
     load_logins,
-    new_password,
     save_logins,
 )
 from sluicegate.streams.settings import Settings
@@ -91,11 +91,11 @@ def _locked(file: Path) -> Iterator[None]:
 @contextmanager
 def _started(folder: Path, users: IO[str]) -> Iterator[None]:
     """In one thing it is not as ours are: the admin may delete topics, so that a tenant ends with its tests."""
-    passwords = load_logins(folder / "logins.json") or {user: new_password() for user in (ADMIN, BROKER)}
+    passwords = load_logins(folder / "logins.json") or {user: generate_password() for user in (ADMIN, BROKER)}
     save_logins(folder / "logins.json", passwords)
     with pytest.MonkeyPatch.context() as patched:
-        patched.setitem(FIXED, "delete.topic.enable", "true")
-        patched.setitem(FIXED, "log.segment.delete.delay.ms", 1_000)
+        patched.setitem(FIXED_PROPERTIES, "delete.topic.enable", "true")
+        patched.setitem(FIXED_PROPERTIES, "log.segment.delete.delay.ms", 1_000)
         running = EmbeddedBroker(folder, passwords)
         running.start()
     try:
@@ -157,11 +157,11 @@ def passing_tenant(
         with _only(services, found, agents):
             ensure_tenant(found, agents)
         for service in keys.SIGNING_SERVICES:
-            keys.new_service(found, service)
-        keys.new_monitor(found, "monitor")
-        keys.new_pool(found, "default")
+            keys.create_service_key(found, service)
+        keys.create_monitor_key(found, "monitor")
+        keys.create_pool_key(found, "default")
         for pool in found.pools:
-            keys.new_pool(found, pool)
+            keys.create_pool_key(found, pool)
         yield found
     finally:
         _remove(found)
@@ -172,28 +172,30 @@ def _only(services: tuple[str, ...], settings: Settings, agents: Iterable[str]) 
     """Whoever sets up a tenant in this block sets up only this part of it."""
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(acls, "SERVICES", services)
-        rights = acls.rights(settings.tenant, agents, settings.pools)
-        used = tuple(right.name for right in rights if right.resource == "TOPIC" and not right.login.endswith(READER))
+        rights = acls.list_rights(settings.tenant, agents, settings.pools)
+        used = tuple(
+            right.name for right in rights if right.resource == "TOPIC" and not right.login.endswith(AUDITOR_LOGIN)
+        )
         patched.setattr(
             admin,
-            "wanted_topics",
-            lambda given: {name: how for name, how in wanted_topics(given).items() if name.startswith(used)},
+            "plan_topics",
+            lambda given: {name: how for name, how in plan_topics(given).items() if name.startswith(used)},
         )
         yield
 
 
 def _remove(settings: Settings) -> None:
-    client = admin_client(settings)
-    prefix = physical(settings.tenant, "")
+    client = connect_admin(settings)
+    prefix = to_kafka_name(settings.tenant, "")
     ours = (prefix, f"changelog__{prefix}")
-    topics = [name for name in client.list_topics(timeout=ANSWER_SEC_MAX).topics if name.startswith(ours)]
+    topics = [name for name in client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics if name.startswith(ours)]
     if topics:
-        for deleted in client.delete_topics(topics, operation_timeout=ANSWER_SEC_MAX).values():
-            deleted.result(ANSWER_SEC_MAX)
+        for deleted in client.delete_topics(topics, operation_timeout=REQUEST_TIMEOUT_SEC).values():
+            deleted.result(REQUEST_TIMEOUT_SEC)
     logins = [login for login in load_logins(settings.logins_path) if login.startswith(prefix)]
     if logins:
-        for taken in client.delete_acls([rules_of(login) for login in logins]).values():
-            taken.result(ANSWER_SEC_MAX)
+        for taken in client.delete_acls([build_login_filter(login) for login in logins]).values():
+            taken.result(REQUEST_TIMEOUT_SEC)
 
 
 def extra_login(settings: Settings, user: str) -> None:

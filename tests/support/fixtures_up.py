@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from fixtures_kafka import RunningBroker
 
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.streams.settings import Settings
 
 
@@ -42,7 +42,7 @@ def running_up(
     ``change`` alters the copy of the shipped policies before they are published.
     """
     policies = folder / "policies"
-    shutil.copytree(shipped_policies(), policies)
+    shutil.copytree(get_built_in_folder(), policies)
     change(policies)
     environment = {
         "SLUICEGATE_TENANT": name,

@@ -18,12 +18,12 @@ from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Decision, Event, Refused, Repeated
 from sluicegate.streams.contract.engine import Headers
-from sluicegate.streams.contract.partitioner import partition_for
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.kafka.client import Tail, signed_headers
-from sluicegate.streams.keys.folder import agent_signer
-from sluicegate.streams.keys.logins import kafka_config
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.kafka.client import Tail, build_signed_headers
+from sluicegate.streams.keys.folder import load_agent_signer
+from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.log.copy import write_copy
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
@@ -65,7 +65,7 @@ def agent_names() -> list[str]:
     found: dict[int, list[str]] = {at: [] for at in range(PARTITIONS)}
     for number in range(1_000):
         name = f"agent-{number}"
-        names = found[partition_for(name.encode(), PARTITIONS)]
+        names = found[choose_partition(name.encode(), PARTITIONS)]
         if len(names) < 2:
             names.append(name)
     return [found[0][0], *(names[-1] for names in found.values())]
@@ -83,16 +83,16 @@ class Flood:
         """Of the flooder, as the broker took them."""
         self.events: list[Event] = []
         self._intents, self._answers = 0, 0
-        self._codec = Codec(registry_for(""))
-        self._topic = physical(settings.tenant, "job.intents")
-        self._signers = {name: agent_signer(settings, name) for name in agent_names()}
+        self._codec = Codec(get_registry(""))
+        self._topic = to_kafka_name(settings.tenant, "job.intents")
+        self._signers = {name: load_agent_signer(settings, name) for name in agent_names()}
         self._producers = {name: self._producer(name) for name in agent_names()}
         self._gates = Supervisor(settings, ("gate",), instances={"gate": GATES})
         topics = ("job.intents", "job.decisions", "approval.requests")
         self._tail = Tail(settings, "auditor", topics, start="beginning")
 
     def _producer(self, agent: str) -> Producer:
-        connection = kafka_config(self.settings, f"agent.{agent}")
+        connection = build_kafka_config(self.settings, f"agent.{agent}")
         return Producer({**connection, "partitioner": "murmur2_random", "linger.ms": 5, "message.timeout.ms": 0})
 
     def __enter__(self) -> Self:
@@ -111,7 +111,7 @@ class Flood:
         )
         value = self._codec.encode(intent)
         now_ms = time.time_ns() // 1_000_000
-        return value, signed_headers(signer, self._topic, intent, job_id, now_ms, agent.encode(), value)
+        return value, build_signed_headers(signer, self._topic, intent, job_id, now_ms, agent.encode(), value)
 
     def _flooded(self, number: int) -> Ready:
         """Held topics, fresh topics, big payloads, what is allowed; all again in the next round."""
@@ -140,7 +140,7 @@ class Flood:
             self._follow(0.002)
         for producer in self._producers.values():
             assert producer.flush(30) == 0
-        while not (self._tail.at_end() and self._intents == sent + submitted == self._answers):
+        while not (self._tail.is_at_end() and self._intents == sent + submitted == self._answers):
             self._follow(0.2)
             said = f"{self._answers} answers to {self._intents} intents of {sent + submitted}"
             assert time.monotonic() - began < timeout_sec, said

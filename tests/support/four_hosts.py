@@ -26,12 +26,12 @@ from house import ROOT
 from waiting import until
 
 from sluicegate.clients import Agent
-from sluicegate.clients.jobs.keys import keyring_of
-from sluicegate.clients.operator import folded_control
+from sluicegate.clients.jobs.keys import create_keyring
+from sluicegate.clients.operator import read_control_state
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.streams.kafka.client import Publisher
-from sluicegate.streams.keys.folder import agent_signer
+from sluicegate.streams.keys.folder import load_agent_signer
 from sluicegate.streams.settings import Settings
 
 ADDRESSES: Final = {"kafka": "10.26.0.1", "core": "10.26.0.2", "work": "10.26.0.3", "edge": "10.26.0.4"}
@@ -89,13 +89,13 @@ def bring(hosts: Hosts, kafka: Cluster) -> None:
     os.environ.update(KAFKA=kafka.bootstrap, ADMIN_PASSWORD=kafka.passwords["admin"], CLONE=str(ROOT))
     shutil.copy(kafka.ca, hosts.folder / "admin")
     programs = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
-    (hosts.folder / "work" / "worker.py").write_text(next(each for each in programs if "worker.run()" in each))
+    (hosts.folder / "work" / "worker.py").write_text(next(program for program in programs if "worker.run()" in program))
     make = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=edge -keyout edge.key"
     hosts.on("admin", f"{make} -addext subjectAltName=DNS:edge -out edge.pem; scp edge.* edge:")
 
 
 def approve_on_the_page(link: str) -> None:
-    """Ken logs in and approves the one request. The page reads its payload, and its story from the projector."""
+    """Ken logs in and approves the one request. The web UI reads its payload, and its story from the projector."""
     trusted, origin = ssl.create_default_context(cafile="edge.pem"), "https://edge:8443"
     with httpx2.Client(base_url=origin, verify=trusted, follow_redirects=True, timeout=60) as browser:
         fields = r'name="(token|code)" value="([^"]*)"'
@@ -124,12 +124,15 @@ def use_kafka_directly(hosts: Hosts, own: Settings) -> None:
     pause = "sluicegate control pause agent:researcher --reason drill"
     assert "acknowledged by the gate" in hosts.on("edge", f"SLUICEGATE_CONFIG=ida.yaml {pause}")
     assert "enrols the reviewer `ken`" in hosts.on("edge", f"SLUICEGATE_CONFIG=ken.yaml {pause}", 2)
-    assert "may not act as `gate`" in hosts.on("edge", "SLUICEGATE_CONFIG=door-1.yaml sluicegate run gate", 2)
+    assert "may not act as `gate`" in hosts.on("edge", "SLUICEGATE_CONFIG=api-1.yaml sluicegate run gate", 2)
 
 
 def revoke_a_connected_agent(own: Settings) -> None:
     """Neither Kafka nor the key service serves it any longer, on connections that were open. Prints how soon."""
-    publisher, ring = Publisher(own, "agent.deployer"), keyring_of(own, agent_signer(own, "deployer"), creates=True)
+    publisher, ring = (
+        Publisher(own, "agent.deployer"),
+        create_keyring(own, load_agent_signer(own, "deployer"), creates=True),
+    )
 
     def ask() -> object:
         now = time.time_ns()
@@ -150,7 +153,7 @@ def revoke_a_connected_agent(own: Settings) -> None:
     with subprocess.Popen(["sluicegate", "revoke", "agent", "deployer"]) as revoking:
         until(lambda: sum(map(refused, tries)) == len(tries))
     assert revoking.returncode == 0
-    revoked_ms = max(each.revoked_at_ms or 0 for each in folded_control(Settings()).members.values())
+    revoked_ms = max(member.revoked_at_ms or 0 for member in read_control_state(Settings()).members.values())
     for name, last in served.items():
         sys.stdout.write(f"figure: {name} last served it {last * 1000 - revoked_ms:.0f} ms after the revocation\n")
 

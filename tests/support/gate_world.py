@@ -38,7 +38,7 @@ def files(**extra: str) -> dict[str, str]:
 def refund(world: World, job: str, amount: Any, topic: str = "job.support.refund", order: str = "") -> Decision:
     payload = {"order": {"id": order or job, "total_usd": amount}}
     world.submit(job, topic, json.dumps(payload).encode())
-    return next(each for each in world.events("job.decisions", Decision)[::-1] if each.job_id == job)
+    return next(event for event in world.events("job.decisions", Decision)[::-1] if event.job_id == job)
 
 
 def facts(decision: Decision) -> dict[str, float | None]:

@@ -16,11 +16,11 @@ import pytest
 from clients_events import grant
 
 from sluicegate.clients.grants.attempts import Breach, Finished, finished
-from sluicegate.clients.handler.call import Call, Given
-from sluicegate.clients.handler.judging import Terms
+from sluicegate.clients.handler.call import Call, CallMessage
+from sluicegate.clients.handler.judging import EnforcedLimits
 from sluicegate.clients.handler.process import HandlerProcess
-from sluicegate.clients.handler.sandbox import place
-from sluicegate.clients.handler.zygote_process import Zygote, scrubbed
+from sluicegate.clients.handler.sandbox import record_hidden_path
+from sluicegate.clients.handler.zygote_process import Zygote, build_environment
 
 HANDLERS: dict[str, Callable[[Call], Any]] = {
     name: found
@@ -33,7 +33,7 @@ WAIT_SEC = 30.0
 OWN_SEC = 60.0  # a handler that does not end by itself sleeps so long, and begins again
 
 
-def given(payload: Any = None, **more: Any) -> Given:
+def given(payload: Any = None, **more: Any) -> CallMessage:
     values: dict[str, Any] = {
         "job_id": "j1",
         "topic": "job.read",
@@ -44,7 +44,7 @@ def given(payload: Any = None, **more: Any) -> Given:
         "on_behalf_of": None,
         "credentials": {},
     }
-    return Given(**{**values, **more})
+    return CallMessage(**{**values, **more})
 
 
 class Ran:
@@ -55,7 +55,7 @@ class Ran:
 
         self.done, self.breaches, self.took_sec, self.notes = done, breaches, took_sec, notes
         self.value = json.loads(done.content)
-        self.word = done.word
+        self.word = done.outcome
 
     @property
     def cut_short(self) -> bool:
@@ -75,11 +75,18 @@ class World:
         self.namespaces, self.run_dir = namespaces, run_dir
         given_environment = {"HANDED_ON": "yes", **(environment or {})}
         handlers = [(name, HANDLERS[name]) for name in NAMES]
-        self.zygote = Zygote(handlers, scrubbed(os.environ, given_environment), namespaces=namespaces)
+        self.zygote = Zygote(handlers, build_environment(os.environ, given_environment), namespaces=namespaces)
 
-    def process(self, name: str, payload: Any = None, *, terms: Terms | None = None, **more: Any) -> HandlerProcess:
+    def process(
+        self, name: str, payload: Any = None, *, terms: EnforcedLimits | None = None, **more: Any
+    ) -> HandlerProcess:
         return HandlerProcess(
-            self.zygote, NAMES.index(name), given(payload), terms or Terms(), hidden=[place(self.run_dir)], **more
+            self.zygote,
+            NAMES.index(name),
+            given(payload),
+            terms or EnforcedLimits(),
+            hidden=[record_hidden_path(self.run_dir)],
+            **more,
         )
 
     def run(
@@ -87,7 +94,7 @@ class World:
         name: str,
         payload: Any = None,
         *,
-        terms: Terms | None = None,
+        terms: EnforcedLimits | None = None,
         during: Callable[[HandlerProcess], None] | None = None,
         **more: Any,
     ) -> Ran:
@@ -106,7 +113,7 @@ class World:
         process.start()
         ending = process.wait()
         took_sec = time.monotonic() - began
-        done = finished(grant(), ending, terms or Terms(), asked=during is not None)
+        done = finished(grant(), ending, terms or EnforcedLimits(), asked=during is not None)
         breaches = list(done.breaches)
         while not process.breaches.empty():
             breaches.append(process.breaches.get())
@@ -137,7 +144,7 @@ def inside(run_dir: Path) -> Iterator[World]:
     os.chdir(run_dir)
     try:
         world = World(True, run_dir)
-        assert world.zygote.ready().isolation.namespaces, world.zygote.ready()
+        assert world.zygote.wait_until_ready().isolation.namespaces, world.zygote.wait_until_ready()
     finally:
         os.chdir(before)
     yield world

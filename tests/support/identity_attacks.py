@@ -42,7 +42,7 @@ DESK = "desk"
 
 def intent(settings: Settings, agent: str, job_id: str, topic: str, payload: Any = None) -> Event:
     """An intent as its agent would sign it."""
-    signer = keys.agent_signer(settings, agent)
+    signer = keys.load_agent_signer(settings, agent)
     limit = settings.payload_bytes_max
     return build_intent(
         signer, settings.tenant, agent, "1", topic, payload or {"n": 1}, payload_bytes_max=limit, job_id=job_id
@@ -105,7 +105,7 @@ class Signed:
 def on_intents(world: World) -> None:
     """`job.intents`, by an agent's own login."""
     settings, login, topic = world.settings, "agent.deployer", "job.intents"
-    deployer, researcher = keys.agent_signer(settings, "deployer"), keys.agent_signer(settings, "researcher")
+    deployer, researcher = keys.load_agent_signer(settings, "deployer"), keys.load_agent_signer(settings, "researcher")
     matrix = Signed(world, login, topic, deployer, lambda code: refused("gate", code), single=False)
     matrix.publish(lambda n: ("deployer", intent(settings, "deployer", f"attack-{n}", "job.crm.read")))
     asks = intent(settings, "deployer", "attack-as-another", "job.crm.read")
@@ -124,7 +124,7 @@ def on_verdicts(world: World) -> None:
     """`approval.verdicts`, by the login of the reviewer services; the request that is open stays open until the end."""
     settings, login, topic = world.settings, "reviewer", "approval.verdicts"
     (request,) = world.events("ApprovalRequest", job_id="held")
-    ken, mei, rosa = (keys.person_signer(settings, name) for name in ("ken", "mei", "rosa"))
+    ken, mei, rosa = (keys.load_person_signer(settings, name) for name in ("ken", "mei", "rosa"))
 
     def verdict(number: int, **more: Any) -> Verdict:
         values: dict[str, Any] = {
@@ -140,9 +140,9 @@ def on_verdicts(world: World) -> None:
     matrix = Signed(world, login, topic, ken, lambda code: refused("desk", code), single=False)
     matrix.publish(lambda n: (DESK, verdict(n)))
     matrix.attack("forged", "in another's name", world.signed(mei, topic, DESK, verdict(10)), "wrong_signer")
-    agent = keys.agent_signer(settings, "deployer")
+    agent = keys.load_agent_signer(settings, "deployer")
     matrix.attack("forged", "by the agent itself", world.signed(agent, topic, DESK, verdict(11)), "unknown_key")
-    operator = keys.operator_signer(settings, "operator")
+    operator = keys.load_operator_signer(settings, "operator")
     matrix.attack("forged", "by an operator", world.signed(operator, topic, DESK, verdict(12)), "wrong_signer")
     own = verdict(13, approver_id="rosa")
     matrix.attack("forged", "by the agent's owner", world.signed(rosa, topic, DESK, own), "own_agent")
@@ -162,7 +162,7 @@ def on_verdicts(world: World) -> None:
 def on_control(world: World) -> None:
     """`control.commands` and `policy.snapshots`, by the operators' login: every gate says that it does not obey."""
     settings, login = world.settings, "operator"
-    operator, monitor = keys.operator_signer(settings, "operator"), keys.monitor_signer(settings, "monitor")
+    operator, monitor = keys.load_operator_signer(settings, "operator"), keys.load_monitor_signer(settings, "monitor")
 
     def command(number: int, by: str = operator.key_id) -> Command:
         return Command(command_id=f"command-{number}", kind="pause", scope="everything", by=by)
@@ -188,14 +188,16 @@ def on_control(world: World) -> None:
 def on_incidents(world: World) -> None:
     """`agent.incidents`, by the login of the monitors."""
     settings, login, topic = world.settings, "monitor", "agent.incidents"
-    monitor = keys.monitor_signer(settings, "monitor")
+    monitor = keys.load_monitor_signer(settings, "monitor")
 
     def incident(number: int) -> Incident:
         return Incident(incident_id=f"incident-{number}", agent_id="deployer", kind="leak", note="seen in public")
 
     matrix = Signed(world, login, topic, monitor, lambda code: refused("gate", code), single=False)
     matrix.publish(lambda n: ("deployer", incident(n)))
-    for number, signer in enumerate((keys.agent_signer(settings, "cleaner"), keys.person_signer(settings, "ken")), 10):
+    for number, signer in enumerate(
+        (keys.load_agent_signer(settings, "cleaner"), keys.load_person_signer(settings, "ken")), 10
+    ):
         record = world.signed(signer, topic, "deployer", incident(number))
         matrix.attack("forged", f"by {signer.key_id}", record, "wrong_signer")
     honest = world.signed(monitor, topic, "deployer", incident(20))
@@ -225,7 +227,7 @@ def on_starts_and_outputs(world: World) -> None:
     Who has only a worker's password is not trusted at all.
     """
     login, starts, outputs = "worker.deploy", "job.starts", "job.outputs"
-    pool = keys.pool_signer(world.settings, "deploy")
+    pool = keys.load_pool_signer(world.settings, "deploy")
     start, output = _by_hand(world)
     changed = msgspec.structs.replace
 
@@ -234,7 +236,7 @@ def on_starts_and_outputs(world: World) -> None:
 
     for topic, sound in ((starts, start), (outputs, output)):
         world.attack(login, topic, "forged", "unsigned", world.plain("deployer", sound), refused("outputs", "unsigned"))
-        by_agent = world.signed(keys.agent_signer(world.settings, "deployer"), topic, "deployer", sound)
+        by_agent = world.signed(keys.load_agent_signer(world.settings, "deployer"), topic, "deployer", sound)
         world.attack(login, topic, "forged", "signed by an agent", by_agent, refused("outputs", "unknown_key"))
         attack(topic, "misrouted", "another agent's key", sound, "misrouted", key="researcher")
         wrong = world.wrong_partition("deployer")
@@ -257,7 +259,7 @@ def on_starts_and_outputs(world: World) -> None:
 
 def on_outputs_of_the_start(world: World) -> None:
     """What is tried once the start stands, since the two topics have no common order."""
-    login, topic, pool = "worker.deploy", "job.outputs", keys.pool_signer(world.settings, "deploy")
+    login, topic, pool = "worker.deploy", "job.outputs", keys.load_pool_signer(world.settings, "deploy")
     _, output = _by_hand(world)
     lying = world.signed(pool, topic, "deployer", msgspec.structs.replace(output, output_hash="0" * 64))
     world.attack(login, topic, "forged", "another output's hash", lying, refused("outputs", "hash_mismatch"))
@@ -388,7 +390,7 @@ def on_requests_and_resolutions(world: World) -> None:
     world.attack("admin", topic, "replayed", "the same bytes", copied(record), known, VERIFY)
     world.attack("admin", topic, "garbage", "no event", (DESK, GARBAGE, ()), *buried("desk"), VERIFY)
 
-    topic, by_desk = "approval.resolutions", keys.service_signer(world.settings, "desk")
+    topic, by_desk = "approval.resolutions", keys.load_service_signer(world.settings, "desk")
     record, resolution = world.records("Resolution", job_id="deploy")[0]
     not_open = noted("gate", "not the open request")
     made_up = changed(resolution, request_id="request-made-up", job_id="held")

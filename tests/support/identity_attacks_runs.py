@@ -8,7 +8,7 @@ from identity_world import VERIFY, World, buried, noted, refused
 
 from sluicegate.schemas.events import Event, RunCommand, RunEnded, TimerFired, Trigger
 from sluicegate.schemas.payload import SALT_BYTES, seal
-from sluicegate.streams.keys.folder import agent_signer
+from sluicegate.streams.keys.folder import load_agent_signer
 
 UNKNOWN = "nobody.waits.for.this"
 
@@ -16,7 +16,7 @@ UNKNOWN = "nobody.waits.for.this"
 def on_runs(world: World) -> None:
     """`workflow.triggers` by an agent's own login; what only processors write, by the admin."""
     settings, login, topic = world.settings, "agent.deployer", "workflow.triggers"
-    deployer, researcher = agent_signer(settings, "deployer"), agent_signer(settings, "researcher")
+    deployer, researcher = load_agent_signer(settings, "deployer"), load_agent_signer(settings, "researcher")
 
     def trigger(number: int) -> tuple[str, Event]:
         payload = seal(b'{"n":1}', bytes(SALT_BYTES))

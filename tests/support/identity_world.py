@@ -15,12 +15,12 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import Acknowledged, Event
 from sluicegate.streams.contract.engine import Headers, Record
-from sluicegate.streams.contract.partitioner import partition_for
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import names, physical
-from sluicegate.streams.kafka.client import Tail, event_headers
-from sluicegate.streams.keys.identity import Signer, sign
-from sluicegate.streams.keys.logins import kafka_config
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import list_topic_names, to_kafka_name
+from sluicegate.streams.kafka.client import Tail, build_event_headers
+from sluicegate.streams.keys.identity import Signer, sign_record
+from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.settings import Settings
 
 WAIT_SEC = 60.0
@@ -108,11 +108,11 @@ class World:
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
-        self.codec = Codec(registry_for(settings.registry_url))
+        self.codec = Codec(get_registry(settings.registry_url))
         self.attacks: list[Attack] = []
         self.log: list[tuple[Record, Any]] = []
         self._producers: dict[str, Producer] = {}
-        self._tail = Tail(settings, "auditor", names(settings.pools), start="beginning")
+        self._tail = Tail(settings, "auditor", list_topic_names(settings.pools), start="beginning")
 
     def close(self) -> None:
         """Let the connections go."""
@@ -121,16 +121,16 @@ class World:
 
     def kafka(self, topic: str) -> str:
         """The broker's name of a topic."""
-        return physical(self.settings.tenant, topic)
+        return to_kafka_name(self.settings.tenant, topic)
 
     def wrong_partition(self, key: str) -> int:
         """A partition on which a key has no business."""
-        return (partition_for(key.encode(), self.settings.partitions) + 1) % self.settings.partitions
+        return (choose_partition(key.encode(), self.settings.partitions) + 1) % self.settings.partitions
 
     def _producer(self, user: str) -> Producer:
         if user not in self._producers:
             more = {"partitioner": "murmur2_random", "enable.idempotence": True, "linger.ms": 5, "log_level": 0}
-            self._producers[user] = Producer({**kafka_config(self.settings, user), **more})
+            self._producers[user] = Producer({**build_kafka_config(self.settings, user), **more})
         return self._producers[user]
 
     def write(
@@ -172,15 +172,15 @@ class World:
 
     def plain(self, key: str, event: Event, source: str = "attacker") -> tuple[str, bytes, Headers]:
         """A record without a signature."""
-        return key, self.codec.encode(event), event_headers(event, source, f"attack-{len(self.attacks)}")
+        return key, self.codec.encode(event), build_event_headers(event, source, f"attack-{len(self.attacks)}")
 
     def signed(
         self, signer: Signer, topic: str, key: str, event: Event, *, age_ms: int = 0, kafka: str = ""
     ) -> tuple[str, bytes, Headers]:
         """A signed record, issued ``age_ms`` ago; ``kafka`` signs it for another topic than it is meant for."""
         value, record_id = self.codec.encode(event), f"attack-{len(self.attacks)}"
-        signature = sign(signer, kafka or self.kafka(topic), record_id, now_ms() - age_ms, key.encode(), value)
-        return key, value, (*event_headers(event, signer.key_id, record_id), *signature[1:])
+        signature = sign_record(signer, kafka or self.kafka(topic), record_id, now_ms() - age_ms, key.encode(), value)
+        return key, value, (*build_event_headers(event, signer.key_id, record_id), *signature[1:])
 
     # --- reading
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from sluicegate.processors.keys.ledger import KeyEvent, Ledger
+from sluicegate.processors.keys.ledger import KeyEvent, KeyManager
 from sluicegate.schemas.events import KeyIssued
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.store import KeyStore
@@ -28,6 +28,6 @@ class MemoryKeyLog:
             self._events.append(event)
 
 
-def ledger_of(store: KeyStore, events: list[KeyEvent], clock: Callable[[], int] = now_ms) -> Ledger:
+def ledger_of(store: KeyStore, events: list[KeyEvent], clock: Callable[[], int] = now_ms) -> KeyManager:
     """What a key service has that starts with this store and this log."""
-    return Ledger(store, MemoryKeyLog(events), "default", b"m" * 32, clock)
+    return KeyManager(store, MemoryKeyLog(events), "default", b"m" * 32, clock)

@@ -1,4 +1,4 @@
-"""A desk in memory with an enrolled page, and a `reviewers.yaml` that maps the groups of an OIDC provider."""
+"""A desk in memory with an enrolled web UI, and a `reviewers.yaml` that maps the groups of an OIDC provider."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from desk_world import CONTRACT, Desk, changed, people
 from world import CODEC, TENANT
 
 from sluicegate.policies.people.terms import DeskTerms
-from sluicegate.processors.turn.control import Control
+from sluicegate.processors.base.control import Control
 from sluicegate.schemas.events import Event, LoginAccepted, LoginChecked, MemberEnrolled, Refused
 from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.logins import Names, seal_names
-from sluicegate.streams.control.members import ROOT
+from sluicegate.streams.control.members import ROOT_OPERATOR
 from sluicegate.streams.control.state import LOGINS
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, names_key_of
 from sluicegate.testing.tenant import DESK
 
 ISSUER: Final = "https://id.example.com"
 MEMBER: Final = "page-1a2b3c"
-FIRST_OPERATOR: Final = Ed25519Signer(ROOT, b"1" * 32)
+FIRST_OPERATOR: Final = Ed25519Signer(ROOT_OPERATOR, b"1" * 32)
 
 
 def on_page(principal: str, member: str = MEMBER) -> Ed25519Signer:
@@ -32,7 +32,7 @@ def on_page(principal: str, member: str = MEMBER) -> Ed25519Signer:
 
 
 def reviewers(**page: Any) -> dict[str, Any]:
-    """Ann has the account `u-ann`, and the page may log in Bob by a link; ``page`` changes what else it may."""
+    """Ann has the account `u-ann`, and the web UI may log in Bob by a link; ``page`` changes what else it may."""
     found = people()
     for person in found["people"]:
         person["subject"] = "u-ann" if person["id"] == "ann" else "none"
@@ -46,9 +46,9 @@ def reviewers(**page: Any) -> dict[str, Any]:
 
 
 class Company(Desk):
-    """People act on the page, unless ``own_keys`` is set."""
+    """People act in the web UI, unless ``own_keys`` is set."""
 
-    trusted = {**Desk.trusted, ROOT: Ed25519Verifier(FIRST_OPERATOR.public())}  # noqa: RUF012
+    trusted = {**Desk.trusted, ROOT_OPERATOR: Ed25519Verifier(FIRST_OPERATOR.public())}  # noqa: RUF012
     own_keys = False
 
     def __init__(self, document: dict[str, Any] | None = None, **files: str) -> None:
@@ -78,10 +78,13 @@ class Company(Desk):
         """Enrol a page."""
         key = base64.b64encode(on_page("", member).public()).decode()
         who = {"member_id": member, "role": "web", "name": member.partition("-")[0], "public_key": key}
-        assert self.control(FIRST_OPERATOR, MemberEnrolled(command_id=member, **who, consent=b"", by=ROOT)) is None
+        assert (
+            self.control(FIRST_OPERATOR, MemberEnrolled(command_id=member, **who, consent=b"", by=ROOT_OPERATOR))
+            is None
+        )
 
     def log_in(self, subject: str, *groups: str, by: Ed25519Signer | None = None, **more: Any) -> str | None:
-        """The page says what the provider told it; the code of the refusal, or None."""
+        """The web UI says what the provider told it; the code of the refusal, or None."""
         self.log.advance(1)
         login_id, names = self.number("login"), Names(more.pop("name", ""), tuple(more.pop("aliases", ())))
         sealed = seal_names(names_key_of(self.master), names, login_id)

@@ -10,9 +10,9 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, Literal, TypeVar
 
 from sluicegate.schemas.errors import InvariantBroken, SluicegateError, StaleControl
-from sluicegate.streams.contract.engine import ControlSource, Headers, Out, Position, Record, Step, position_of
+from sluicegate.streams.contract.engine import ControlSource, Headers, Out, Position, Record, Step, get_position
 from sluicegate.streams.contract.topics import Application
-from sluicegate.streams.engines.memory import TURNS_MAX, Entry, MemoryEngine, MemoryLog, Pending
+from sluicegate.streams.engines.memory import ROUNDS_MAX, Entry, MemoryEngine, MemoryLog, PendingTransaction
 
 C = TypeVar("C")
 
@@ -109,11 +109,11 @@ class FaultyLog(MemoryLog):
         return record
 
     def records(self, topic: str) -> list[Record]:
-        return [record for record in super().records(topic) if position_of(record) not in self.open]
+        return [record for record in super().records(topic) if get_position(record) not in self.open]
 
     def next_entry(self, topic: str, partition: int, offset: int) -> Entry | None:
         found = super().next_entry(topic, partition, offset)
-        return None if found is None or found.record is None or position_of(found.record) in self.open else found
+        return None if found is None or found.record is None or get_position(found.record) in self.open else found
 
     def entry(self, record: Record) -> Entry:
         return self._entries[record.topic, record.partition][record.offset]
@@ -131,13 +131,13 @@ class ForeignTransaction:
 
     def produce(self, topic: str, key: bytes, value: bytes, headers: Headers = ()) -> Record:
         record = self._log.append(Out(topic, key, value, headers))
-        self._log.open.add(position_of(record))
+        self._log.open.add(get_position(record))
         self._written.append(record)
         return record
 
     def end(self, *, committed: bool) -> None:
         for record in self._written:
-            self._log.open.discard(position_of(record))
+            self._log.open.discard(get_position(record))
             if not committed:
                 self._log.entry(record).record = None
         self._log.end_transaction(self._written)
@@ -205,11 +205,11 @@ class FaultyEngine(MemoryEngine[C]):
             if self._members.owner(entry.record.partition, self._log.partitions) == self._instance:
                 yield entry
 
-    def _next(self, read: Mapping[tuple[str, int], int]) -> Record | None:
+    def _next_record(self, read: Mapping[tuple[str, int], int]) -> Record | None:
         readable = sorted(self._readable(read), key=lambda entry: entry.order)
         return readable[self.faults.choose(len(readable))].record if readable else None
 
-    def _commit(self, pending: Pending) -> None:
+    def _commit(self, pending: PendingTransaction) -> None:
         if self._generation != self._members.generation:
             raise Fenced("the group was rebalanced")
         super()._commit(pending)
@@ -228,7 +228,7 @@ class FaultyEngine(MemoryEngine[C]):
 
 def run_until_idle(log: MemoryLog, *engines: FaultyEngine[Any]) -> None:
     """As in `memory`; engines that crash are restarted. Raises the error of a step."""
-    for _ in range(TURNS_MAX):
+    for _ in range(ROUNDS_MAX):
         busy = False
         for engine in engines:
             if engine.dead:
@@ -239,4 +239,4 @@ def run_until_idle(log: MemoryLog, *engines: FaultyEngine[Any]) -> None:
                 busy = True
         if not busy and not log.skip_delay():
             return
-    raise InvariantBroken(f"the engines did not finish within {TURNS_MAX} turns")
+    raise InvariantBroken(f"the engines did not finish within {ROUNDS_MAX} turns")

@@ -8,13 +8,13 @@ import sys
 from babel.messages.extract import extract_from_dir
 from house import ROOT
 
-from sluicegate.web.site.language import messages
+from sluicegate.web.site.language import load_translations
 
 SOURCES = [("**.py", "python"), ("templates/*.html", "jinja2.ext:babel_extract")]
 
 
 def marked() -> dict[str, str]:
-    """Every text that the page marks for translation, with a file in which it stands."""
+    """Every text that the web UI marks for translation, with a file in which it stands."""
     return {
         text: file
         for folder in ("sluicegate/web",)
@@ -25,5 +25,5 @@ def marked() -> dict[str, str]:
 
 if __name__ == "__main__":
     for text, file in marked().items():
-        if text not in messages("de"):
+        if text not in load_translations("de"):
             sys.stdout.write(f'#: {file}\nmsgid {json.dumps(text, ensure_ascii=False)}\nmsgstr ""\n\n')

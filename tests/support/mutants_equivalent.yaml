@@ -9,13 +9,13 @@ equivalent:
       What gets here is an open allow, which carries no constraints, or an open approval under a sure denial, whose
       constraints a denial drops.
   - file: snapshot/compile.py
-    function: CompiledPolicy._layers_at
-    text: own.name < layer.name
+    function: CompiledPolicy._iter_layers
+    text: level_layer.name < layer.name
     change: < to <=
     reason: >-
       No layer can have the name `autonomy`, which is reserved, so the two are never equal.
   - file: rules/windows.py
-    function: millionths
+    function: to_millionths
     text: value > 0
     change: "> to >="
     reason: >-

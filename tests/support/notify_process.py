@@ -17,7 +17,7 @@ from clients_events import journal, place
 from clients_world import Hand
 from waiting import until
 
-from sluicegate.infra.supervisor import health_url, ready_file, settings_environment
+from sluicegate.infra.supervisor import build_health_url, get_ready_path, settings_to_env
 from sluicegate.schemas.events import Alarmed, Notice, RequestEscalated, RequestOpened, Resolved
 from sluicegate.streams.settings import Settings
 
@@ -30,12 +30,12 @@ class NotifyProcess:
 
     def __init__(self, settings: Settings, log: Path) -> None:
         self.log = log
-        self._announced = ready_file(settings.run_dir, "notify", "0")
+        self._announced = get_ready_path(settings.run_dir, "notify", "0")
         self._announced.unlink(missing_ok=True)
         with log.open("ab") as errors:
             self._child = subprocess.Popen(
                 [sys.executable, "-m", "sluicegate.cli.main", "run", "notify"],
-                env={**os.environ, **settings_environment(settings)},
+                env={**os.environ, **settings_to_env(settings)},
                 stdout=errors,
                 stderr=errors,
             )
@@ -54,7 +54,7 @@ class NotifyProcess:
     def health(self) -> dict[str, Any]:
         """What its health page says."""
         try:
-            with urllib.request.urlopen(health_url(self._said()["health_port"]), timeout=5) as answer:  # noqa: S310  # its own loopback page
+            with urllib.request.urlopen(build_health_url(self._said()["health_port"]), timeout=5) as answer:  # noqa: S310  # its own loopback page
                 return dict(json.load(answer))
         except urllib.error.HTTPError as error:
             return dict(json.load(error))

@@ -1,4 +1,4 @@
-"""The page's real publishing, with key files, on a tenant in memory: the real fold judges what it signs."""
+"""The web UI's real publishing, with key files, on a tenant in memory: the real fold judges what it signs."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from typing import Any
 import msgspec
 from world import OPERATORS, World
 
-from sluicegate.admin.active_policy import snapshot_of
-from sluicegate.clients.operator import Obeyed, Operator
+from sluicegate.admin.active_policy import to_snapshot
+from sluicegate.clients.operator import CommandResult, Operator
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle
-from sluicegate.processors.reports.replay import impact_of_log
+from sluicegate.processors.reports.replay import compute_log_impact
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.control.state import ControlState
@@ -23,13 +23,13 @@ from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.settings import Settings
 from sluicegate.testing.tenant import CODEC
-from sluicegate.web.services.impacts import Impacts
-from sluicegate.web.services.publishing import LogPublishing
-from sluicegate.web.site.people import ActivePolicy
-from sluicegate.web.site.publishing import Report
+from sluicegate.web.services.impacts import ImpactRunner
+from sluicegate.web.services.publishing import KafkaPolicyPublisher
+from sluicegate.web.site.permissions import ActivePolicy
+from sluicegate.web.site.publishing import ImpactReport
 
 _policy = lru_cache(maxsize=8)(ActivePolicy)
-_snapshot = lru_cache(maxsize=8)(lambda policy: snapshot_of(policy.bundle))
+_snapshot = lru_cache(maxsize=8)(lambda policy: to_snapshot(policy.bundle))
 
 
 class Reading:
@@ -42,18 +42,18 @@ class Reading:
     def latest(self) -> ControlState:
         return self._state()
 
-    def renewed(self) -> ControlState:
+    def refresh(self) -> ControlState:
         return self._state()
 
 
-def keyless_publishing(run_dir: Path, policy: Callable[[], ActivePolicy]) -> LogPublishing:
+def keyless_publishing(run_dir: Path, policy: Callable[[], ActivePolicy]) -> KafkaPolicyPublisher:
     """For a page without a log, in a run folder without keys."""
 
-    def no_report(bundle: Bundle) -> Report:
+    def no_report(bundle: Bundle) -> ImpactReport:
         raise Unavailable("there is no log")
 
     control = Reading(lambda: ControlState(active=_snapshot(policy())))
-    return LogPublishing(Settings(run_dir=run_dir), control, Impacts(no_report))
+    return KafkaPolicyPublisher(Settings(run_dir=run_dir), control, ImpactRunner(no_report))
 
 
 class Tenancy(World):
@@ -61,12 +61,12 @@ class Tenancy(World):
 
     def __init__(self, page: Any) -> None:
         self.settings = Settings(run_dir=page.run_dir)
-        keys.new_operator(self.settings, "rosa")
-        self.trusted = {**OPERATORS, **keys.trusted_operators(self.settings)}
+        keys.create_operator_key(self.settings, "rosa")
+        self.trusted = {**OPERATORS, **keys.load_trusted_operators(self.settings)}
         documents = json.loads(json.dumps(page.policy.bundle.documents))
         for person in documents["reviewers.yaml"]["people"]:
             if "public_key" in person:
-                person["public_key"] = keys.new_person(self.settings, person["id"])
+                person["public_key"] = keys.create_person_key(self.settings, person["id"])
         self.files = {name: json.dumps(document) for name, document in documents.items()}
         super().__init__(self.files)
         self.log.advance(max(0, now_ms() - self.log.clock_ms))
@@ -80,33 +80,33 @@ class Tenancy(World):
 
     def decide(self, job_id: str, word: Any, person: str = "ken", **changes: Any) -> None:
         verdict = self.verdict(job_id, word, person, **changes)
-        self.signed(keys.person_signer(self.settings, person), "approval.verdicts", verdict.desk, verdict)
+        self.signed(keys.load_person_signer(self.settings, person), "approval.verdicts", verdict.desk, verdict)
         self.run()
 
-    def report(self, bundle: Bundle) -> Report:
-        found = impact_of_log(self.records(), CODEC, compile_bundle(bundle))
-        return msgspec.json.decode(msgspec.json.encode(found), type=Report)
+    def report(self, bundle: Bundle) -> ImpactReport:
+        found = compute_log_impact(self.records(), CODEC, compile_bundle(bundle))
+        return msgspec.json.decode(msgspec.json.encode(found), type=ImpactReport)
 
 
-class InMemory(LogPublishing):
+class InMemory(KafkaPolicyPublisher):
     """No gate process answers it."""
 
     def __init__(self, tenant: Tenancy, settings: Settings) -> None:
-        super().__init__(settings, Reading(tenant.state), Impacts(tenant.report))
+        super().__init__(settings, Reading(tenant.state), ImpactRunner(tenant.report))
         self._tenant = tenant
 
-    def _send(self, write: Callable[[Operator], str], *, operator: str = "", person: str = "") -> Obeyed:
-        signer = (keys.person_signer if person else keys.operator_signer)(self._settings, person or operator)
+    def _send(self, write: Callable[[Operator], str], *, operator: str = "", person: str = "") -> CommandResult:
+        signer = (keys.load_person_signer if person else keys.load_operator_signer)(self._settings, person or operator)
         self._tenant.before_sending()
-        return Obeyed(write(_Speaking(self._tenant, signer)), [], [], {}, 0)
+        return CommandResult(write(_Speaking(self._tenant, signer)), [], [], {}, 0)
 
-    def _lacks(self, state: ControlState, bundle: Bundle) -> list[str]:
+    def _warn_of_gaps(self, state: ControlState, bundle: Bundle) -> list[str]:
         return []
 
 
 class _Speaking(Operator):
     def __init__(self, tenant: Tenancy, signer: Signer) -> None:
-        self._tenant, self._key, self._settings, self._by = tenant, signer, tenant.settings, signer.key_id
+        self._tenant, self._key, self._settings, self._principal = tenant, signer, tenant.settings, signer.key_id
 
     def _write(self, topic: str, key: str, event: Any, *more: Any, **named: Any) -> Any:
         return self._tenant.signed(self._key, topic, key, event)

@@ -15,27 +15,27 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from sluicegate.processors.clickhouse.ddl import ddl
+from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.service import serve
-from sluicegate.streams.log.clickhouse import ReadingRoom, database_name
+from sluicegate.streams.log.clickhouse import AuditStore, get_database_name
 from sluicegate.streams.settings import Settings
 
 
 def main(settings: Settings, die_at_write: int) -> None:
     writes = 0
-    insert = ReadingRoom.insert
+    insert = AuditStore.insert
 
-    def insert_or_die(self: ReadingRoom, table: str, names: Sequence[str], columns: Sequence[Sequence[Any]]) -> None:
+    def insert_or_die(self: AuditStore, table: str, names: Sequence[str], columns: Sequence[Sequence[Any]]) -> None:
         nonlocal writes
         writes += table == "events"
         if die_at_write and writes == die_at_write and table == "events":
             os.kill(os.getpid(), signal.SIGKILL)
         insert(self, table, names, columns)
 
-    ReadingRoom.insert = insert_or_die  # type: ignore[method-assign]  # the point of this program
+    AuditStore.insert = insert_or_die  # type: ignore[method-assign]  # the point of this program
     stop = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stop.set())
-    serve(settings, ddl(database_name(settings.tenant)), stop, lambda _projector: print("ready", flush=True))  # noqa: T201
+    serve(settings, build_ddl(get_database_name(settings.tenant)), stop, lambda _projector: print("ready", flush=True))  # noqa: T201
 
 
 if __name__ == "__main__":

@@ -10,24 +10,24 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.policies.documents.definition import Absent, Definition, Step
+from sluicegate.policies.documents.definition import Definition, Step, ValueAbsentError
 from sluicegate.policies.snapshot.workflow_files import read_workflows
-from sluicegate.policies.workflows.course import UNDONE, Course
-from sluicegate.policies.workflows.graph import in_control
-from sluicegate.policies.workflows.results import Values
+from sluicegate.policies.workflows.graph import find_approval_chain
+from sluicegate.policies.workflows.results import RunValues
 from sluicegate.policies.workflows.run import (
-    Act,
-    AskPeople,
     Effect,
-    Ended,
+    EndRun,
+    OpenRequest,
     Run,
-    Said,
+    StartTimer,
+    StepEvent,
     StepOutcome,
-    Wake,
+    SubmitAction,
     Withdraw,
     new_run,
 )
-from sluicegate.policies.workflows.steps import ACTS
+from sluicegate.policies.workflows.state_machine import UNSUCCESSFUL, RunStateMachine
+from sluicegate.policies.workflows.steps import ACTION_TYPES
 
 TIMEOUTS: Final = (None, None, "fail", "deny", "escalate", "continue")
 INNER: Final[dict[str, Any]] = {
@@ -47,7 +47,7 @@ PLAIN: Final = {
 }
 REFUSED: Final = ("denied", "expired", "failed")
 Stimulus = tuple[str, tuple[Any, ...]]
-"""A method of `Course` and its arguments."""
+"""A method of `RunStateMachine` and its arguments."""
 
 
 def document(chance: Random) -> dict[str, Any]:
@@ -140,12 +140,12 @@ class Journal:
 
     def __post_init__(self) -> None:
         self.results: set[str] = set()
-        self.values = Values(self.definition, lambda: self.payload, self._result)
+        self.values = RunValues(self.definition, lambda: self.payload, self._result)
         self.run = new_run(self.definition)
 
     def _result(self, name: str) -> Any:
         if name not in self.results:
-            raise Absent(name)
+            raise ValueAbsentError(name)
         return {"x": 1}
 
     def meet(self, stimulus: Stimulus) -> tuple[bool, list[Effect]]:
@@ -154,7 +154,7 @@ class Journal:
         self.met.append(stimulus)
         if word == "completed":
             self.results.add(given[0])
-        course = Course(self.definition, self.run, self.values.names)
+        course = RunStateMachine(self.definition, self.run, self.values.build_names)
         options = {"again": True} if word == "failed" and given[2] == "failed" else {}
         taken = getattr(course, word)(*given, **options)
         self.run = msgspec.msgpack.decode(msgspec.msgpack.encode(course.run), type=Run)
@@ -230,14 +230,14 @@ class World:
         return word == "cancel" or (word == "resolved" and given[2] != "done") or "timeout" in given
 
     def _account(self, effect: Effect, ended: str | None) -> None:
-        if isinstance(effect, Act):
+        if isinstance(effect, SubmitAction):
             self._acts(effect, ended)
-        elif isinstance(effect, Said) and effect.word == "started":
+        elif isinstance(effect, StepEvent) and effect.word == "started":
             assert (effect.step, effect.attempt) not in self.started, f"{effect} twice"
             assert (effect.step, effect.attempt) not in self.refused, f"{effect} though it was refused"
             self.started.add((effect.step, effect.attempt))
             self._begins(effect.step, ended)
-        elif isinstance(effect, AskPeople):
+        elif isinstance(effect, OpenRequest):
             assert ended is None, f"{effect} after the end"
             assert (effect.step, effect.attempt) not in self.requests, f"{effect} twice"
             self.requests[effect.step, effect.attempt] = effect.choices or ()
@@ -247,12 +247,12 @@ class World:
             if (effect.step, effect.attempt) in self.intents:
                 phase = self.intents[effect.step, effect.attempt]
                 self.intents[effect.step, effect.attempt] = "leaving" if phase == "granted" else "withdrawn"
-        elif isinstance(effect, Wake):
+        elif isinstance(effect, StartTimer):
             self.timers[effect.step, effect.attempt, effect.what] = effect.sec
-        elif isinstance(effect, Ended):
+        elif isinstance(effect, EndRun):
             assert self.run.outcome == effect.outcome
 
-    def _acts(self, act: Act, ended: str | None) -> None:
+    def _acts(self, act: SubmitAction, ended: str | None) -> None:
         assert (act.step, act.attempt) not in self.acted, f"{act} twice"
         assert not any(step == act.step for step, _ in self.intents), f"{act} while another attempt may run"
         self.acted.add((act.step, act.attempt))
@@ -285,11 +285,11 @@ class World:
         undoing = {step.undoes for step in steps.values() if step.type == "compensate"}
         if run.outcome == "completed":
             assert all(run.steps[name].phase == "over" for name, step in steps.items() if step.type != "compensate")
-            assert all(run.steps[name].outcome in UNDONE for name in run.undone), "undone, and the run completed"
+            assert all(run.steps[name].outcome in UNSUCCESSFUL for name in run.undone), "undone, and the run completed"
             undone = [run.steps[name].outcome for name, step in steps.items() if step.undoes in run.undone]
             assert all(each == "done" for each in undone), "not undone, and the run completed"
             assert all(map(self._is_allowed, steps.values())), "a condition is done, and its approval was not given"
-            acts = [name for name, step in steps.items() if step.type in ACTS]
+            acts = [name for name, step in steps.items() if step.type in ACTION_TYPES]
             left = [name for name in acts if run.steps[name].outcome == "withdrawn"]
             assert all(map(self._is_dispensable, left)), f"left out: {left}, and the run completed"
             return
@@ -299,9 +299,13 @@ class World:
 
     def _is_allowed(self, step: Step) -> bool:
         """Whether a condition that gave control to an approval is over by people's word, or by their silence."""
-        taken = {each.branch for each in self.journal.effects if isinstance(each, Said) and each.step == step.name}
+        taken = {
+            effect.branch
+            for effect in self.journal.effects
+            if isinstance(effect, StepEvent) and effect.step == step.name
+        }
         asked = [branch.next for branch in step.branches if branch.name in taken]
-        asked = [each for name in asked for each in in_control(self.definition.steps, name)]
+        asked = [each for name in asked for each in find_approval_chain(self.definition.steps, name)]
         return self.run.steps[step.name].outcome != "done" or all(self.run.steps[n].outcome == "done" for n in asked)
 
     def _is_dispensable(self, name: str) -> bool:

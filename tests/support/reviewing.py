@@ -11,11 +11,11 @@ from web_world import Page
 
 from sluicegate.schemas.events import Fact
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.schemas.titles import Piece, Title, seal_title
+from sluicegate.schemas.titles import Title, TitlePart, seal_title
 
 
 def advance(page: Page, by_ms: int = 0) -> None:
-    """Move the page's clock, and stop it there."""
+    """Move the web UI's clock, and stop it there."""
     at_ms = page.world.clock() + by_ms
     page.world.clock = lambda: at_ms
 
@@ -27,7 +27,9 @@ def verdicts(page: Page) -> list[tuple[Any, ...]]:
 
 def refund(page: Page, number: int, payload: Any = None, *, customer: str = "Acme Ltd", **more: Any) -> str:
     """The request `r<number>`; a higher number is less urgent."""
-    title = Title((Piece("Refund order "), Piece(f"A-{number}", True), Piece(" to "), Piece(customer, True)))
+    title = Title(
+        (TitlePart("Refund order "), TitlePart(f"A-{number}", True), TitlePart(" to "), TitlePart(customer, True))
+    )
     amount = 1200.5 + number
     usual: dict[str, Any] = {
         "agent_id": "supporter",
@@ -45,7 +47,9 @@ def png(width: int = 240, height: int = 80, extra: bytes = b"tEXt", after: bytes
     """A grey gradient as a `data:` address, with an ``extra`` chunk."""
     pixels = zlib.compress((b"\0" + bytes(at % 256 for at in range(width))) * height)
     chunks = b"IHDR" + struct.pack(">IIB4x", width, height, 8), extra + b"a\0b", b"IDAT" + pixels, b"IEND"
-    body = b"".join(struct.pack(">I", len(each) - 4) + each + struct.pack(">I", zlib.crc32(each)) for each in chunks)
+    body = b"".join(
+        struct.pack(">I", len(chunk) - 4) + chunk + struct.pack(">I", zlib.crc32(chunk)) for chunk in chunks
+    )
     return "data:image/png;base64," + base64.b64encode(b"\x89PNG\r\n\x1a\n" + body + after).decode()
 
 

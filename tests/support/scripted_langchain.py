@@ -30,7 +30,7 @@ class Scripted(BaseChatModel):
         return self
 
     def _generate(self, messages: Any, *_: Any, **__: Any) -> ChatResult:
-        read = [str(each.content) for each in messages if each.type == "tool"]
+        read = [str(message.content) for message in messages if message.type == "tool"]
         call = AIMessage("", tool_calls=[{"name": "pay", "args": self.arguments, "id": "call_0"}])
         return ChatResult(generations=[ChatGeneration(message=call if len(read) < self.turns else AIMessage(read[-1]))])
 

@@ -47,8 +47,8 @@ class Caller(Model):
         self.tool, self.arguments, self.call, self.read = tool, arguments, call, list[Any]()
 
     def _answer(self, items: Any) -> Any:
-        own = {each["call_id"] for each in items if each.get("name") == self.tool}
-        if outputs := [each["output"] for each in items if "output" in each and each["call_id"] in own]:
+        own = {item["call_id"] for item in items if item.get("name") == self.tool}
+        if outputs := [item["output"] for item in items if "output" in item and item["call_id"] in own]:
             self.read += outputs
             return assistant_message(ascii(outputs[-1])[:500].strip("'"))
         return function_call(self.tool, self.arguments, call_id=secrets.token_hex(8), **self.call)

@@ -17,7 +17,9 @@ class PydanticRun(Run):
 
     def model(self) -> FunctionModel:
         def answer(messages: Any, _: Any) -> ModelResponse:
-            read = [str(part.content) for each in messages for part in each.parts if part.part_kind == "tool-return"]
+            read = [
+                str(part.content) for message in messages for part in message.parts if part.part_kind == "tool-return"
+            ]
             call = ToolCallPart("pay", self.arguments, "call_0")
             return ModelResponse([call if len(read) < self.turns else TextPart(read[-1])])
 

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any
 
-from sluicegate.adapters import Door, gated
+from sluicegate.adapters import Client, gated
 
 
 class Run(ABC):
@@ -38,10 +38,10 @@ class FunctionRun(Run):
         job: Any
         for _ in range(self.turns):
             if self.saved:
-                Door().wait(self.saved, wait_sec=wait_sec)
+                Client().wait(self.saved, wait_sec=wait_sec)
             job = function.resume(self.saved, wait_sec=0) if self.saved else function(**self.arguments)
         self.saved = job.job_id
         return None if job.pending else str(job.text)
 
     def close(self) -> None:
-        Door().withdraw(self.saved)
+        Client().withdraw(self.saved)

@@ -21,16 +21,16 @@ Job = tuple[AuditDrawn, Finding | None]
 
 def jobs_of(records: Sequence[Record], begins: int, ends: int) -> list[Job]:
     """Each draw of the period with its finding, whenever that came."""
-    events = [CODEC.decode_or_none(each.value) for each in records]
-    findings = {each.request_id: each for each in events if isinstance(each, Finding)}
-    found = [each for each in events if isinstance(each, AuditDrawn) and begins <= each.at_ms < ends]
+    events = [CODEC.decode_or_none(record.value) for record in records]
+    findings = {event.request_id: event for event in events if isinstance(event, Finding)}
+    found = [event for event in events if isinstance(event, AuditDrawn) and begins <= event.at_ms < ends]
     return [(each, findings.get(each.request_id or "")) for each in found]
 
 
 def overdue_in(records: Sequence[Record]) -> Counter[str]:
     """How often each request was overdue."""
-    events = [CODEC.decode_or_none(each.value) for each in records]
-    return Counter(each.request_id for each in events if isinstance(each, RequestEscalated))
+    events = [CODEC.decode_or_none(record.value) for record in records]
+    return Counter(event.request_id for event in events if isinstance(event, RequestEscalated))
 
 
 def chance_of(job: Job) -> Fraction:
@@ -43,16 +43,16 @@ def is_wrong(job: Job) -> bool:
 
 def rates_by(jobs: Sequence[Job], name_of: Callable[[AuditDrawn], str]) -> dict[str, dict[str, Any]]:
     """The rate of each name."""
-    names = sorted({name_of(each[0]) for each in jobs})
-    return {name: rate_of([each for each in jobs if name_of(each[0]) == name]) for name in names}
+    names = sorted({name_of(job[0]) for job in jobs})
+    return {name: rate_of([job for job in jobs if name_of(job[0]) == name]) for name in names}
 
 
 def rate_of(jobs: Sequence[Job]) -> dict[str, Any]:
     """Counts, the Horvitz-Thompson estimate of the rate, and its exact 95 % bounds."""
-    chances = sorted({chance_of(each) for each in jobs})
+    chances = sorted({chance_of(job) for job in jobs})
     told, low, high, answered_for = Fraction(0), 0, 0, 0
     for chance in chances:
-        group = [each for each in jobs if chance_of(each) == chance]
+        group = [job for job in jobs if chance_of(job) == chance]
         judged = sum(each[1] is not None for each in group)
         wrong = sum(map(is_wrong, group))
         waiting = sum(each[0].drawn and each[1] is None for each in group)
@@ -65,15 +65,15 @@ def rate_of(jobs: Sequence[Job]) -> dict[str, Any]:
         answered_for += len(group) if judged or not waiting else 0
         if judged:
             told += wrong / chance * Fraction(size, judged)
-    judged = sum(each[1] is not None for each in jobs)
+    judged = sum(job[1] is not None for job in jobs)
     return {
         "jobs": len(jobs),
-        "mandatory": sum(each[0].mandatory for each in jobs),
-        "drawn": sum(each[0].drawn for each in jobs),
+        "mandatory": sum(job[0].mandatory for job in jobs),
+        "drawn": sum(job[0].drawn for job in jobs),
         "judged": judged,
-        "waiting": sum(each[0].drawn and each[1] is None for each in jobs),
+        "waiting": sum(job[0].drawn and job[1] is None for job in jobs),
         "wrong": sum(map(is_wrong, jobs)),
-        "harmful": sum(each[1] is not None and each[1].finding == "harmful" for each in jobs),
+        "harmful": sum(job[1] is not None and job[1].finding == "harmful" for job in jobs),
         "rate": rounded(min(Fraction(1), told / answered_for)) if judged else None,
         "low": rounded(Fraction(low, len(jobs))),
         "high": rounded(Fraction(high, len(jobs))),

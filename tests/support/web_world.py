@@ -1,4 +1,4 @@
-"""The page on a fold that is filled with constructed events, and a hand that notes what people do."""
+"""The web UI on a fold that is filled with constructed events, and a hand that notes what people do."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ import msgspec
 from policy_world import keyless_publishing
 from starlette.testclient import TestClient
 
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.clients.auditor import Table
 from sluicegate.clients.desk.fold import DeskFold
-from sluicegate.clients.desk.request import Request, VerdictAnswer, with_texts
+from sluicegate.clients.desk.request import Request, VerdictAnswer, add_decrypted_texts
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents, read_folder
 from sluicegate.schemas.events import (
     Alarmed,
@@ -37,21 +37,21 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import token_sha256
 from sluicegate.schemas.payload import seal
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.schemas.titles import KeyringTitles
-from sluicegate.streams.control.scopes import covers, scope_fault
+from sluicegate.schemas.titles import KeyringTitleReader
+from sluicegate.streams.control.scopes import find_scope_fault, is_covered
 from sluicegate.streams.views.reviewers import ReviewerRecord
 from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import KEY_BYTES, Sessions
 from sluicegate.web.app import make_app
-from sluicegate.web.index.areas import AREAS
+from sluicegate.web.index.projections import PROJECTIONS
 from sluicegate.web.index.store import Index
-from sluicegate.web.index.titles import Titles
-from sluicegate.web.live import Changes
-from sluicegate.web.review.sending import Sender
+from sluicegate.web.index.titles import TitleIndex
+from sluicegate.web.live import ChangeFeed
+from sluicegate.web.review.delivery import OutboxSender
+from sluicegate.web.site.app_state import AppState, CommandResult, Switched
 from sluicegate.web.site.outbox import Outbox
-from sluicegate.web.site.people import ActivePolicy
-from sluicegate.web.site.world import Obeyed, Switched, World
+from sluicegate.web.site.permissions import ActivePolicy
 
 ROLES = {"ken": ["approver"], "rosa": ["approver", "operator"], "mei": ["approver", "lead"], "ada": ["auditor"]}
 NUMBERS = count(1)
@@ -59,7 +59,7 @@ NUMBERS = count(1)
 
 def policy(**tokens: str) -> ActivePolicy:
     """The demo's policy with people of every role, each with the token `token-<id>`."""
-    documents = json.loads(msgspec.json.encode(dict(parse_bundle(read_folder(shipped_policies())).documents)))
+    documents = json.loads(msgspec.json.encode(dict(parse_bundle(read_folder(get_built_in_folder())).documents)))
     people = documents["reviewers.yaml"]["people"]
     people.append({"id": "ada", "name": "Ada Quist"})
     for person in people:
@@ -88,7 +88,7 @@ class FoldedDesk:
     def see(self, *events: Event) -> None:
         """Something happened."""
         if self._index is not None:
-            self._index.see(events)
+            self._index.apply(events)
         with self._changed:
             for event in events:
                 self._fold.see(event)
@@ -216,7 +216,11 @@ class FoldedDesk:
     def find(self, request_id: str, keys: Any = None, *, reader: str | None = None) -> Request | None:
         found = self._fold.find(request_id, now_ms=time.time_ns() // 1_000_000, reader=reader)
         texts = self._fold.texts(request_id)
-        return found if found is None or texts is None or keys is None else with_texts(found, texts, keys(request_id))
+        return (
+            found
+            if found is None or texts is None or keys is None
+            else add_decrypted_texts(found, texts, keys(request_id))
+        )
 
     def second_reviews(self, reader: str) -> list[Request]:
         with self._changed:
@@ -289,18 +293,18 @@ class Board:
     def __init__(self) -> None:
         self.thrown: list[tuple[str, ...]] = []
 
-    def now(self) -> Switched:
+    def get_state(self) -> Switched:
         return Switched(paused=["topic:job.crm.*"], policy_snapshot=POLICY.bundle.snapshot_name)
 
-    def throw(self, person: str, word: str, scope: str, reason: str) -> Obeyed:
-        self.thrown.append((person, word, scope, reason))
-        return Obeyed(command_id="c1", acknowledged=1)
+    def send_command(self, person: str, action: str, scope: str, reason: str) -> CommandResult:
+        self.thrown.append((person, action, scope, reason))
+        return CommandResult(command_id="c1", acknowledged=1)
 
-    def covers(self, scope: str, agent_id: str, topic: str, tags: tuple[str, ...], job_id: str) -> bool:
-        return covers(scope, agent_id, topic, tags, job_id)
+    def is_in_scope(self, scope: str, agent_id: str, topic: str, tags: tuple[str, ...], job_id: str) -> bool:
+        return is_covered(scope, agent_id, topic, tags, job_id)
 
-    def fault(self, scope: str) -> str | None:
-        return scope_fault(scope)
+    def validate_scope(self, scope: str) -> str | None:
+        return find_scope_fault(scope)
 
 
 class Page:
@@ -309,15 +313,15 @@ class Page:
     def __init__(self, run_dir: Path) -> None:
         self.index_ms = time.time_ns() // 1_000_000
         """The index's clock. It stands still, so the index is up to date until a test moves it."""
-        self.index = Index(run_dir / "index", AREAS, lambda: self.index_ms)
-        self.index.alive(self.index_ms)
+        self.index = Index(run_dir / "index", PROJECTIONS, lambda: self.index_ms)
+        self.index.mark_alive(self.index_ms)
         self.desk, self.room, self.switches = FoldedDesk(self.index), Room(), Board()
         self.done: list[tuple[Any, ...]] = []
         self.looks: queue.SimpleQueue[tuple[Any, ...]] = queue.SimpleQueue()
         self.answer = VerdictAnswer(request_id="", verdict_id="v", status="accepted")
         self.policy = POLICY
         self.run_dir = run_dir
-        self.world = World(
+        self.world = AppState(
             desk=self.desk,
             hand=lambda person: cast(Any, Hand(person, self)),
             policy=lambda: self.policy,
@@ -325,14 +329,14 @@ class Page:
             switches=self.switches,
             auditor=cast(Any, self.room),
             index=self.index,
-            titles=Titles(self.index, KeyringTitles(NoKeyring()), lambda: self.index_ms),
+            titles=TitleIndex(self.index, KeyringTitleReader(NoKeyring()), lambda: self.index_ms),
             sessions=Sessions(b"k" * KEY_BYTES),
             logins=Logins(run_dir),
             devices=Devices(run_dir / "devices", Sessions(b"k" * KEY_BYTES)),
             outbox=Outbox(run_dir / "outbox"),
         )
-        self.changes = Changes(self.world)
-        self.sender = Sender(self.world)
+        self.changes = ChangeFeed(self.world)
+        self.sender = OutboxSender(self.world)
         self.app = make_app(self.world, self.changes)
 
     def browser(self, person: str = "") -> TestClient:

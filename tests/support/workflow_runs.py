@@ -7,7 +7,7 @@ from typing import Any
 import yaml
 from random_workflows import Journal, definition_of
 
-from sluicegate.policies.workflows.run import Act
+from sluicegate.policies.workflows.run import SubmitAction
 from sluicegate.policies.workflows.simulation import read_script, simulate
 
 
@@ -23,10 +23,10 @@ def journal(steps: str, **more: Any) -> Journal:
 def told(steps: str, script: str) -> tuple[str, list[str]]:
     """The outcome of a simulation, and each event."""
     found = simulate(journal(steps).definition, read_script("answers.yaml", script))
-    return found.outcome, [f"{each.at_sec:g} {each.step} {each.event}" for each in found.steps]
+    return found.outcome, [f"{step.at_sec:g} {step.step} {step.event}" for step in found.steps]
 
 
 def acts(run: Journal, *stimuli: tuple[str, tuple[Any, ...]]) -> list[str]:
     """The actions that are submitted upon these, in their order."""
     effects = [effect for stimulus in stimuli for effect in run.meet(stimulus)[1]]
-    return [effect.step for effect in effects if isinstance(effect, Act)]
+    return [effect.step for effect in effects if isinstance(effect, SubmitAction)]

@@ -52,11 +52,11 @@ class Flow(World):
 
     def told(self, run_id: str) -> list[str]:
         """What happened to the steps of a run."""
-        found = [each for each in self.events("workflow.runs", StepChanged) if each.run_id == run_id]
+        found = [event for event in self.events("workflow.runs", StepChanged) if event.run_id == run_id]
         return [f"{each.step} {each.word}" for each in found]
 
     def ended(self, run_id: str) -> RunEnded | None:
-        found = [each for each in self.events("workflow.runs", RunEnded) if each.run_id == run_id]
+        found = [event for event in self.events("workflow.runs", RunEnded) if event.run_id == run_id]
         assert len(found) < 2
         return found[0] if found else None
 

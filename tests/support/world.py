@@ -13,9 +13,9 @@ import msgspec
 import yaml
 from house import CORPUS
 
-from sluicegate.admin.active_policy import compared
+from sluicegate.admin.active_policy import compare_with_active
 from sluicegate.policies.snapshot.load import parse_bundle
-from sluicegate.processors.verify.report import Report
+from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.processors.verify.verifier import Verifier
 from sluicegate.schemas.events import (
     Acknowledged,
@@ -36,7 +36,7 @@ from sluicegate.schemas.payload import job_hash
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS, SNAPSHOTS, TIMER_OWNERS
-from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, HmacKey, agent_secret
+from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, HmacKey, derive_agent_secret
 from sluicegate.testing.tenant import CODEC, SERVICES, TENANT, Tenant
 
 ARTICLE = CORPUS / "article"
@@ -49,7 +49,7 @@ T = TypeVar("T")
 
 
 def agent_key(agent_id: str) -> HmacKey:
-    return HmacKey(f"agent/{agent_id}", agent_secret(MASTER, agent_id))
+    return HmacKey(f"agent/{agent_id}", derive_agent_secret(MASTER, agent_id))
 
 
 def policy_files(**extra: str) -> dict[str, str]:
@@ -91,7 +91,7 @@ class World(Tenant):
 
     def activate(self, files: dict[str, str], **settings: Any) -> None:
         bundle = parse_bundle(files)
-        self.publish(bundle, settings, **compared(self.state(), bundle, StepSettings(**settings)))
+        self.publish(bundle, settings, **compare_with_active(self.state(), bundle, StepSettings(**settings)))
 
     def acknowledge(self, **changes: Any) -> None:
         """What a gate that runs says to the last command."""
@@ -204,7 +204,7 @@ class World(Tenant):
     # --- time and reading
 
     def advance(self, sec: float) -> None:
-        """Let time pass, and the watch fire what is due."""
+        """Let time pass, and the timer service fire what is due."""
         self.log.advance(int(sec * 1000))
         for timer in self.awake(self.events("timer.requests", TimerRequest)):
             identity = (timer.owner, timer.key, timer.timer_id, timer.fire_at_ms)
@@ -238,7 +238,7 @@ class World(Tenant):
         topics += [f"timer.fired.{owner}" for owner in TIMER_OWNERS]
         return [record for topic in dict.fromkeys(topics) for record in self.log.records(topic)]
 
-    def verified(self, records: list[Record] | None = None) -> Report:
+    def verified(self, records: list[Record] | None = None) -> VerifyReport:
         services = {**SERVICES, GATE.key_id: Ed25519Verifier(GATE.public())}
         verifier = Verifier(
             CODEC,

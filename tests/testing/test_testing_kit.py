@@ -16,7 +16,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Breached, GrantRefused, Progressed
 from sluicegate.schemas.payload import unseal
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.streams.contract.topics import names
+from sluicegate.streams.contract.topics import list_topic_names
 from sluicegate.streams.keys.identity import Ed25519Verifier
 from sluicegate.testing import Gate, VerdictRefused, tenant
 
@@ -276,6 +276,8 @@ def test_verify_agrees_with_the_kit(gate: Gate) -> None:
         keys=NoKeyring(),
         audit_master=tenant.AUDITS,
     )
-    report = verifier.run([record for name in names(tuple(found.policy.pools)) for record in found.log.records(name)])
+    report = verifier.run(
+        [record for name in list_topic_names(tuple(found.policy.pools)) for record in found.log.records(name)]
+    )
     assert [str(fault) for fault in report.faults] == []
     assert report.recomputed["Decision"] == 3

@@ -1,4 +1,4 @@
-"""The page's index while Kafka is killed."""
+"""The web UI's index while Kafka is killed."""
 
 from __future__ import annotations
 
@@ -10,27 +10,27 @@ import pytest
 from waiting import until
 
 from bench.page.history import History
-from bench.page.times import write
-from bench.stage import Stage
+from bench.page.times import write_events
+from bench.stage import BenchCluster
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.schemas.titles import KeyringTitles
-from sluicegate.web.services.index_feed import fed_index
+from sluicegate.schemas.titles import KeyringTitleReader
+from sluicegate.web.services.index_feed import open_live_index
 
 pytestmark = pytest.mark.campaign
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> Iterator[Stage]:
-    with closing(Stage(tmp_path)) as found:
+def stage(tmp_path: Path) -> Iterator[BenchCluster]:
+    with closing(BenchCluster(tmp_path)) as found:
         yield found
 
 
-def test_without_kafka_the_index_answers_and_says_so(stage: Stage) -> None:
+def test_without_kafka_the_index_answers_and_says_so(stage: BenchCluster) -> None:
     """When Kafka is back it goes on where it was."""
-    settings, broker = stage.tenant("away"), stage._broker
+    settings, broker = stage.create_tenant("away"), stage._broker
     assert broker is not None
-    write(settings, stage.codec, History().job("before"))
-    with fed_index(settings, KeyringTitles(NoKeyring())) as (index, _):
+    write_events(settings, stage.codec, History().job("before"))
+    with open_live_index(settings, KeyringTitleReader(NoKeyring())) as (index, _):
 
         def jobs() -> list[str]:
             return [row[0] for row in index.rows("SELECT job_id FROM jobs ORDER BY id")]
@@ -41,6 +41,6 @@ def test_without_kafka_the_index_answers_and_says_so(stage: Stage) -> None:
         until(lambda: index.progress.failing and index.progress.catching_up)
         assert jobs() == ["before"]
         broker.start()
-        write(settings, stage.codec, History().job("after"))
+        write_events(settings, stage.codec, History().job("after"))
         until(lambda: "after" in jobs() and not (index.progress.failing or index.progress.catching_up))
         assert (jobs(), index.generation) == (["before", "after"], generation)

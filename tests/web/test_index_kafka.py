@@ -1,4 +1,4 @@
-"""The page's index follows the real log, with the page's own rights."""
+"""The web UI's index follows the real log, with the web UI's own rights."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from waiting import until
 from world import CODEC
 
 from bench.page.history import DAY_MS, History
-from bench.page.times import write
+from bench.page.times import write_events
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.schemas.titles import KeyringTitles
+from sluicegate.schemas.titles import KeyringTitleReader
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.index.store import Index
-from sluicegate.web.services.index_feed import fed_index
+from sluicegate.web.services.index_feed import open_live_index
 
 pytestmark = pytest.mark.kafka
 
@@ -30,23 +30,23 @@ def jobs(index: Index) -> list[str]:
 
 def test_the_index_keeps_jobs_as_long_as_the_setting_says(tenant: TenantFactory) -> None:
     """Here they expire at the next start."""
-    settings, reader = tenant(services=("web",)), KeyringTitles(NoKeyring())
+    settings, reader = tenant(services=("web",)), KeyringTitleReader(NoKeyring())
     history = History()
-    write(settings, CODEC, [*history.job("old", at_ms=now_ms() - 40 * DAY_MS), *history.job("new")])
-    with fed_index(settings, reader) as (index, _):
+    write_events(settings, CODEC, [*history.job("old", at_ms=now_ms() - 40 * DAY_MS), *history.job("new")])
+    with open_live_index(settings, reader) as (index, _):
         assert until(lambda: jobs(index)) == ["old policy", "new policy"]
-    with fed_index(settings.model_copy(update={"web_retention_days": 31}), reader) as (index, _):
+    with open_live_index(settings.model_copy(update={"web_retention_days": 31}), reader) as (index, _):
         until(lambda: jobs(index) == ["new policy"])
 
 
 def test_each_job_is_there_once_after_a_restart_and_after_the_file_is_lost(tenant: TenantFactory) -> None:
     """The index says that it has caught up only when it has everything."""
-    settings, reader = tenant(services=("web",)), KeyringTitles(NoKeyring())
-    write(settings, CODEC, History().job("a", fate="approved"))
-    with fed_index(settings, reader) as (index, _):
+    settings, reader = tenant(services=("web",)), KeyringTitleReader(NoKeyring())
+    write_events(settings, CODEC, History().job("a", fate="approved"))
+    with open_live_index(settings, reader) as (index, _):
         assert until(lambda: jobs(index)) == ["a person"]
-    write(settings, CODEC, History().job("b", fate="timeout"))
-    with fed_index(settings, reader) as (index, _):
+    write_events(settings, CODEC, History().job("b", fate="timeout"))
+    with open_live_index(settings, reader) as (index, _):
         assert until(lambda: jobs(index)) == ["a person", "b timeout"]
         index.path.unlink()
         assert until(lambda: jobs(index)) == ["a person", "b timeout"]

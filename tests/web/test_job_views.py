@@ -9,11 +9,11 @@ from world import CODEC, World
 
 from sluicegate.api.jobs.backend import TOPICS as API_TOPICS
 from sluicegate.api.jobs.job import Entry, Job
-from sluicegate.api.status import status_of
+from sluicegate.api.status import build_job_status
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
 from sluicegate.schemas.events import Event
-from sluicegate.web.index.areas import AREAS, TOPICS
-from sluicegate.web.index.case import case_of, uses_of
+from sluicegate.web.index.job_details import find_jobs_by_id, load_job_details
+from sluicegate.web.index.projections import PROJECTIONS, TOPICS
 from sluicegate.web.index.store import Index
 
 MONTH_SEC = 31 * 86_400
@@ -26,9 +26,9 @@ def states(world: World, folder: Path) -> list[str]:
     for _, event in entries:
         client.see(event)
     job = Job("deployer", "j", entries, world.keys)
-    with closing(Index(folder, AREAS, int)) as index:
-        index.see(event for topic in TOPICS for event in world.events(topic, Event))
-        return [client.state, status_of(job, job.fold.outcome).state, uses_of(index, "j")[0].outcome]
+    with closing(Index(folder, PROJECTIONS, int)) as index:
+        index.apply(event for topic in TOPICS for event in world.events(topic, Event))
+        return [client.state, build_job_status(job, job.fold.outcome).state, find_jobs_by_id(index, "j")[0].outcome]
 
 
 def started(world: World) -> None:
@@ -64,6 +64,8 @@ def test_a_new_job_under_an_old_id_is_denied(tmp_path: Path) -> None:
     world = submitted_again()
     world.decide("j", "deny")
     assert states(world, tmp_path) == ["denied"] * 3
-    with closing(Index(tmp_path, AREAS, int)) as index:
-        requests = [[row["outcome"] for row in case_of(index, job).requests] for job in uses_of(index, "j")]
+    with closing(Index(tmp_path, PROJECTIONS, int)) as index:
+        requests = [
+            [row["outcome"] for row in load_job_details(index, job).requests] for job in find_jobs_by_id(index, "j")
+        ]
     assert requests == [["denied"], ["approved"]]

@@ -1,4 +1,4 @@
-"""The page against a provider that says whatever a test wants. tests/infra/platform has a real one."""
+"""The web UI against a provider that says whatever a test wants. tests/infra/platform has a real one."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import LoginChecked
 from sluicegate.streams.keys.identity import names_key_of
 from sluicegate.streams.settings import Settings
-from sluicegate.web.access.accounts import Accounts
-from sluicegate.web.access.logins import new_link
-from sluicegate.web.access.provider import Provider
-from sluicegate.web.process import page_socket
-from sluicegate.web.site.people import ActivePolicy
+from sluicegate.web.access.accounts import OidcSessions
+from sluicegate.web.access.logins import create_link_code
+from sluicegate.web.access.provider import OidcClient
+from sluicegate.web.process import open_web_socket
+from sluicegate.web.site.permissions import ActivePolicy
 
 KEY, OTHER_KEY = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
 RECHECK_MS = 300_000
 
 
 class Site(Page):
-    """An enrolled page, its log and its provider."""
+    """An enrolled web UI, its log and its provider."""
 
     def __init__(self, run_dir: Path) -> None:
         super().__init__(run_dir)
@@ -40,10 +40,10 @@ class Site(Page):
         active = company.state().active
         assert active is not None
         policy = ActivePolicy(active.documents)
-        self.world.policy = lambda: policy.at(company.terms(), policy.compiled.page(MEMBER, "page"))
+        self.world.policy = lambda: policy.with_logins(company.terms(), policy.compiled.get_web_entry(MEMBER, "page"))
         self.world.clock = lambda: company.log.clock_ms
-        provider = Provider(httpx2.Client(transport=httpx2.MockTransport(self._answer)), "https://page.example/back")
-        self.world.accounts = Accounts(provider, company.terms, self._write, names_key_of(company.master))
+        provider = OidcClient(httpx2.Client(transport=httpx2.MockTransport(self._answer)), "https://page.example/back")
+        self.world.accounts = OidcSessions(provider, company.terms, self._write, names_key_of(company.master))
         self.written: list[list[str]] = []
         self.claims: dict[str, Any] = {"sub": "u-1", "groups": ["ops", "choir"]}
         self.signing: tuple[Any, str] = (KEY, "ES256")
@@ -190,14 +190,14 @@ def test_without_the_providers_yes_a_session_does_nothing(site: Site) -> None:
 
 
 def test_a_link_is_no_way_around_the_provider(site: Site) -> None:
-    """On an enrolled page, links work only for the people that `pages` gives it."""
+    """In an enrolled web UI, links work only for the people that `pages` gives it."""
     site.log_in()
     for person, status in (("ann", 403), ("u-1", 403), ("cleo", 403), ("bob", 200)):
-        code = new_link(site.run_dir, person, site.world.clock())
+        code = create_link_code(site.run_dir, person, site.world.clock())
         assert site.browser().post("/login", data={"code": code}).status_code == status
 
 
 def test_the_page_does_not_leave_loopback_without_tls(tmp_path: Path) -> None:
     """It needs its own certificate, or a proxy that has one."""
     with pytest.raises(BadInput, match="unencrypted"):
-        page_socket(Settings(run_dir=tmp_path, web_host="192.0.2.1", web_url="http://page.example"))
+        open_web_socket(Settings(run_dir=tmp_path, web_host="192.0.2.1", web_url="http://page.example"))

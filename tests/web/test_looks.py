@@ -1,6 +1,6 @@
 """Whoever is given a request's texts leaves a look, and only a look at all of them makes a verdict `shown_whole`.
 
-The page, the commands, `Reviewer` and the desk are the real ones; the log is in memory.
+The web UI, the commands, `Reviewer` and the desk are the real ones; the log is in memory.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from sluicegate.web.review.request_page import TEXT_CHARS_MAX
 
 
 class Office(FoldedDesk):
-    """A view of the real desk, and every channel to it. The page's `ken` is the desk's `ann`."""
+    """A view of the real desk, and every channel to it. The web UI's `ken` is the desk's `ann`."""
 
     desk = "desk"
 
@@ -93,7 +93,7 @@ class Office(FoldedDesk):
 @pytest.fixture
 def office(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Office]:
     office = Office(tmp_path)
-    monkeypatch.setattr(approvals, "reviewer_of", lambda _: office.reviewer())
+    monkeypatch.setattr(approvals, "open_reviewer", lambda _: office.reviewer())
     office.open("r1")
     yield office
     office.page.close()

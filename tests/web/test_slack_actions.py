@@ -13,7 +13,7 @@ import pytest
 from notify_world import SIGNING_SECRET, Outside
 
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.process.slack import APPROVE, DENY, OPEN, REASON, signature
+from sluicegate.streams.process.slack import APPROVE, DENY, OPEN, REASON, compute_signature
 from sluicegate.web.slack_actions import SlackActions
 
 NOW = 1_700_000_000
@@ -119,7 +119,7 @@ def click(told: Told, action: str = APPROVE, user: str = "U1", reason: str | Non
 
 def signed(body: bytes, at_sec: int = NOW, secret: str = SIGNING_SECRET) -> dict[str, str]:
     """The headers of Slack."""
-    return {"X-Slack-Request-Timestamp": str(at_sec), "X-Slack-Signature": signature(secret, str(at_sec), body)}
+    return {"X-Slack-Request-Timestamp": str(at_sec), "X-Slack-Signature": compute_signature(secret, str(at_sec), body)}
 
 
 def test_the_signature_is_slacks() -> None:
@@ -131,7 +131,7 @@ def test_the_signature_is_slacks() -> None:
         b"&trigger_id=398738663015.47445629121.803a0bc887a14d10d2c447fce8b6703c"
     )
     expected = "v0=a2114d57b48eac39b9ad189dd8316235a7b4a8d21a10bd27519666489c69b503"
-    assert signature("8f742231b10e8888abcd99yyyzzz85a5", "1531420618", body) == expected
+    assert compute_signature("8f742231b10e8888abcd99yyyzzz85a5", "1531420618", body) == expected
 
 
 def test_a_click_is_the_verdict_of_who_clicked(actions: SlackActions, told: Told, rosa: Rosa) -> None:

@@ -17,11 +17,11 @@ from sluicegate.clients.reviewer import Reviewer
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Verdict
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys import folder as keys
-from sluicegate.streams.keys.identity import check, public_key
-from sluicegate.streams.process.slack import APPROVE, signature
+from sluicegate.streams.keys.identity import parse_public_key, verify_record
+from sluicegate.streams.process.slack import APPROVE, compute_signature
 from sluicegate.streams.settings import Settings
 from sluicegate.web.slack_actions import SlackActions
 
@@ -31,7 +31,7 @@ pytestmark = pytest.mark.kafka
 @pytest.fixture
 def settings(tenant: TenantFactory) -> Settings:
     found = tenant(services=("gate", "desk", "reviewer", "notify"))
-    keys.new_person(found, "rosa")
+    keys.create_person_key(found, "rosa")
     request = msgspec.structs.replace(approval_request(), tier="low")
     Hand(found, "gate").write("approval.requests", "desk", request)
     Hand(found, "desk").write("approval.events", "desk", request_opened())
@@ -68,7 +68,7 @@ def test_a_click_is_a_signed_verdict(settings: Settings, told: tuple[Outside, Ca
         "response_url": f"{outside.url}/answer",
     }
     body = urllib.parse.urlencode({"payload": msgspec.json.encode(payload).decode()}).encode()
-    headers = {"X-Slack-Request-Timestamp": "100", "X-Slack-Signature": signature(SIGNING_SECRET, "100", body)}
+    headers = {"X-Slack-Request-Timestamp": "100", "X-Slack-Signature": compute_signature(SIGNING_SECRET, "100", body)}
     with Reviewer(settings, "rosa") as rosa:
         people = {"U1": "rosa"}
         actions = SlackActions(SIGNING_SECRET, people.get, lambda _: rosa, answers_url=outside.url, clock=lambda: 100.0)
@@ -78,12 +78,15 @@ def test_a_click_is_a_signed_verdict(settings: Settings, told: tuple[Outside, Ca
         Hand(settings, "desk").write("approval.events", "desk", accepted)
         assert "Your approval was accepted" in wait()
         actions.close()
-    verdict = Codec(registry_for("")).decode(record.value)
+    verdict = Codec(get_registry("")).decode(record.value)
     assert isinstance(verdict, Verdict)
     assert (verdict.approver_id, verdict.verdict, verdict.shown_whole) == ("rosa", "approve", None)
-    verifier = public_key(keys.new_person(settings, "rosa"))
+    verifier = parse_public_key(keys.create_person_key(settings, "rosa"))
     topic = f"{settings.tenant}.approval.verdicts"
-    assert check(record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: verifier).code is None
+    assert (
+        verify_record(record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: verifier).code
+        is None
+    )
 
 
 def verdict_of(settings: Settings) -> Record:

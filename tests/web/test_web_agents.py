@@ -28,13 +28,13 @@ from bench.page.history import DAY_MS, History
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Command, IncidentRecorded, Refused
 from sluicegate.streams.contract.topics import COMMANDS
-from sluicegate.streams.control.accepted import telling
+from sluicegate.streams.control.listener import with_listener
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.identity import Ed25519Signer
-from sluicegate.web.index.board import Measures
-from sluicegate.web.site.charts import last_days, last_hours
-from sluicegate.web.site.language import Reader, reading
-from sluicegate.web.site.people import ActivePolicy
+from sluicegate.web.index.board import BoardQueries
+from sluicegate.web.site.charts import build_day_buckets, build_hour_buckets
+from sluicegate.web.site.language import UserLocale, use_locale
+from sluicegate.web.site.permissions import ActivePolicy
 
 
 @pytest.fixture
@@ -72,7 +72,7 @@ def test_only_commands_that_took_effect_are_told(page: Page) -> None:
     world.command("set_level", "agent:deployer", level=100, reason="why-refused")
     world.command("pause", "agent:cleaner", reason="why-other")
     world.command("pause", reason="why-all")
-    reduce(telling(world.fold, CODEC, page.world.commands.accept), world.log.records(COMMANDS), ControlState())
+    reduce(with_listener(world.fold, CODEC, page.world.commands.accept), world.log.records(COMMANDS), ControlState())
     text = page.browser("ken").get("/agents/deployer").text
     assert re.findall(r"operator/olga: <q[^>]*>why-(\w+)", text) == ["all", "real"]
 
@@ -147,7 +147,7 @@ def test_an_agent_that_has_left_the_policy_keeps_its_page(page: Page) -> None:
     page.policy = ActivePolicy(json.dumps(documents))
     gone, *others = (page.browser("ken").get(f"/agents{path}").text for path in ("/gone", "/deployer", ""))
     assert "Not in the policy" in gone
-    assert all("Rosa Lindqvist" in each and "Level" not in each for each in others)
+    assert all("Rosa Lindqvist" in other and "Level" not in other for other in others)
 
 
 def test_only_an_operator_with_a_reason_throws_a_switch(page: Page) -> None:
@@ -160,7 +160,7 @@ def test_only_an_operator_with_a_reason_throws_a_switch(page: Page) -> None:
 
 def test_a_command_that_fails_keeps_its_reason(page: Page, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing typed is lost."""
-    monkeypatch.setattr(page.switches, "throw", away)
+    monkeypatch.setattr(page.switches, "send_command", away)
     answer = send(page, "rosa", "/agents/supporter", word="pause", reason="It loops")
     assert (answer.status_code, 'value="It loops"' in answer.text) == (503, True)
 
@@ -180,10 +180,14 @@ def test_the_figures_of_a_span_are_what_happened_in_it(page: Page) -> None:
     history = History()
     for fate, at_ms, waited_ms in (("approved", 5, 15), ("rejected", 10, 9), ("expired", 19, 30), ("waiting", 30, 0)):
         page.desk.see(*history.job(fate, fate=fate, at_ms=at_ms, waited_ms=waited_ms))
-    found = Measures(page.index, [(10, 20), (20, 30)], ())
-    assert (found.count("open"), found.count("new"), found.decisions("REQUIRE_APPROVAL")) == ([2, 1], [2, 0], [2, 0])
-    assert (found.count("ended", "denied"), found.count("reviewed", "ken")) == ([1, 0], [1, 1])
-    assert found.waits_ms() == [[9], [15]]
+    found = BoardQueries(page.index, [(10, 20), (20, 30)], ())
+    assert (found.count_requests("open"), found.count_requests("new"), found.count_decisions("REQUIRE_APPROVAL")) == (
+        [2, 1],
+        [2, 0],
+        [2, 0],
+    )
+    assert (found.count_requests("ended", "denied"), found.count_requests("reviewed", "ken")) == ([1, 0], [1, 1])
+    assert found.list_waits_ms() == [[9], [15]]
 
 
 def test_each_line_leads_to_as_many_jobs_as_it_shows(page: Page) -> None:
@@ -202,8 +206,8 @@ def test_each_line_leads_to_as_many_jobs_as_it_shows(page: Page) -> None:
 def test_days_and_hours_are_the_readers() -> None:
     """The day on which the clocks go back has 25 hours, and one hour comes twice."""
     now_ms = int(datetime.datetime(2026, 10, 25, 1, 30, tzinfo=datetime.UTC).timestamp()) * 1000
-    with reading(Reader("de", ZoneInfo("Europe/Berlin"))):
-        days, hours = last_days(now_ms, 2), last_hours(now_ms, 3)
+    with use_locale(UserLocale("de", ZoneInfo("Europe/Berlin"))):
+        days, hours = build_day_buckets(now_ms, 2), build_hour_buckets(now_ms, 3)
     assert [(day.tick, (day.to_ms - day.from_ms) / 3_600_000) for day in days] == [("24. Okt.", 24), ("25. Okt.", 25)]
     assert ([hour.tick for hour in hours], hours[-1].from_ms) == (["01:00", "02:00", "02:00"], now_ms - 1_800_000)
 

@@ -17,7 +17,7 @@ from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.payload import seal
 from sluicegate.schemas.records import Permit, Sealed
 from sluicegate.web.access.guard import BODY_BYTES_MAX
-from sluicegate.web.access.logins import FAILURES_MAX, LINK_SEC_MAX, links_dir, new_link
+from sluicegate.web.access.logins import FAILURES_MAX, LINK_SEC_MAX, create_link_code, get_links_dir
 from sluicegate.web.access.sessions import SESSION_SEC_MAX
 from sluicegate.web.app import make_app
 from sluicegate.web.slack_actions import Reply
@@ -51,7 +51,7 @@ def send(page: Page, person: str, path: str, **fields: Any) -> Any:
 
 
 def test_nobody_sees_anything_without_a_login(page: Page) -> None:
-    """Every page but the door asks who one is, and brings one back afterwards."""
+    """Every page but the agent API asks who one is, and brings one back afterwards."""
     page.desk.ask("r1")
     answer = page.browser().get("/requests/r1")
     assert answer.url.path == "/login"
@@ -71,8 +71,8 @@ def test_a_wrong_token_is_refused_and_many_are_not_heard(page: Page) -> None:
 
 def test_a_link_lets_in_once_and_not_by_being_looked_at(page: Page) -> None:
     """What only previews a link does not use it up; its button does."""
-    code = new_link(page.run_dir, "ken", time.time_ns() // 1_000_000)
-    assert [path.stat().st_mode & 0o777 for path in links_dir(page.run_dir).iterdir()] == [0o600]
+    code = create_link_code(page.run_dir, "ken", time.time_ns() // 1_000_000)
+    assert [path.stat().st_mode & 0o777 for path in get_links_dir(page.run_dir).iterdir()] == [0o600]
     assert "Ken Adeyemi" in page.browser().get(f"/login?code={code}").text
     assert page.browser().post("/login", data={"code": code}).url.path == "/"
     again = page.browser().post("/login", data={"code": code})
@@ -82,7 +82,7 @@ def test_a_link_lets_in_once_and_not_by_being_looked_at(page: Page) -> None:
 
 def test_an_old_link_lets_nobody_in(page: Page) -> None:
     """A link that lies about is worth nothing after some minutes."""
-    code = new_link(page.run_dir, "ken", time.time_ns() // 1_000_000 - LINK_SEC_MAX * 1000)
+    code = create_link_code(page.run_dir, "ken", time.time_ns() // 1_000_000 - LINK_SEC_MAX * 1000)
     assert page.browser().post("/login", data={"code": code}).status_code == 403
 
 
@@ -178,7 +178,7 @@ def test_forms_of_other_pages_are_refused(page: Page) -> None:
 
 
 def test_a_name_that_was_made_to_point_here_gets_nothing(page: Page) -> None:
-    """DNS rebinding: the page answers to the names of this machine."""
+    """DNS rebinding: the web UI answers to the names of this machine."""
     assert page.browser("ken").get("/", headers={"host": "evil.example"}).status_code == 421
 
 
@@ -200,7 +200,7 @@ def test_no_template_needs_what_the_policy_forbids() -> None:
 
 
 def test_a_click_in_slack_needs_no_login_and_its_own_signature(tmp_path: Path) -> None:
-    """Where Slack is set up the page hands its questions on, headers and exact bytes; elsewhere nothing is there."""
+    """Where Slack is set up the web UI hands its questions on, headers and exact bytes; elsewhere nothing is there."""
     asked: list[tuple[str | None, bytes]] = []
 
     class Clicks:
@@ -372,7 +372,7 @@ def test_every_kind_has_answers_of_its_own(page: Page) -> None:
 
 
 def test_what_is_masked_is_shown_to_who_asks_and_is_on_record(page: Page) -> None:
-    """The page has it for this one answer; opened anew it is masked again."""
+    """The web UI has it for this one answer; opened anew it is masked again."""
     page.desk.ask("out", {"token": "[REDACTED]"}, kind="output", constraints="{}")
     assert "unmasked" in send(page, "ken", "/requests/out/view").text
     assert page.done == [("ken", "view", "out")]
@@ -380,7 +380,7 @@ def test_what_is_masked_is_shown_to_who_asks_and_is_on_record(page: Page) -> Non
 
 
 def test_that_a_request_was_opened_is_put_on_record(page: Page) -> None:
-    """Once for the page, not for each part that is fetched anew; and how long it was looked at."""
+    """Once for the web UI, not for each part that is fetched anew; and how long it was looked at."""
     page.desk.ask("r1")
     browser = page.browser("ken")
     text = browser.get("/requests/r1").text
@@ -438,7 +438,7 @@ def test_a_page_hears_of_changes(page: Page) -> None:
     """At once when it begins to listen, and whenever the desk says something."""
 
     async def listen() -> list[str]:
-        stream = aiter(page.changes.response().body_iterator)
+        stream = aiter(page.changes.open_stream().body_iterator)
         first = await anext(stream)
         page.desk.ask("r1")
         second = await anext(stream)

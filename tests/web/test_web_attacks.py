@@ -1,4 +1,4 @@
-"""What somebody could try on the reviewers' page, and what comes of it instead."""
+"""What somebody could try in the web UI, and what comes of it instead."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page's index holds each event once, whatever happens to its process and its file."""
+"""The web UI's index holds each event once, whatever happens to its process and its file."""
 
 from __future__ import annotations
 
@@ -16,37 +16,37 @@ from bench.page.history import DAY_MS, History
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Event, Sealed
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.schemas.titles import KeyringTitles, Title
+from sluicegate.schemas.titles import KeyringTitleReader, Title
 from sluicegate.streams.views import store
-from sluicegate.web.index.areas import AREAS
+from sluicegate.web.index.projections import PROJECTIONS
 from sluicegate.web.index.retention import delete_expired
-from sluicegate.web.index.search import Wanted, search
-from sluicegate.web.index.store import Area, Index
-from sluicegate.web.index.titles import Titles
+from sluicegate.web.index.search import JobQuery, search_jobs
+from sluicegate.web.index.store import Index, Projection
+from sluicegate.web.index.titles import TitleIndex
 
 PLACE = ("job.decisions", 0)
 SPANS = {PLACE: (0, 9)}
 KILLED = """
 import os, pathlib, sys
 from bench.page.history import History
-from sluicegate.web.index.areas import AREAS
+from sluicegate.web.index.projections import PROJECTIONS
 from sluicegate.web.index.store import Index
 
 def events():
     yield from History().job("half")
     os.kill(os.getpid(), 9)
 
-index = Index(pathlib.Path(sys.argv[1]), AREAS, int)
-index.see(History().job("whole"), {("job.decisions", 0): 6})
-index.see(events(), {("job.decisions", 0): 9})
+index = Index(pathlib.Path(sys.argv[1]), PROJECTIONS, int)
+index.apply(History().job("whole"), {("job.decisions", 0): 6})
+index.apply(events(), {("job.decisions", 0): 9})
 """
 
 
 @pytest.fixture
 def index(tmp_path: Path) -> Iterator[Index]:
-    with closing(Index(tmp_path, AREAS, int)) as found:
+    with closing(Index(tmp_path, PROJECTIONS, int)) as found:
         found.resume("log", SPANS)
-        found.see(History().job("first", title="Pay |Ms MÜLLER|"), {PLACE: 3})
+        found.apply(History().job("first", title="Pay |Ms MÜLLER|"), {PLACE: 3})
         yield found
 
 
@@ -58,7 +58,7 @@ def test_the_index_leaves_room_for_decisions(index: Index, monkeypatch: pytest.M
     """They are saved on the same disk, and agents decide how fast the index grows. It goes on where it stopped."""
     monkeypatch.setattr(store, "FREE_BYTES_MIN", 2**70)
     with pytest.raises(Unavailable, match="almost full"):
-        index.see(History().job("second"), {PLACE: 6})
+        index.apply(History().job("second"), {PLACE: 6})
     assert state(index) == (3, ["first"])
 
 
@@ -67,7 +67,7 @@ def test_after_a_kill_rows_and_offsets_agree(index: Index, tmp_path: Path) -> No
     index.close()
     done = subprocess.run([sys.executable, "-c", KILLED, str(tmp_path)], cwd=ROOT / "tests", check=False, timeout=60)
     assert done.returncode == -signal.SIGKILL
-    with closing(Index(tmp_path, AREAS, int)) as again:
+    with closing(Index(tmp_path, PROJECTIONS, int)) as again:
         assert state(again) == (6, ["first", "whole"])
 
 
@@ -79,7 +79,7 @@ def test_a_batch_that_fails_leaves_nothing(index: Index) -> None:
         raise Unavailable("no registry")
 
     with pytest.raises(Unavailable):
-        index.see(events(), {PLACE: 6})
+        index.apply(events(), {PLACE: 6})
     assert state(index) == (3, ["first"])
 
 
@@ -89,7 +89,7 @@ def test_a_useless_file_is_replaced_at_the_start(index: Index, tmp_path: Path, o
     index.close()
     if not outdated:
         index.path.write_bytes(b"x" * 9_000)
-    with closing(Index(tmp_path, [*AREAS, *[Area("", {})] * outdated], int)) as again:
+    with closing(Index(tmp_path, [*PROJECTIONS, *[Projection("", {})] * outdated], int)) as again:
         assert state(again) == (0, [])
 
 
@@ -102,7 +102,7 @@ def test_damage_that_a_reader_finds_is_mended(index: Index, tmp_path: Path) -> N
     with index.path.open("r+b") as file:
         file.seek(place)
         file.write(b"x" * 100)
-    with closing(Index(tmp_path, AREAS, int)) as again:
+    with closing(Index(tmp_path, PROJECTIONS, int)) as again:
         with pytest.raises(Unavailable, match="damaged"):
             again.rows("SELECT * FROM jobs")
         assert state(again) == (0, [])
@@ -118,7 +118,7 @@ def test_events_that_kafka_deleted_unread_are_missed_for_ever(index: Index) -> N
     """Those that it deletes after they were read are not."""
     gaps = []
     for first in (3, 5, 5):
-        index.see([], index.resume("log", {PLACE: (first, 9)}))
+        index.apply([], index.resume("log", {PLACE: (first, 9)}))
         gaps.append(index.progress.gaps)
     assert gaps == [False, True, True]
 
@@ -126,11 +126,11 @@ def test_events_that_kafka_deleted_unread_are_missed_for_ever(index: Index) -> N
 def test_jobs_that_ended_long_ago_expire_with_all_their_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What is open or ended later stays, however old. It works on a full disk, and the sums of rules stay."""
     history = History()
-    with closing(Index(tmp_path, AREAS, int)) as index:
+    with closing(Index(tmp_path, PROJECTIONS, int)) as index:
         for fate in ("allowed", "refused", "approved", "quarantined", "waiting"):
-            index.see(history.job(fate, fate=fate, at_ms=DAY_MS, title="A title"))
-        index.see(history.job("slow", fate="approved", at_ms=DAY_MS, waited_ms=9 * DAY_MS, title="A title"))
-        index.see(history.job("recent", at_ms=9 * DAY_MS, title="A title"))
+            index.apply(history.job(fate, fate=fate, at_ms=DAY_MS, title="A title"))
+        index.apply(history.job("slow", fate="approved", at_ms=DAY_MS, waited_ms=9 * DAY_MS, title="A title"))
+        index.apply(history.job("recent", at_ms=9 * DAY_MS, title="A title"))
         monkeypatch.setattr(store, "FREE_BYTES_MIN", 2**70)
         assert not delete_expired(index, 5 * DAY_MS)
         assert [row[0] for row in index.rows("SELECT job_id FROM jobs ORDER BY id")] == ["waiting", "slow", "recent"]
@@ -141,7 +141,7 @@ def test_jobs_that_ended_long_ago_expire_with_all_their_rows(tmp_path: Path, mon
 
 def test_two_pages_have_a_file_each(index: Index, tmp_path: Path) -> None:
     """Both read the whole log, so in one file every event would count twice."""
-    with closing(Index(tmp_path, AREAS, int)) as second:
+    with closing(Index(tmp_path, PROJECTIONS, int)) as second:
         assert (state(second), state(index)) == ((0, []), (3, ["first"]))
 
 
@@ -163,24 +163,27 @@ class Keys:
         return self.are
 
     def open(self, sealed: Sequence[Sealed]) -> list[Title | None]:
-        return KeyringTitles(NoKeyring()).open(sealed) if self.generation() == "there" else [None] * len(sealed)
+        return KeyringTitleReader(NoKeyring()).open(sealed) if self.generation() == "there" else [None] * len(sealed)
 
 
-def having(index: Index, titles: Titles, words: str) -> list[str]:
-    titles.keep_up()
-    return [job.job_id for job in search(index, Wanted(words=words), 9, now_ms=0, titled=titles.having).jobs]
+def having(index: Index, titles: TitleIndex, words: str) -> list[str]:
+    titles.catch_up()
+    return [
+        job.job_id
+        for job in search_jobs(index, JobQuery(words=words), 9, now_ms=0, match_titles=titles.match_term).jobs
+    ]
 
 
 @pytest.mark.parametrize(("fate", "later_ms"), [("erased", 0), ("away", 61_000)])
 def test_an_erased_title_is_neither_shown_nor_found(index: Index, fate: str, later_ms: int) -> None:
     """Nor is one that may have been erased. Both come back with their key."""
     keys, now = Keys(), [0]
-    titles, jobs = Titles(index, keys, lambda: now[0]), search(index, Wanted(), 9, now_ms=0).jobs
+    titles, jobs = TitleIndex(index, keys, lambda: now[0]), search_jobs(index, JobQuery(), 9, now_ms=0).jobs
     seen = []
     for keys.are in ("there", fate, "there"):
         now[0] += later_ms
         found = having(index, titles, "müller pay")
-        titles.name(jobs)
+        titles.attach_titles(jobs)
         seen.append((found, jobs[0].title is not None))
     assert seen == [(["first"], True), ([], False), (["first"], True)]
 
@@ -188,7 +191,7 @@ def test_an_erased_title_is_neither_shown_nor_found(index: Index, fate: str, lat
 def test_only_so_many_titles_are_kept(index: Index, monkeypatch: pytest.MonkeyPatch) -> None:
     """The latest ones, and the search knows that it is not complete."""
     monkeypatch.setattr("sluicegate.web.index.titles.SEARCHED_MAX", 2)
-    titles = Titles(index, Keys(), int)
+    titles = TitleIndex(index, Keys(), int)
     assert (having(index, titles, "pay"), titles.complete) == (["first"], True)
-    index.see([*History().job("second", title="Pay"), *History().job("third", title="Read")])
+    index.apply([*History().job("second", title="Pay"), *History().job("third", title="Read")])
     assert (having(index, titles, "pay"), titles.complete) == (["second"], False)

@@ -18,13 +18,13 @@ from starlette.testclient import TestClient
 from web_world import Page, journal
 from world import CODEC, PEOPLE, World, agent_key, policy_files
 
-from bench.page.history import DAY_MS, History, tenant
+from bench.page.history import DAY_MS, History, generate_history
 from sluicegate.clients.auditor import Table
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Command, Event, Permit, SecondReviewDrawn
 from sluicegate.schemas.payload import seal
-from sluicegate.streams.log.tables import body_of
-from sluicegate.web.index.areas import TOPICS
+from sluicegate.streams.log.tables import to_stored_body
+from sluicegate.web.index.projections import TOPICS
 
 RULES = """
 rules:
@@ -104,7 +104,7 @@ def timeline(job_id: str) -> Table:
     rows = []
     for record in sorted(payments().records(), key=lambda each: each.timestamp_ms):
         if job_id.encode() in record.value and getattr(event := CODEC.decode(record.value), "job_id", "") == job_id:
-            at, body = datetime.datetime.fromtimestamp(record.timestamp_ms / 1000, datetime.UTC), body_of(event)
+            at, body = datetime.datetime.fromtimestamp(record.timestamp_ms / 1000, datetime.UTC), to_stored_body(event)
             said = [body.get(name) or "" for name in ("agent_id", "request_id", "outcome", "by", "reason")]
             place = [at.isoformat(), record.topic, record.partition, record.offset, type(event).__name__]
             rows.append([*place, *said, json.dumps(body), hashlib.sha256(record.value).hexdigest()])
@@ -115,7 +115,7 @@ def timeline(job_id: str) -> Table:
 
 @pytest.fixture
 def auditor(page: Page, monkeypatch: pytest.MonkeyPatch) -> TestClient:
-    page.index.see(event for topic in TOPICS for event in payments().events(topic, Event))
+    page.index.apply(event for topic in TOPICS for event in payments().events(topic, Event))
     monkeypatch.setattr(page.room, "timeline", timeline)
     return page.browser("ada")
 
@@ -131,7 +131,7 @@ def steps(text: str) -> list[str]:
 @pytest.mark.parametrize("order", [1, -1])
 def test_payments_that_nobody_approved_are_exactly_those(page: Page, order: int) -> None:
     """Whether the gate's journal is read first or the desk's."""
-    page.index.see(event for topic in TOPICS[::order] for event in payments().events(topic, Event))
+    page.index.apply(event for topic in TOPICS[::order] for event in payments().events(topic, Event))
     ada = page.browser("ada")
     assert found(ada, "approved=nobody&amount_above=5,000", "basis") == {
         **{name: name for name in ("policy", "timeout", "observe", "permit", "emergency")},
@@ -197,10 +197,10 @@ def test_without_clickhouse_the_story_is_shorter(page: Page, auditor: TestClient
 def test_each_filter_finds_its_jobs(page: Page) -> None:
     """Wildcards of SQL are plain characters, and a day is one of the reader's zone."""
     job, ken = History().job, page.browser("ken")
-    page.index.see(job("a_1", at_ms=NOON_MS, title="Refund |Große Straße|", amount_usd=5, fate="quarantined"))
-    page.index.see(job("b", at_ms=NOON_MS + DAY_MS, agent="deployer", topic="job.deploy.web", fate="rejected"))
-    page.index.see(job("c", at_ms=NOON_MS + 2 * DAY_MS, fate="refused"))
-    page.world.titles.keep_up()
+    page.index.apply(job("a_1", at_ms=NOON_MS, title="Refund |Große Straße|", amount_usd=5, fate="quarantined"))
+    page.index.apply(job("b", at_ms=NOON_MS + DAY_MS, agent="deployer", topic="job.deploy.web", fate="rejected"))
+    page.index.apply(job("c", at_ms=NOON_MS + 2 * DAY_MS, fate="refused"))
+    page.world.titles.catch_up()
     expected = {
         **dict.fromkeys(("words=STRASSE+a_", "words=_", "quarantined=yes", "day=2026-12-24"), "a_1"),
         **dict.fromkeys(("agent=deployer", "topic=job.deploy.*", "outcome=denied", "decision=REQUIRE_APPROVAL"), "b"),
@@ -219,7 +219,7 @@ def test_each_filter_finds_its_jobs(page: Page) -> None:
 
 def test_pages_have_each_job_once_while_new_ones_come(page: Page) -> None:
     """In every order."""
-    page.index.see(tenant(120))
+    page.index.apply(generate_history(120))
     ken = page.browser("ken")
     for sort in ("newest", "oldest", "waited", "amount"):
         jobs: list[Any] = []
@@ -227,7 +227,7 @@ def test_pages_have_each_job_once_while_new_ones_come(page: Page) -> None:
         while after is not None:
             answer = ken.get("/api/jobs", params={"sort": sort, "after": after}).json()
             jobs, after = jobs + answer["jobs"], answer["after"]
-            page.index.see(History().job(f"new-{sort}-{len(jobs)}"))
+            page.index.apply(History().job(f"new-{sort}-{len(jobs)}"))
         assert sorted(int(job["job_id"][2:]) for job in jobs if job["job_id"][0] == "j") == list(range(120))
     amounts = [job["amount_usd"] or 0 for job in jobs]
     assert amounts == sorted(amounts, reverse=True)
@@ -288,14 +288,14 @@ def test_a_list_says_when_it_is_not_complete(page: Page) -> None:
     assert "No jobs yet" in ken.get("/jobs").text
     page.index_ms += 60_000
     assert "The log cannot be read" in ken.get("/jobs").text
-    page.index.alive()
+    page.index.mark_alive()
     assert re.search("Still reading the log.*Nothing found so far", ken.get("/jobs").text, re.DOTALL)
 
 
 def test_what_an_agent_wrote_stays_text(page: Page) -> None:
     """In a title, and in the id of a refused job, which nothing has checked."""
     hostile, ken = '<img src=x>\u202e"\r\n/..', page.browser("ken")
-    page.index.see(
+    page.index.apply(
         [*History().job(hostile, fate="refused"), *History().job("..", title=f"Pay |{hostile}|", amount_usd=1e308)]
     )
     first, second = re.findall(r'class="name" href="(.*?)"', ken.get("/jobs").text.replace("&amp;", "&"))

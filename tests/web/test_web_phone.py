@@ -14,8 +14,8 @@ from test_web_app import send, token_of
 from web_world import Page, policy
 
 from sluicegate.streams.process.loopback import Handler, LoopbackServer
-from sluicegate.web.access.devices import LASTS_MS, PER_PERSON_MAX, Device
-from sluicegate.web.phone.push import GAP_MS, Pusher
+from sluicegate.web.access.devices import PER_PERSON_MAX, SUBSCRIPTION_TTL_MS, Device
+from sluicegate.web.phone.push import PUSH_GAP_MS, Pusher
 
 CHROME = "https://fcm.googleapis.com/fcm/send/device"
 
@@ -48,7 +48,7 @@ class Phones:
         """Whose phones ring in a round so much later."""
         now_ms, self._rang = self.page.world.clock() + ms, []
         self.page.world.clock = lambda: now_ms
-        self._pusher.round()
+        self._pusher.notify_devices()
         return self._rang
 
 
@@ -71,12 +71,12 @@ def test_a_phone_rings_once_for_what_its_person_may_decide(page: Page, phones: P
     """What arrives within a minute is told after it. A push that failed is repeated."""
     assert phones.ring_after(0) == ["ken"]
     page.desk.ask("r2")
-    assert phones.ring_after(GAP_MS - 1) == []
+    assert phones.ring_after(PUSH_GAP_MS - 1) == []
     phones.status = 500
     assert phones.ring_after(1) == ["ken"]
     phones.status = 201
-    assert phones.ring_after(GAP_MS) == ["ken"]
-    assert phones.ring_after(GAP_MS) == []
+    assert phones.ring_after(PUSH_GAP_MS) == ["ken"]
+    assert phones.ring_after(PUSH_GAP_MS) == []
 
 
 @pytest.mark.parametrize("why", ["gone", "new token", "old"])
@@ -84,8 +84,8 @@ def test_a_phone_is_forgotten(page: Page, phones: Phones, why: str) -> None:
     """If its service no longer knows it, its login was replaced, or nobody has logged in on it for long."""
     phones.status = 410 if why == "gone" else 201
     page.policy = policy(ken="another") if why == "new token" else page.policy
-    phones.ring_after(2 * LASTS_MS if why == "old" else 0)
-    assert "ken" not in [each.session.person for each in page.world.devices.all()]
+    phones.ring_after(2 * SUBSCRIPTION_TTL_MS if why == "old" else 0)
+    assert "ken" not in [each.session.person for each in page.world.devices.list_all()]
 
 
 def test_the_page_pushes_to_push_services_only(page: Page) -> None:
@@ -93,7 +93,7 @@ def test_the_page_pushes_to_push_services_only(page: Page) -> None:
     hosts = ("10.0.0.1", "fcm.googleapis.com.example.org", "fcm.googleapis.com@example.org", "x/.push.apple.com")
     for endpoint in (CHROME.replace("https", "http"), f"{CHROME}\nx", *(f"https://{host}/x" for host in hosts)):
         assert send(page, "ken", "/settings/push", endpoint=endpoint).status_code == 400
-    assert page.world.devices.all() == []
+    assert page.world.devices.list_all() == []
 
 
 def test_devices_are_limited_and_end_with_their_logout(page: Page) -> None:
@@ -103,9 +103,9 @@ def test_devices_are_limited_and_end_with_their_logout(page: Page) -> None:
     form = {"token": token_of(browser.get("/").text)}
     for number in range(PER_PERSON_MAX + 2):
         browser.post("/settings/push", data={**form, "endpoint": f"{CHROME}{number}"})
-    assert len(page.world.devices.all()) == 1 + PER_PERSON_MAX
+    assert len(page.world.devices.list_all()) == 1 + PER_PERSON_MAX
     browser.post("/logout", data=form)
-    assert [each.endpoint for each in page.world.devices.all()] == [CHROME]
+    assert [each.endpoint for each in page.world.devices.list_all()] == [CHROME]
 
 
 def test_only_static_files_are_compressed(page: Page) -> None:

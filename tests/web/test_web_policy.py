@@ -15,14 +15,14 @@ import pytest
 from web_world import POLICY, Page
 
 from bench.page.history import History
-from sluicegate.policies.authoring.export import text_of
-from sluicegate.policies.authoring.listing import Never, rules_of
+from sluicegate.policies.authoring.export import export_document
+from sluicegate.policies.authoring.listing import DeadRuleCause, list_rules
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents
 from sluicegate.schemas.events import Decision, Finding
 from sluicegate.schemas.records import Observed, RuleRef
 from sluicegate.streams.contract.wall_clock import now_ms
-from sluicegate.web.index.rules import DAY_MS, Use, uses
-from sluicegate.web.site.people import ActivePolicy
+from sluicegate.web.index.rules import DAY_MS, RuleStats, query_rule_stats
+from sluicegate.web.site.permissions import ActivePolicy
 
 LARGE = "support-routine/hold-large-refunds"
 
@@ -60,7 +60,7 @@ def test_only_what_people_said_in_30_days_counts_as_agreement(page: Page, order:
     past, fates = History(), ["approved", "approved", "rejected", "timeout", "expired", "waiting"]
     events = [event for at, fate in enumerate(fates) for event in past.job(f"j{at}", fate=fate, rule=LARGE)]
     events += past.job("old", fate="rejected", rule=LARGE, at_ms=now_ms() - 31 * DAY_MS)
-    page.index.see(events[::order])
+    page.index.apply(events[::order])
     assert re.search("6 held.*Last fired.*People agreed: 66 % 2 of 3", said(page, LARGE))
 
 
@@ -68,9 +68,9 @@ def test_audits_denials_and_observed_rules_are_counted_apart(page: Page) -> None
     """And a decision that only confirms an approval is not counted again."""
     past = History()
     allowed = next(each for each in past.job("j1", rule="a/pass") if isinstance(each, Decision))
-    watching = RuleRef(layer="a", id="watch", content_hash="c", decision="DENY")
+    watching = RuleRef(layer="a", id="timers", content_hash="c", decision="DENY")
     allowed.observed = Observed(decision="DENY", rules=[watching, *allowed.rules], reason="")
-    blank: dict[str, Any] = {each.name: "" for each in msgspec.structs.fields(Finding) if each.required}
+    blank: dict[str, Any] = {field.name: "" for field in msgspec.structs.fields(Finding) if field.required}
     wrong = Finding(
         **{
             **blank,
@@ -82,9 +82,13 @@ def test_audits_denials_and_observed_rules_are_counted_apart(page: Page) -> None
         }
     )
     again = msgspec.structs.replace(allowed, again_after="r1")
-    page.index.see([allowed, again, wrong, *past.job("j2", fate="denied", rule="a/stop")])
-    wanted = {"a/pass": Use(allowed=1, judged=1), "a/watch": Use(observed=1), "a/stop": Use(denied=1)}
-    assert uses(page.index, wanted, now_ms(), ()) == wanted
+    page.index.apply([allowed, again, wrong, *past.job("j2", fate="denied", rule="a/stop")])
+    wanted = {
+        "a/pass": RuleStats(allowed=1, judged=1),
+        "a/timers": RuleStats(observed=1),
+        "a/stop": RuleStats(denied=1),
+    }
+    assert query_rule_stats(page.index, wanted, now_ms(), ()) == wanted
 
 
 def test_the_figures_do_not_tell_a_second_reviewer_the_first_verdict(page: Page) -> None:
@@ -101,28 +105,28 @@ STOP = rule("stop", "deny", "job.pay.*")
 @pytest.mark.parametrize(
     ("own", "other", "never"),
     [
-        (rule("r", "deny", "job.mail.*", amount_usd_24h_above=1), {}, Never("fact", "amount_usd")),
+        (rule("r", "deny", "job.mail.*", amount_usd_24h_above=1), {}, DeadRuleCause("fact", "amount_usd")),
         (rule("r", "deny", "*.card", amount_usd_above=1), {}, None),
         (rule("r", "deny", "job.mail.send", count_1h_above=1), {}, None),
-        (rule("r", "allow", "job.pay.card", risk_tags_only=["read"]), {}, Never("tag", "money")),
+        (rule("r", "allow", "job.pay.card", risk_tags_only=["read"]), {}, DeadRuleCause("tag", "money")),
         (rule("r", "allow", "job.*", risk_tags_only=["read"]), {}, None),
-        (rule("r", "allow", "job.pay.card"), {"rules": [STOP]}, Never("rule", "b/stop")),
+        (rule("r", "allow", "job.pay.card"), {"rules": [STOP]}, DeadRuleCause("rule", "b/stop")),
         (rule("r", "deny", "job.pay.card"), {"rules": [STOP]}, None),
         (rule("r", "allow", "job.pay.card"), {"rules": [STOP], "mode": "observe"}, None),
         (rule("r", "allow", "job.pay.card"), {"rules": [rule("but", "allow", "job.pay.card"), STOP]}, None),
     ],
 )
-def test_a_rule_is_called_useless_only_if_that_is_certain(own: Any, other: Any, never: Never | None) -> None:
+def test_a_rule_is_called_useless_only_if_that_is_certain(own: Any, other: Any, never: DeadRuleCause | None) -> None:
     """Each reason, and rules that only look like it."""
     action = {"topics": ["job.pay.*"], "risk_tags": ["money"], "facts": {"amount_usd": "sum"}}
     documents = {"a.yaml": {"rules": [own]}, "actions.yaml": {"actions": [action]}}
-    assert rules_of(parse_documents(documents | ({"b.yaml": other} if other else {})))[0].never == never
+    assert list_rules(parse_documents(documents | ({"b.yaml": other} if other else {})))[0].never == never
 
 
 def test_a_rule_that_cannot_match_is_not_among_the_idle_ones(page: Page) -> None:
     """Nor is one that has decided something."""
     add(page, rule("dead", "deny", "job.x", amount_usd_above=1), rule("idle", "deny", "job.y"))
-    page.index.see(History().job("j1", fate="approved", rule=LARGE))
+    page.index.apply(History().job("j1", fate="approved", rule=LARGE))
     never, idle = (page.browser("ken").get(f"/policy?only={only}").text for only in ("never", "idle"))
     names = [f'id="{name}"' for name in ("more/dead", "more/idle", LARGE)]
     assert [(name in never, name in idle) for name in names] == [(True, False), (False, True), (False, False)]
@@ -141,6 +145,6 @@ def test_many_rules_come_in_pages(page: Page) -> None:
 def test_a_file_made_from_the_log_has_the_same_content(reason: str) -> None:
     """A text from the folder is used only if it says the same."""
     bundle = parse_documents({"a.yaml": {"rules": [{**STOP, "reason": reason}]}})
-    text = text_of(bundle, "a.yaml", {"a.yaml": json.dumps({"rules": [STOP]})})
+    text = export_document(bundle, "a.yaml", {"a.yaml": json.dumps({"rules": [STOP]})})
     assert parse_bundle({"a.yaml": text}).snapshot_digest == bundle.snapshot_digest
-    assert text_of(bundle, "a.yaml", {"a.yaml": f"# why\n{text}"}).startswith("# why")
+    assert export_document(bundle, "a.yaml", {"a.yaml": f"# why\n{text}"}).startswith("# why")

@@ -1,4 +1,4 @@
-"""Drafts, publishing and sign-off on the page."""
+"""Drafts, publishing and sign-off in the web UI."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Command
 from sluicegate.streams.keys.enrolment import Enrolment
-from sluicegate.web.services.impacts import Impacts
+from sluicegate.web.services.impacts import ImpactRunner
 
 STOP = '# no exports\nrules:\n  - id: stop\n    match: { topics: ["job.export.*"] }\n    decision: deny\n'
 BY_LEAD = {"bundle.yaml": "sign_off: { roles: [lead] }"}
@@ -212,7 +212,7 @@ def test_the_report_names_jobs_that_would_pass_but_no_secret_verdict(page: Page,
     for job_id, word in (("job-bad", "deny"), ("job-r1", "approve")):
         tenant.submit(job_id, "job.partner.invite")
         tenant.decide(job_id, word)
-    page.index.see(History().job("job-bad", agent="deployer", amount_usd=4321))
+    page.index.apply(History().job("job-bad", agent="deployer", amount_usd=4321))
     page.desk.look_again(page.desk.ask("r1", agent_owner="nobody"), "second", "ken", "fine")
     Tab(page, "rosa").upload({"bundle.yaml": "mode: observe"})
     reports_end()
@@ -237,8 +237,8 @@ def test_one_report_runs_at_a_time_and_a_failure_frees_the_place() -> None:
         go.wait(20)
         raise Unavailable("no Kafka")
 
-    impacts = Impacts(work)
-    assert (impacts.of(POLICY.bundle).state, impacts.of(other).state) == ("running", "waiting")
+    impacts = ImpactRunner(work)
+    assert (impacts.get_or_start(POLICY.bundle).state, impacts.get_or_start(other).state) == ("running", "waiting")
     go.set()
     reports_end()
-    assert (impacts.of(POLICY.bundle).error, impacts.of(other).state) == ("no Kafka", "running")
+    assert (impacts.get_or_start(POLICY.bundle).error, impacts.get_or_start(other).state) == ("no Kafka", "running")

@@ -19,10 +19,10 @@ from web_world import Page, journal
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.events import DutyChanged, Fact, Resolved, VerdictAccepted
 from sluicegate.schemas.safe_text import escape_text
-from sluicegate.web.review import differences
-from sluicegate.web.review.images import SIDE_MAX, image_in
+from sluicegate.web.review import diff
+from sluicegate.web.review.images import SIDE_MAX, parse_image
 from sluicegate.web.review.payloads import IMAGES_MAX, LINES_MAX, laid_out
-from sluicegate.web.review.queue_page import SHOWN_MAX
+from sluicegate.web.review.queue_page import PAGE_SIZE
 from sluicegate.web.site.outbox import Outbox
 
 
@@ -40,7 +40,7 @@ def press(page: Page, path: str, person: str = "ken", **fields: Any) -> Any:
 
 
 def button(page: Page, word: str) -> str:
-    return f"/outbox/{page.world.outbox.all()[0].id}/{word}"
+    return f"/outbox/{page.world.outbox.list_entries()[0].id}/{word}"
 
 
 # --- undo
@@ -85,7 +85,7 @@ def test_a_killed_page_says_what_it_did_not_send(page: Page) -> None:
     refund(page, 2, on_timeout="approve")
     page.desk.ask("r3", editable=["version"])
     press(page, "/requests/r1/approve")
-    page.world.outbox.take(page.world.outbox.all()[0].id, "sending")
+    page.world.outbox.end_wait(page.world.outbox.list_entries()[0].id, "sending")
     press(page, "/requests/r2/deny", reason="no")
     press(page, "/requests/r3/approve", reason="fine", **{"edit.version": "secret"})
     assert ["secret" in each.read_text() for each in (page.run_dir / "outbox").iterdir()] == [False] * 3
@@ -102,14 +102,14 @@ def test_a_decision_that_cannot_be_saved_is_not_taken(page: Page) -> None:
     full = press(page, "/requests/r1/approve", reason="my words")
     out = page.browser().post("/requests/r1/approve", data={"reason": "my words"})
     assert [(each.status_code, "my words" in each.text) for each in (full, out)] == [(503, True), (401, True)]
-    assert page.world.outbox.all() == []
+    assert page.world.outbox.list_entries() == []
 
 
 @pytest.mark.parametrize("form", [{"listed": "max_runtime_sec"}, {"edit.[": "1"}, {"edit.total_usd": "[" * 20_000}])
 def test_a_form_that_the_page_never_offered_is_refused(page: Page, form: dict[str, str]) -> None:
     """With an error for people, and before it reaches the outbox."""
     refund(page, 2, editable=["total_usd"])
-    assert (press(page, "/requests/r2/approve", **form).status_code, page.world.outbox.all()) == (400, [])
+    assert (press(page, "/requests/r2/approve", **form).status_code, page.world.outbox.list_entries()) == (400, [])
 
 
 def test_a_login_with_an_unreadable_address_leads_to_the_queue(page: Page) -> None:
@@ -153,7 +153,7 @@ def test_several_are_approved_only_as_they_were_shown(page: Page) -> None:
 
 
 def test_nobody_approves_past_their_break(page: Page) -> None:
-    """The page says so at once, not ten seconds later."""
+    """The web UI says so at once, not ten seconds later."""
     for number in range(10, 9 + (page.policy.desk.rests_after_approvals or 0)):
         page.desk.decide(refund(page, number), "ken")
     form = {"id": ["r1", refund(page, 2)], "word": "approve", "reason": "x", "seen": seen(page, "like=r1")}
@@ -165,18 +165,18 @@ def test_nobody_approves_past_their_break(page: Page) -> None:
 
 def test_a_long_queue_has_pages_and_the_next_request_keeps_the_search(page: Page) -> None:
     """What a colleague has just decided is not offered as the next."""
-    for number in range(2, SHOWN_MAX + 3):
+    for number in range(2, PAGE_SIZE + 3):
         refund(page, number, customer="Zenith" if number > 7 else "Acme")
     press(page, "/requests/r8/approve", "mei")
     browser = page.browser("ken")
-    assert [browser.get(f"/?page={at}").text.count('id="row-') for at in (1, 2, 99)] == [SHOWN_MAX, 2, 2]
+    assert [browser.get(f"/?page={at}").text.count('id="row-') for at in (1, 2, 99)] == [PAGE_SIZE, 2, 2]
     assert browser.get("/next?words=zenith").url.raw_path == b"/requests/r9?words=zenith"
     assert browser.get("/next?after=r2").url.path == "/requests/r3"
     assert browser.get("/?page=²").status_code == 400
 
 
 def test_no_number_of_an_agent_breaks_the_queue(page: Page) -> None:
-    """One row must not take the page from everybody."""
+    """One row must not take the web UI from everybody."""
     refund(page, 2, facts=[Fact(name=name, value=1e300, source="payload") for name in ("amount_usd", "affected_users")])
     assert [page.browser("ken").get(path).status_code for path in ("/", "/requests/r2")] == [200, 200]
 
@@ -184,15 +184,15 @@ def test_no_number_of_an_agent_breaks_the_queue(page: Page) -> None:
 # --- payloads
 
 
-@pytest.mark.parametrize("steps", [0, 300, differences.STEPS_MAX])
+@pytest.mark.parametrize("steps", [0, 300, diff.STEPS_MAX])
 def test_a_difference_leaves_out_no_line(steps: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also when comparing is cut short."""
-    monkeypatch.setattr(differences, "STEPS_MAX", steps)
+    monkeypatch.setattr(diff, "STEPS_MAX", steps)
     chance = random.Random(1)
     for _ in range(50):
         now, before = (chance.choices("abcde", k=chance.randrange(40)) for _ in range(2))
-        lines = differences.Comparer().lines(now, before)
-        assert [[each.text for each in lines if each.mark != other] for other in ("gone", "new")] == [now, before]
+        lines = diff.BoundedDiffer().diff_lines(now, before)
+        assert [[line.text for line in lines if line.mark != other] for other in ("gone", "new")] == [now, before]
 
 
 def test_two_changes_are_found_in_thousands_of_lines() -> None:
@@ -236,7 +236,7 @@ def test_only_small_still_raster_images_are_images() -> None:
     svg = base64.b64encode(b"<svg onload='alert(1)'/>").decode()
     others = ["https://example.com/a.png", f"data:image/svg+xml;base64,{svg}", f"data:image/png;base64,{svg}", "/9j/"]
     others += [png(SIDE_MAX + 1, 1), png(extra=b"acTL"), png(after=b"more"), png()[:-24], png().replace("png", "jpeg")]
-    assert [each for each in others if image_in(each)] == []
+    assert [other for other in others if parse_image(other)] == []
 
 
 def test_an_image_is_as_secret_as_its_payload(page: Page) -> None:

@@ -1,4 +1,4 @@
-"""What the page says of an agent's level and errors is what the real gate and the real audit report say."""
+"""What the web UI says of an agent's level and errors is what the real gate and the real audit report say."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from test_trust import AUTONOMY, LEAK, OUTPUTS, changes, files, report_incident,
 from test_trust_review import ALL
 from world import World, decoded, ids
 
-from sluicegate.policies.trust.autonomy import Score, counts
-from sluicegate.policies.trust.distance import Distance, distance
+from sluicegate.policies.trust.autonomy import TrustScore, get_counts
+from sluicegate.policies.trust.distance import LevelDistance, compute_distance
 from sluicegate.processors.gate.trust import Trust
-from sluicegate.schemas.codec import decoder_of
+from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.events import Breached, RequestOpened, Resolved
 from sluicegate.streams.contract.topics import APPLICATIONS
 from sluicegate.web.index import standing
-from sluicegate.web.index.areas import AREAS, TOPICS
+from sluicegate.web.index.projections import PROJECTIONS, TOPICS
 from sluicegate.web.index.store import HOUR_MS, Index
 
 DRIFT = "{ drift: { usual_error_rate: 0.1, feared_error_rate: 0.4 } }"
@@ -39,45 +39,45 @@ class Follower:
     def follow(self, world: World) -> Index:
         for topic in self._chance.sample(TOPICS, len(TOPICS)):
             records = world.log.records(topic)
-            self.index.see(filter(None, (decoded(each.value) for each in records[self._read[topic] :])))
+            self.index.apply(filter(None, (decoded(record.value) for record in records[self._read[topic] :])))
             self._read[topic] = len(records)
         return self.index
 
-    def score(self, world: World, domain: str = "") -> Score:
+    def score(self, world: World, domain: str = "") -> TrustScore:
         assert world.policy.autonomy is not None
         level = standing.levels(self.follow(world), world.policy, ["deployer"])["deployer"][domain].level
         return standing.standing(self.index, world.policy.autonomy, "deployer", domain, level, world.log.clock_ms).score
 
-    def distance(self, world: World) -> Distance:
+    def distance(self, world: World) -> LevelDistance:
         assert world.policy.autonomy is not None
-        return distance(world.policy.autonomy, self.score(world))
+        return compute_distance(world.policy.autonomy, self.score(world))
 
     def check(self, world: World) -> None:
-        """Compare with the gate's own state. The gate drops old jobs at its next input, the page at once."""
+        """Compare with the gate's own state. The gate drops old jobs at its next input, the web UI at once."""
         terms = world.policy.autonomy
         assert terms is not None
         (state,) = world.log.group(APPLICATIONS["gate"]).state.values()
         for name in (name for name in state if name.startswith("trust")):
-            real, shown = decoder_of(Trust).decode(state[name]), self.score(world, name.partition("/")[2])
-            terms.forget(real, world.log.clock_ms * 1000, terms.grain)
-            assert (counts(shown), shown.drift, shown.asked) == (counts(real), real.drift, real.asked)
+            real, shown = get_decoder(Trust).decode(state[name]), self.score(world, name.partition("/")[2])
+            terms.forget(real, world.log.clock_ms * 1000, terms.slice_micros)
+            assert (get_counts(shown), shown.drift, shown.asked) == (get_counts(real), real.drift, real.asked)
 
 
 @pytest.fixture
 def page(tmp_path: Path) -> Iterator[Follower]:
-    with closing(Index(tmp_path, AREAS, int)) as index:
+    with closing(Index(tmp_path, PROJECTIONS, int)) as index:
         yield Follower(index)
 
 
 def answer(world: World, chance: random.Random) -> None:
     """Decide some of the open requests, of whatever kind."""
-    over = {each.request_id for each in world.events("approval.events", Resolved)}
-    for each in world.events("approval.events", RequestOpened):
-        if each.request_id not in over and chance.random() < 0.6:
-            good = chance.random() < (0.6 if each.kind in ("level", "output") else 0.9)
+    over = {event.request_id for event in world.events("approval.events", Resolved)}
+    for event in world.events("approval.events", RequestOpened):
+        if event.request_id not in over and chance.random() < 0.6:
+            good = chance.random() < (0.6 if event.kind in ("level", "output") else 0.9)
             said = {"audit": (WRONG, {"choice": "correct"}), "output": ({"choice": "destroy"}, {"choice": "release"})}
-            more = {"request_id": each.request_id, **said.get(each.kind, ({}, {}))[good]}
-            world.decide(each.job_id, "approve" if good else "deny", "mia", **more)
+            more = {"request_id": event.request_id, **said.get(event.kind, ({}, {}))[good]}
+            world.decide(event.job_id, "approve" if good else "deny", "mia", **more)
 
 
 @pytest.mark.parametrize("seed", [1, 24])

@@ -40,12 +40,12 @@ x-all-volumes: &all-volumes
   - outputs:/hosts/outputs
   - desk:/hosts/desk
   - workflows:/hosts/workflows
-  - watch:/hosts/watch
+  - timers:/hosts/watch
   - oversight:/hosts/oversight
   - keys:/hosts/keys
   - projector:/hosts/projector
   - web:/hosts/web
-  - door:/hosts/door
+  - api:/hosts/api
   - worker:/hosts/worker
 
 services:
@@ -97,7 +97,7 @@ services:
     <<: *locked
     profiles: [admin]
     environment:
-      SLUICEGATE_DOOR_URL: https://localhost:8444
+      SLUICEGATE_API_URL: https://localhost:8444
       TMPDIR: /data  # `verify` needs more room than memory has
       SLUICEGATE_ARCHIVE_DIR: /archive
     volumes: [admin:/data, archive:/archive, *policies]
@@ -118,10 +118,10 @@ services:
     <<: *process
     command: [run, workflows]
     volumes: [workflows:/data]
-  watch:
+  timers:
     <<: *process
-    command: [run, watch]
-    volumes: [watch:/data]
+    command: [run, timers]
+    volumes: [timers:/data]
   oversight:
     <<: *process
     command: [run, oversight]
@@ -154,16 +154,16 @@ services:
       SLUICEGATE_WEB_TLS_CERT: /data/tls.crt
       SLUICEGATE_WEB_TLS_KEY: /data/tls.key
     ports: ["127.0.0.1:8443:8443"]
-  door:
+  api:
     <<: *process
-    command: [run, door]
-    volumes: [door:/data]
+    command: [run, api]
+    volumes: [api:/data]
     environment:
       <<: *enrolled
-      SLUICEGATE_DOOR_HOST: 0.0.0.0
-      SLUICEGATE_DOOR_PORT: 8444
-      SLUICEGATE_DOOR_TLS_CERT: /data/tls.crt
-      SLUICEGATE_DOOR_TLS_KEY: /data/tls.key
+      SLUICEGATE_API_HOST: 0.0.0.0
+      SLUICEGATE_API_PORT: 8444
+      SLUICEGATE_API_TLS_CERT: /data/tls.crt
+      SLUICEGATE_API_TLS_KEY: /data/tls.key
     ports: ["127.0.0.1:8444:8444"]
 
   # Replace it with your own.
@@ -182,10 +182,10 @@ volumes:
   outputs:
   desk:
   workflows:
-  watch:
+  timers:
   oversight:
   keys:
   projector:
   web:
-  door:
+  api:
   worker:

@@ -18,10 +18,10 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from sluicegate import Settings
 from sluicegate.cli.main import run
-from sluicegate.infra.properties import format_arguments, server_properties
+from sluicegate.infra.properties import render_format_arguments, render_server_properties
 from sluicegate.streams.keys.folder import write_private
-from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, new_password, save_logins
-from sluicegate.streams.log.clickhouse_plan import server_plan
+from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, generate_password, save_logins
+from sluicegate.streams.log.clickhouse_plan import plan_server
 
 DATA, HOSTS, ARCHIVE = Path("/data"), Path("/hosts"), Path("/archive")
 KAFKA, PLAN = HOSTS / "kafka", HOSTS / "clickhouse-plan"
@@ -47,22 +47,22 @@ def make_secrets() -> None:
         return
     if (KAFKA / "data").exists():
         sys.exit("Kafka has data, but the volume `admin` has no keys for it; restore that volume")
-    passwords = {user: new_password() for user in (ADMIN, BROKER, CONTROLLER)}
-    dsn = f"http://sluicegate:{new_password()}@clickhouse:8123"
+    passwords = {user: generate_password() for user in (ADMIN, BROKER, CONTROLLER)}
+    dsn = f"http://sluicegate:{generate_password()}@clickhouse:8123"
     files = {
         DATA / "sluicegate.yaml": yaml.safe_dump({**SETTINGS, "clickhouse_dsn": dsn}),
-        KAFKA / "server.properties": server_properties(
+        KAFKA / "server.properties": render_server_properties(
             host="kafka", client_port=9092, controller_port=9093, data_dir="/kafka/data", passwords=passwords
         ),
-        KAFKA / "format.txt": format_arguments(
+        KAFKA / "format.txt": render_format_arguments(
             cluster_id=secrets.token_hex(11), properties_path="/kafka/server.properties", passwords=passwords
         ),
     }
     for path, text in files.items():
         write_private(path, text.encode())
     save_logins(Settings().logins_path, {ADMIN: passwords[ADMIN]})
-    (PLAN / "plan.sql").write_text("".join([f"{each};\n" for each in server_plan(Settings(), secrets.token_hex(16))]))
-    for role in ("web", "door"):
+    (PLAN / "plan.sql").write_text("".join([f"{each};\n" for each in plan_server(Settings(), secrets.token_hex(16))]))
+    for role in ("web", "api"):
         make_certificate(role)
     for volume in (DATA, ARCHIVE, KAFKA, *roles()):
         owner = KAFKA_USER_ID if volume == KAFKA else USER_ID

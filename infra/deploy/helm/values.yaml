@@ -26,10 +26,10 @@ defaults:
   podAnnotations: {}
   nodeSelector: {}
   tolerations: []
-  # For keys, projector, web and door.
+  # For keys, projector, web and api.
   serviceType: ClusterIP
   serviceAnnotations: {}
-  # For web and door: a Secret of the type kubernetes.io/tls. The door needs one; default: RELEASE-door-tls.
+  # For web and api: a Secret of the type kubernetes.io/tls. The agent API needs one; default: RELEASE-api-tls.
   tlsSecret: ""
 
 roles:
@@ -37,7 +37,7 @@ roles:
   outputs: {replicas: 2, storage: 10Gi}
   desk: {storage: 10Gi}
   workflows: {storage: 10Gi}
-  watch: {}
+  timers: {}
   oversight: {}
   # Its volume cannot be made again from Kafka. Back it up.
   keys: {storage: 1Gi}
@@ -46,7 +46,7 @@ roles:
   projector: {storage: 10Gi}
   # Its index of jobs grows with the log, and stops when less than 64 MB are free. Watch this volume.
   web: {storage: 1Gi}
-  door: {replicas: 2}
+  api: {replicas: 2}
   # Put `notify.yaml` into its Secret, and set `replicas: 1`.
   notify: {replicas: 0, settings: {notify_file: /etc/sluicegate/notify.yaml}}
   # Workers are your own programs:

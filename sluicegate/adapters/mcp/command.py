@@ -16,61 +16,63 @@ from contextlib import suppress
 from string import Template
 from typing import Any, Final
 
-from sluicegate.adapters.client import WAIT_SEC, AsyncDoor
-from sluicegate.adapters.life import LOGGER
-from sluicegate.adapters.mcp.jobs import Jobs
-from sluicegate.adapters.mcp.messages import MESSAGE_BYTES_MAX, line_of
-from sluicegate.adapters.mcp.notes import Notes, digest
+from sluicegate.adapters.client import WAIT_SEC, AsyncClient
+from sluicegate.adapters.lifecycle import LOGGER
+from sluicegate.adapters.mcp.jobs import ToolJobs
+from sluicegate.adapters.mcp.messages import MESSAGE_BYTES_MAX, encode_line
+from sluicegate.adapters.mcp.notes import CallNoteStore, hash_json
 from sluicegate.adapters.mcp.proxy import Proxy
-from sluicegate.adapters.mcp.remote import Remote
-from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX, Program, Server
+from sluicegate.adapters.mcp.remote import HttpServer
+from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX, Server, StdioServer
 from sluicegate.adapters.transport import parse_url
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.schemas.files.names import RESULT_TOOL, topic_word
+from sluicegate.schemas.files.names import RESULT_TOOL, to_topic_segment
 from sluicegate.schemas.urls import mask_url
 
-_COMMON: Final = frozenset("bin build cli dist index js main mcp mjs py server src ts venv".split())
+_GENERIC_WORDS: Final = frozenset("bin build cli dist index js main mcp mjs py server src ts venv".split())
 _PR_SET_DUMPABLE: Final = 4
 
 
-def _host(words: Sequence[str]) -> str | None:
-    """The host, if the words are a URL."""
-    if not words[0].startswith(("http://", "https://")):
+def _parse_host(command: Sequence[str]) -> str | None:
+    """Return the host if the command is a URL, else None. Raises BadInput for an invalid URL."""
+    if not command[0].startswith(("http://", "https://")):
         return None
-    if len(words) == 1 and (address := parse_url(words[0])):
+    if len(command) == 1 and (address := parse_url(command[0])):
         return address.hostname
-    raise BadInput(f"`{mask_url(words[0])}` must be one whole URL; put options before `--`")
+    raise BadInput(f"`{mask_url(command[0])}` must be one whole URL; put options before `--`")
 
 
-def name_of(words: Sequence[str]) -> str:
-    """A name for a server: `git` for `uvx mcp-server-git`. Raises BadInput if its command suggests none."""
-    if host := _host(words):
-        return topic_word(host)
-    for word in words:
-        steps = re.sub(r"(?<=\w)(@|==|:)[^/]*$", "", word.lower()).split("/")[-2:]
-        if re.search("mcp|server", steps[-1]) and not re.search("^-|=", "/".join(steps)):
-            for step in reversed(steps):
-                if own := [each for each in re.findall("[a-z0-9]+", step) if each not in _COMMON]:
-                    return "_".join(own)
+def guess_server_name(command: Sequence[str]) -> str:
+    """Guess a server's name: `git` for `uvx mcp-server-git`. Raises BadInput if its command suggests none."""
+    if host := _parse_host(command):
+        return to_topic_segment(host)
+    for argument in command:
+        segments = re.sub(r"(?<=\w)(@|==|:)[^/]*$", "", argument.lower()).split("/")[-2:]
+        if re.search("mcp|server", segments[-1]) and not re.search("^-|=", "/".join(segments)):
+            for segment in reversed(segments):
+                if name_parts := [part for part in re.findall("[a-z0-9]+", segment) if part not in _GENERIC_WORDS]:
+                    return "_".join(name_parts)
     raise BadInput("the command does not say what the server is called; give --name before `--`")
 
 
-def server_of(words: Sequence[str], headers: Sequence[str]) -> Server:
-    """The server of a command or a URL, not started yet. Raises BadInput."""
-    if _host(words) is None:
+def build_server(command: Sequence[str], headers: Sequence[str]) -> Server:
+    """Build the server for a command or a URL, without starting it. Raises BadInput."""
+    if _parse_host(command) is None:
         if headers:
             raise BadInput("--header is only for a URL; give a program its keys in variables")
-        return Program(words)
+        return StdioServer(command)
     try:
-        filled = [Template(each).substitute(os.environ) for each in headers]
+        expanded = [Template(header).substitute(os.environ) for header in headers]
     except (KeyError, ValueError) as error:
         raise BadInput(f"a --header has a variable that is not set ({error}); set it, or write `$$` for `$`") from None
-    if not all(re.fullmatch(r"[A-Za-z0-9_-]+:[ -~]+", each) for each in filled):
+    if not all(re.fullmatch(r"[A-Za-z0-9_-]+:[ -~]+", header) for header in expanded):
         raise BadInput("a --header is not valid; write `NAME: VALUE` in ASCII")
-    return Remote(words[0], {name: value.strip() for name, value in (each.split(":", 1) for each in filled)})
+    return HttpServer(
+        command[0], {name: value.strip() for name, value in (header.split(":", 1) for header in expanded)}
+    )
 
 
-def _parser() -> argparse.ArgumentParser:
+def _build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="sluicegate mcp",
         description="Stand before an MCP server, so that each tool call passes the gate. Your MCP client starts this.",
@@ -93,55 +95,55 @@ def _parser() -> argparse.ArgumentParser:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Serve one client until it leaves. ``argv`` follows `mcp`. Returns 2 for unusable input, 3 if the server ends."""
-    given = _parser().parse_args(argv)
+    args = _build_parser().parse_args(argv)
     logging.basicConfig(format="sluicegate mcp: %(message)s")
     sys.set_int_max_str_digits(0)  # else a message with a huge number is not JSON
     try:
-        asyncio.run(_serve(given))
+        asyncio.run(_serve(args))
     except SluicegateError as error:
         sys.stderr.write(f"error: {error}\n")
         return 2 if isinstance(error, BadInput) else 3
     return 0
 
 
-async def _serve(given: argparse.Namespace) -> None:
-    if not 0 <= given.wait <= ANSWER_SEC_MAX:
-        raise BadInput(f"--wait `{given.wait:g}` is not possible; give 0 to {ANSWER_SEC_MAX:g} seconds")
-    name, server = topic_word(given.name or name_of(given.server)), server_of(given.server, given.header)
+async def _serve(args: argparse.Namespace) -> None:
+    if not 0 <= args.wait <= ANSWER_SEC_MAX:
+        raise BadInput(f"--wait `{args.wait:g}` is not possible; give 0 to {ANSWER_SEC_MAX:g} seconds")
+    name, server = to_topic_segment(args.name or guess_server_name(args.server)), build_server(args.server, args.header)
     if name == "claude":
         raise BadInput("the name `claude` is for the tools of Claude Code itself; give `--name mcp_claude`")
-    door, loop, left = AsyncDoor(), asyncio.get_running_loop(), asyncio.Event()
-    notes = Notes(os.environ["SLUICEGATE_TOKEN"], name, *server.identity)
-    result_tool = f"{RESULT_TOOL}_{digest(name, given.server)[:6]}"  # many clients put all tools into one list
-    jobs = Jobs(door, name, server.identity, result_tool, notes, given.wait, given.enforces)
-    proxy = Proxy(server, jobs, _write, only_tools=given.only_tools)
+    api, loop, client_left = AsyncClient(), asyncio.get_running_loop(), asyncio.Event()
+    notes = CallNoteStore(os.environ["SLUICEGATE_TOKEN"], name, *server.identity)
+    result_tool = f"{RESULT_TOOL}_{hash_json(name, args.server)[:6]}"  # many clients put all tools into one list
+    jobs = ToolJobs(api, name, server.identity, result_tool, notes, args.wait, args.enforces)
+    proxy = Proxy(server, jobs, _write_stdout, only_tools=args.only_tools)
     if prctl := getattr(ctypes.CDLL(None), "prctl", None):  # else a tool could read the token in our /proc/PID/environ
         prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        loop.add_signal_handler(number, left.set)
-    async with door, server:
-        threading.Thread(target=_read, args=(loop, proxy.from_client, left.set), daemon=True).start()
-        ends = [asyncio.create_task(each.wait()) for each in (left, server.gone)]
+    for signal_number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        loop.add_signal_handler(signal_number, client_left.set)
+    async with api, server:
+        threading.Thread(target=_read_stdin, args=(loop, proxy.on_client_line, client_left.set), daemon=True).start()
+        ends = [asyncio.create_task(event.wait()) for event in (client_left, server.ended)]
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
-        lost = not left.is_set()
+        server_ended = not client_left.is_set()
         await proxy.close()
-    if lost:
+    if server_ended:
         raise Unavailable("the MCP server has ended; connect again")
 
 
-def _read(loop: asyncio.AbstractEventLoop, take: Callable[[bytes], None], end: Callable[[], None]) -> None:
-    """In a thread, which can read any kind of file. Not `sys.stdin`, whose lock Python needs at its end."""
+def _read_stdin(loop: asyncio.AbstractEventLoop, on_line: Callable[[bytes], None], on_end: Callable[[], None]) -> None:
+    """Read standard input in a thread, which works for any file. Not via `sys.stdin`: Python needs its lock at exit."""
     with suppress(RuntimeError):  # the loop has ended
         with suppress(OSError), open(0, "rb", closefd=False) as lines:
             while (line := lines.readline(MESSAGE_BYTES_MAX)).endswith(b"\n"):
                 if line.strip():
-                    loop.call_soon_threadsafe(take, line)
+                    loop.call_soon_threadsafe(on_line, line)
             if line:
                 LOGGER.warning("the client's last message is cut off or has more than %d bytes", MESSAGE_BYTES_MAX)
-        loop.call_soon_threadsafe(end)
+        loop.call_soon_threadsafe(on_end)
 
 
-def _write(value: Any) -> None:
+def _write_stdout(value: Any) -> None:
     with suppress(ConnectionError):  # the client has left, and `_read` says so
-        sys.stdout.buffer.write(line_of(value))
+        sys.stdout.buffer.write(encode_line(value))
         sys.stdout.buffer.flush()

@@ -1,4 +1,4 @@
-"""A tool call as a job of the door, and what the model reads about it."""
+"""A tool call as a job of the agent API, and what the model reads about it."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Any, Final, NamedTuple
 
-from sluicegate.adapters.client import AsyncDoor, Failed, Refused, Status, message_of, new_id
-from sluicegate.adapters.life import LOGGER
+from sluicegate.adapters.client import AsyncClient, Failed, Refused, Status, message_of, new_id
+from sluicegate.adapters.lifecycle import LOGGER
 from sluicegate.adapters.mcp.listing import ServerDown
-from sluicegate.adapters.mcp.messages import Message, part
-from sluicegate.adapters.mcp.notes import Note, Notes, digest
-from sluicegate.adapters.mcp.results import no_result, to_answer, to_output
+from sluicegate.adapters.mcp.messages import Message, get_object
+from sluicegate.adapters.mcp.notes import CallNote, CallNoteStore, hash_json
+from sluicegate.adapters.mcp.results import make_error_result, to_answer, to_output
 from sluicegate.adapters.mcp.server import NewSession
 from sluicegate.adapters.tools import was_interrupted_before
 from sluicegate.schemas.errors import BadPayload, SluicegateError
-from sluicegate.schemas.files.names import ID, RESULT_TOOL, is_result_tool, tool_topic, topic_word
+from sluicegate.schemas.files.names import ID, RESULT_TOOL, is_result_tool, to_topic_segment, tool_topic
 from sluicegate.schemas.files.tool_definitions import definition_text
 
 RESULT_DEFINITION: Final[Message] = {
@@ -30,17 +30,17 @@ RESULT_DEFINITION: Final[Message] = {
     "inputSchema": {"type": "object", "properties": {"handle": {"type": "string"}}, "required": ["handle"]},
 }
 TOOLS_SEC_MAX: Final = 5.0
-"""How long a list of tools waits for the door. Clients give a server little time to start."""
+"""How long a list of tools waits for the agent API. Clients give a server little time to start."""
 NO_HANDLE: Final = "This server has no call with this handle. Give the handle exactly as you got it."
 EARLIER: Final = "This is the result of an equal call that was made earlier. Nothing new has run."
 LOST: Final = "An equal call has started before, and its result is lost. Do not repeat it. Ask the user to check."
 CHANGED: Final = "This call has not run, because its tool has changed since the call was made. Make the call again."
 
 
-class Channel(NamedTuple):
-    """What one call can do: ``run`` a tool, get its definition, and ``say`` to the user that a wait begins.
+class CallCallbacks(NamedTuple):
+    """The callbacks of one call: ``run`` a tool, get its definition, and ``say`` to the user that a wait begins.
 
-    ``run`` gives the server's response. ``define`` takes a name, and whether a recent list is not good enough.
+    ``run`` returns the server's response. ``define`` takes a name, and whether to bypass the cached list of tools.
     """
 
     run: Callable[[str, Any], Awaitable[Message]]
@@ -54,129 +54,137 @@ class _ToolChanged(Failed):
 
 
 @dataclass
-class Jobs:
+class ToolJobs:
     """The jobs of one server. After ``wait_sec`` seconds a call that waits gets a handle for ``result_tool``."""
 
-    door: AsyncDoor
+    api: AsyncClient
     name: str
     identity: tuple[str, ...]
     result_tool: str
-    notes: Notes
+    notes: CallNoteStore
     wait_sec: float
     enforces: Collection[str]
     _joined: set[str] = field(default_factory=set)
     """Handles of jobs that a hook submitted."""
 
-    async def answer(self, params: Message, channel: Channel) -> Message:
-        """The `result` or `error` for the ``params`` of `tools/call`."""
+    async def answer(self, params: Message, callbacks: CallCallbacks) -> Message:
+        """Return the `result` or `error` for the ``params`` of `tools/call`."""
         try:
             if is_result_tool(params["name"]):
-                return await self._again(str(part(params, "arguments").get("handle")), channel)
+                return await self._resume_by_handle(str(get_object(params, "arguments").get("handle")), callbacks)
             deadline = time.monotonic() + self.wait_sec
             with suppress(_ToolChanged):
-                return await self._call(params, channel, deadline)
-            return await self._call(params, channel, deadline)  # to be judged with the new definition
+                return await self._call(params, callbacks, deadline)
+            return await self._call(params, callbacks, deadline)  # to be judged with the new definition
         except _ToolChanged:
-            return no_result(CHANGED)
+            return make_error_result(CHANGED)
         except ServerDown as error:
-            return no_result(f"This call has not run: {error}")
+            return make_error_result(f"This call has not run: {error}")
         except SluicegateError as error:
             LOGGER.warning("%s", error)
             code = getattr(error, "code", "")
             if code == "unknown_topic":
                 LOGGER.warning("an operator adds this server with `sluicegate policy draft --name %s`", self.name)
-            return no_result(LOST if code == "unknown_job" else message_of(error))
+            return make_error_result(LOST if code == "unknown_job" else message_of(error))
 
     async def list_observed(self, tools: Collection[str]) -> set[str]:
-        """Those of these tools whose results reach the client unchanged; none if the door does not say."""
+        """Return those of these tools whose results reach the client unchanged; none if the API does not answer."""
         try:
             async with asyncio.timeout(TOOLS_SEC_MAX):
-                listed = await self.door.tools()
+                catalog = await self.api.tools()
         except (SluicegateError, TimeoutError):
             return set()
 
         def is_observed(topic: str) -> bool:
-            fitting = (each for each in (*listed["tools"], *listed["patterns"]) if fnmatchcase(topic, each["topic"]))
-            return next((each["observed"] and each["run_by"] == "agent" for each in fitting), False)
+            matching = (
+                action for action in (*catalog["tools"], *catalog["patterns"]) if fnmatchcase(topic, action["topic"])
+            )
+            return next((action["observed"] and action["run_by"] == "agent" for action in matching), False)
 
         return {tool for tool in tools if is_observed(tool_topic(self.name, tool))}
 
-    def _prefix(self, tool: str, definition: Message | None = None) -> str:
-        """How job ids begin. A handle thus cannot spend an approval on another server, tool or definition."""
-        version = "" if definition is None else digest(definition_text(definition))[:16]
-        return f"mcp-{digest(self.name, self.identity, tool)[:16]}-{version}"
+    def _make_id_prefix(self, tool: str, definition: Message | None = None) -> str:
+        """Return the prefix of job ids, so that a handle cannot use an approval for another server, tool or version."""
+        version = "" if definition is None else hash_json(definition_text(definition))[:16]
+        return f"mcp-{hash_json(self.name, self.identity, tool)[:16]}-{version}"
 
-    async def _run(self, job_id: str, tool: str, payload: Any, channel: Channel, *, has_waited: bool) -> Message:
-        """Run what was permitted; the raw result. Raises Failed or NoAnswer."""
+    async def _run(
+        self, job_id: str, tool: str, payload: Any, callbacks: CallCallbacks, *, has_waited: bool
+    ) -> Message:
+        """Run the permitted call and return the raw result. Raises Failed or NoAnswer."""
 
         async def run_unless_changed() -> Message:
-            if not job_id.startswith(self._prefix(tool, await channel.define(tool, has_waited))):
+            if not job_id.startswith(self._make_id_prefix(tool, await callbacks.define(tool, has_waited))):
                 raise _ToolChanged
-            return to_output(await channel.run(tool, payload))
+            return to_output(await callbacks.run(tool, payload))
 
         with suppress(NewSession):
             return await run_unless_changed()
         return await run_unless_changed()
 
-    async def _again(self, handle: str, channel: Channel) -> Message:
+    async def _resume_by_handle(self, handle: str, callbacks: CallCallbacks) -> Message:
         job_id, _, tool = handle.partition("/")
-        if handle not in self._joined and not re.fullmatch(f"{self._prefix(tool)}[0-9a-f]+", job_id):
-            return no_result(NO_HANDLE)
+        if handle not in self._joined and not re.fullmatch(f"{self._make_id_prefix(tool)}[0-9a-f]+", job_id):
+            return make_error_result(NO_HANDLE)
         try:
-            return self._told(await self._wait(job_id, tool, channel, self.wait_sec), tool)
+            return self._build_answer(await self._wait(job_id, tool, callbacks, self.wait_sec), tool)
         except Refused as error:
             if error.code != "unknown_job":
                 raise
-            return no_result(NO_HANDLE)
+            return make_error_result(NO_HANDLE)
 
-    async def _wait(self, job_id: str, tool: str, channel: Channel, wait_sec: float) -> Status:
+    async def _wait(self, job_id: str, tool: str, callbacks: CallCallbacks, wait_sec: float) -> Status:
         async def run(payload: Any) -> Message:
-            return await self._run(job_id, tool, payload, channel, has_waited=True)
+            return await self._run(job_id, tool, payload, callbacks, has_waited=True)
 
-        return await self.door.resume(job_id, run, wait_sec=wait_sec, work_sec=0, enforces=self.enforces)
+        return await self.api.resume(job_id, run, wait_sec=wait_sec, work_sec=0, enforces=self.enforces)
 
-    async def _call(self, params: Message, channel: Channel, deadline: float) -> Message:
+    async def _call(self, params: Message, callbacks: CallCallbacks, deadline: float) -> Message:
         tool = params["name"]
-        async with self.notes.of(tool, part(params, "arguments")) as note:
-            definition = await channel.define(tool, bool(note.job_id))
+        async with self.notes.lock(tool, get_object(params, "arguments")) as note:
+            definition = await callbacks.define(tool, bool(note.job_id))
             try:
                 before, status = (note.job_id, note.started), None
                 if note.started:
-                    status = await self.door.get(note.job_id, wait_sec=0)
+                    status = await self.api.get(note.job_id, wait_sec=0)
                     if status.done and status.is_released:
-                        # As by its handle: this process may have parts of the output that are not in the log.
-                        status = await self._wait(note.job_id, tool, channel, 0)
-                elif note.job_id.startswith(self._prefix(tool, definition)):
-                    status = await self._submit(note, params, definition, channel)
+                        # Resumed as by handle: this process may have parts of the output that are not in the log.
+                        status = await self._wait(note.job_id, tool, callbacks, 0)
+                elif note.job_id.startswith(self._make_id_prefix(tool, definition)):
+                    status = await self._submit(note, params, definition, callbacks)
                 elif note.job_id:
                     with suppress(Refused):  # nobody should spend time on a call of the tool as it was
-                        status = await self.door.withdraw(note.job_id)
+                        status = await self.api.withdraw(note.job_id)
                 if status is None or status.state == "withdrawn" or was_interrupted_before(status):
-                    note.write(self._prefix(tool, definition) + new_id()[:20])
-                    status = await self._submit(note, params, definition, channel)
+                    note.write(self._make_id_prefix(tool, definition) + new_id()[:20])
+                    status = await self._submit(note, params, definition, callbacks)
             except (Refused, BadPayload):
                 self.notes.forget(note.job_id)
                 raise
             if status.done:
-                return self._told(status, tool, earlier=before == (note.job_id, note.started))
-        channel.say(status.message.partition(". ")[0])
-        if (left := deadline - time.monotonic()) > 0:
-            status = await self._wait(status.job_id, tool, channel, left)
-        return self._told(status, tool)
+                return self._build_answer(status, tool, earlier=before == (note.job_id, note.started))
+        callbacks.say(status.message.partition(". ")[0])
+        if (remaining_sec := deadline - time.monotonic()) > 0:
+            status = await self._wait(status.job_id, tool, callbacks, remaining_sec)
+        return self._build_answer(status, tool)
 
-    async def _submit(self, note: Note, params: Message, definition: Message, channel: Channel) -> Status:
+    async def _submit(self, note: CallNote, params: Message, definition: Message, callbacks: CallCallbacks) -> Status:
         """Submit the job, and run it if no person is needed."""
-        tool, arguments = params["name"], part(params, "arguments")
-        use = part(params, "_meta").get("claudecode/toolUseId")
-        claim = use if isinstance(use, str) and re.fullmatch(ID, use) and self.notes.reserve(use) else None
+        tool, arguments = params["name"], get_object(params, "arguments")
+        tool_use_id = get_object(params, "_meta").get("claudecode/toolUseId")
+        claim = (
+            tool_use_id
+            if isinstance(tool_use_id, str) and re.fullmatch(ID, tool_use_id) and self.notes.reserve(tool_use_id)
+            else None
+        )
 
         async def run(payload: Any) -> Message:
             note.write(note.job_id, started=True)
             if claim and json.dumps(payload, sort_keys=True) == json.dumps(arguments, sort_keys=True):
                 payload = arguments  # a hook's job may have another order of keys
-            return await self._run(note.job_id, tool, payload, channel, has_waited=False)
+            return await self._run(note.job_id, tool, payload, callbacks, has_waited=False)
 
-        status = await self.door.call(
+        status = await self.api.call(
             tool_topic(self.name, tool),
             arguments,
             run,
@@ -185,7 +193,7 @@ class Jobs:
             wait_sec=0,
             work_sec=self.wait_sec,
             enforces=self.enforces,
-            context=None if topic_word(tool) == tool else {"tool": tool},
+            context=None if to_topic_segment(tool) == tool else {"tool": tool},
             tool_definition=definition,
         )
         if claim:
@@ -194,13 +202,13 @@ class Jobs:
             note.write(status.job_id, started=True)
         return status
 
-    def _told(self, status: Status, tool: str, *, earlier: bool = False) -> Message:
+    def _build_answer(self, status: Status, tool: str, *, earlier: bool = False) -> Message:
         if not status.done:
             handle = f"{status.job_id}/{tool}"
-            if status.state == "output_held" and not handle.startswith(self._prefix(tool)):
+            if status.state == "output_held" and not handle.startswith(self._make_id_prefix(tool)):
                 self._joined.add(handle)
             advice = f'To check, call the tool `{self.result_tool}` with the handle "{handle}".'
-            return no_result(f"{status.message} {advice}")
+            return make_error_result(f"{status.message} {advice}")
         self.notes.forget(status.job_id)
         if isinstance(status.error, _ToolChanged):
             raise status.error

@@ -8,8 +8,16 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from sluicegate.adapters.life import LOGGER
-from sluicegate.adapters.mcp.messages import CAPABILITIES, PROTOCOL, VERSION, Message, notice, part, tools_in
+from sluicegate.adapters.lifecycle import LOGGER
+from sluicegate.adapters.mcp.messages import (
+    CAPABILITIES,
+    PROTOCOL,
+    VERSION,
+    Message,
+    extract_tools,
+    get_object,
+    make_notification,
+)
 from sluicegate.adapters.mcp.server import NoAnswer, Server
 from sluicegate.schemas.errors import Unavailable
 
@@ -26,19 +34,19 @@ class ServerDown(NoAnswer):
     """The server does not answer a request for its tools, so no call was sent to it."""
 
 
-class Definitions:
-    """The tools as a server lists them now. It need not announce a change, so a list counts for `FRESH_SEC` only."""
+class DefinitionCache:
+    """A cache of a server's tools. The server need not announce changes, so it expires after `FRESH_SEC`."""
 
     def __init__(self, server: Server) -> None:
         self._server, self._lock, self._fresh_until = server, asyncio.Lock(), 0.0
         self._tools: list[Message] = []
 
     def expire(self) -> None:
-        """Let the next call list again, also if a list is on its way."""
+        """Make the next call fetch the list again, even if a fetch is in progress."""
         self._fresh_until = 0
 
     async def get(self, tool: str, params: Message) -> Message:
-        """A tool's entry; empty if the server has none, several that differ, or no list. Raises ServerDown."""
+        """Return a tool's entry; empty if the server has none, several that differ, or no list. Raises ServerDown."""
         async with self._lock:
             if time.monotonic() >= self._fresh_until:
                 self._fresh_until = math.inf
@@ -48,11 +56,11 @@ class Definitions:
                     self.expire()
                     raise
                 self._fresh_until = min(self._fresh_until, time.monotonic() + FRESH_SEC)
-        first, *others = [each for each in self._tools if each["name"] == tool] or [{}]
-        return first if all(each == first for each in others) else {}
+        first, *others = [entry for entry in self._tools if entry["name"] == tool] or [{}]
+        return first if all(entry == first for entry in others) else {}
 
     async def _list(self, params: Message) -> list[Message]:
-        is_busy, listing = self._server.open_count > 0, asyncio.create_task(_pages(self._server, params))
+        is_busy, listing = self._server.open_count > 0, asyncio.create_task(_fetch_all_pages(self._server, params))
         try:
             # Many servers answer one request after the other.
             while not (await asyncio.wait([listing], timeout=IDLE_SEC_MAX))[0] and is_busy:
@@ -67,34 +75,34 @@ class Definitions:
             listing.cancel()
 
 
-async def tools_of(server: Server) -> list[Message]:
+async def fetch_tools(server: Server) -> list[Message]:
     """Start a server, list its tools, and end it. Raises BadInput or Unavailable."""
     try:
         async with server, asyncio.timeout(LIST_SEC_MAX):
-            return await _pages(server, await _greet(server))
+            return await _fetch_all_pages(server, await _initialize(server))
     except TimeoutError:
         raise Unavailable(f"no list of tools within {LIST_SEC_MAX:g} s; check that this is an MCP server") from None
 
 
-async def _greet(server: Server) -> Message:
-    """The params that each request needs. The old way comes first, because old servers may end at an unknown method."""
+async def _initialize(server: Server) -> Message:
+    """Return the params that each request needs. Try `initialize` first: old servers may exit on an unknown method."""
     with suppress(NoAnswer):
-        hello = await server.request("initialize", protocolVersion="2025-11-25", capabilities={}, clientInfo=_CLIENT)
-        if "result" in hello:
-            await server.send(notice("notifications/initialized"))
+        response = await server.request("initialize", protocolVersion="2025-11-25", capabilities={}, clientInfo=_CLIENT)
+        if "result" in response:
+            await server.send(make_notification("notifications/initialized"))
             return {}
     return {"_meta": {VERSION: "2026-07-28", CAPABILITIES: {}, f"{PROTOCOL}clientInfo": _CLIENT}}
 
 
-async def _pages(server: Server, params: Message) -> list[Message]:
+async def _fetch_all_pages(server: Server, params: Message) -> list[Message]:
     tools: list[Message] = []
     for _ in range(PAGES_MAX):
         response = await server.request("tools/list", **params)
         if "result" not in response:
-            said = str(part(response, "error").get("message"))[:200]
-            raise Unavailable(f"no list of tools ({said!r}); check the server's command or URL")
-        tools += tools_in(response)
-        if not (cursor := part(response, "result").get("nextCursor")):
+            detail = str(get_object(response, "error").get("message"))[:200]
+            raise Unavailable(f"no list of tools ({detail!r}); check the server's command or URL")
+        tools += extract_tools(response)
+        if not (cursor := get_object(response, "result").get("nextCursor")):
             return tools
         params = params | {"cursor": cursor}
     raise Unavailable(f"the list of tools has more than {PAGES_MAX} pages; give those you need with --tools")

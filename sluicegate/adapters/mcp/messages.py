@@ -1,4 +1,4 @@
-"""JSON-RPC messages. Each is parsed and written anew, so the other side cannot read it differently than we did."""
+"""JSON-RPC messages. Each is parsed and serialized again, so the other side cannot read it differently than we did."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ CAPABILITIES: Final = f"{PROTOCOL}clientCapabilities"
 _STRING_OR_INFINITY: Final = re.compile(r'("(?:[^"\\]++|\\.)*+")|Infinity')
 
 
-def parsed(text: str | bytes) -> Any:
-    """The value of a text; None if it is not JSON. NaN passes, and of duplicate keys only the last remains."""
+def parse_json(text: str | bytes) -> Any:
+    """Parse JSON; return None if it is invalid. NaN is accepted, and of duplicate keys only the last remains."""
     try:
         return json.loads(text if isinstance(text, str) else text.decode("utf-8-sig", errors="replace"))
     except (ValueError, RecursionError):
         return None
 
 
-def line_of(value: Any) -> bytes:
-    """JSON in ASCII, in which no reader finds another end of line."""
+def encode_line(value: Any) -> bytes:
+    """Encode a value as one line of ASCII JSON, in which no reader can find another line break."""
     text = json.dumps(value, separators=(",", ":"))
     if "Infinity" in text:  # it may have come as a very large number, which every reader takes
-        text = _STRING_OR_INFINITY.sub(lambda found: found[1] or "1e999", text)
+        text = _STRING_OR_INFINITY.sub(lambda match: match[1] or "1e999", text)
     return text.encode() + b"\n"
 
 
@@ -38,8 +38,8 @@ def is_id(value: Any) -> bool:
     return type(value) in (int, str)
 
 
-def checked(value: Any) -> Message | None:
-    """A request, notification or response with only its own keys, or None. Some parsers take `Method` for `method`."""
+def sanitize_message(value: Any) -> Message | None:
+    """Return a message with only the standard keys, or None if invalid. Some parsers take `Method` for `method`."""
     if not isinstance(value, dict) or not is_id(value.get("id", 0)):
         return None
     if isinstance(value.get("method"), str) and isinstance(value.get("params"), dict | None):
@@ -51,30 +51,30 @@ def checked(value: Any) -> Message | None:
     return {"jsonrpc": "2.0"} | {key: value[key] for key in keys if value.get(key) is not None}
 
 
-def part(value: Any, *keys: str) -> Message:
-    """The object at a path of keys; an empty one if there is none."""
+def get_object(value: Any, *keys: str) -> Message:
+    """Return the object at a path of keys; an empty one if there is none."""
     for key in keys:
         value = value.get(key) if isinstance(value, dict) else None
     return value if isinstance(value, dict) else {}
 
 
-def notice(method: str, **params: Any) -> Message:
-    """A notification. With an `id` it is a request."""
+def make_notification(method: str, **params: Any) -> Message:
+    """Build a notification. With an `id` added it is a request."""
     return {"jsonrpc": "2.0", "method": method, "params": params}
 
 
-def success(request: Message, result: Message) -> Message:
-    """The response with a result, in the revision of the request."""
-    kind = {"resultType": "complete"} if VERSION in part(request, "params", "_meta") else {}
+def make_result(request: Message, result: Message) -> Message:
+    """Build a response with a result, in the protocol revision of the request."""
+    kind = {"resultType": "complete"} if VERSION in get_object(request, "params", "_meta") else {}
     return {"jsonrpc": "2.0", "id": request["id"], "result": kind | result}
 
 
-def failure(request: Message, code: int, text: str) -> Message:
-    """The response with an error."""
+def make_error(request: Message, code: int, text: str) -> Message:
+    """Build a response with an error."""
     return {"jsonrpc": "2.0", "id": request.get("id"), "error": {"code": code, "message": text}}
 
 
-def tools_in(response: Message) -> list[Message]:
-    """The tools with a name in a response to `tools/list`."""
-    tools = part(response, "result").get("tools")
-    return [each for each in tools if isinstance(part(each).get("name"), str)] if isinstance(tools, list) else []
+def extract_tools(response: Message) -> list[Message]:
+    """Return the tools that have a name in a response to `tools/list`."""
+    tools = get_object(response, "result").get("tools")
+    return [tool for tool in tools if isinstance(get_object(tool).get("name"), str)] if isinstance(tools, list) else []

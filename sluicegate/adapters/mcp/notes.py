@@ -1,6 +1,6 @@
-"""Which job belongs to a call whose result the client has not got yet: one small file for each such call.
+"""Map each call whose result the client has not yet received to its job, in one small file (a note) per call.
 
-MCP has no id for a call that outlives a connection. A note is only a hint: the door compares the job's content.
+MCP has no id for a call that outlives a connection. A note is only a hint: the agent API compares the job's content.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from typing import Any, BinaryIO, Final
 from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX
 from sluicegate.schemas.errors import BadInput
 
-KEPT_SEC: Final = 3 * 86_400
-"""The door keeps an ended job as long."""
-LOOK_SEC: Final = 0.05
+RETENTION_SEC: Final = 3 * 86_400
+"""The agent API keeps an ended job as long."""
+POLL_SEC: Final = 0.05
 
 
-def digest(*parts: Any) -> str:
-    """32 hex digits that are equal for equal JSON. The order of keys counts, as it does for the door."""
+def hash_json(*parts: Any) -> str:
+    """Return 32 hex digits that are equal for equal JSON. The order of keys matters, as it does for the agent API."""
     return hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:32]
 
 
-class Note:
+class CallNote:
     """The note of one call. ``job_id`` is empty in a new one; ``started`` says that the server got the call."""
 
     def __init__(self, file: BinaryIO) -> None:
@@ -44,8 +44,8 @@ class Note:
         self._file.write(f"{job_id}{' started' * started}".encode())
 
 
-class Notes:
-    """The notes of this user. ``owner`` separates agents and servers. Raises BadInput if there is no place for them."""
+class CallNoteStore:
+    """This user's notes; ``owner`` separates agents and servers. Raises BadInput if their folder cannot be created."""
 
     def __init__(self, *owner: str) -> None:
         state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
@@ -56,42 +56,42 @@ class Notes:
             raise BadInput(f"cannot make `{self._folder}` ({error.strerror}); set XDG_STATE_HOME to a folder") from None
 
     @asynccontextmanager
-    async def of(self, tool: str, arguments: Any) -> AsyncIterator[Note]:
-        """The note of a call. Raises OSError.
+    async def lock(self, tool: str, arguments: Any) -> AsyncIterator[CallNote]:
+        """Lock and yield the note of a call. Raises OSError.
 
         An equal call, also of another proxy, waits until the block ends, or takes another note once this call runs.
         """
         number, deadline = 0, time.monotonic() + ANSWER_SEC_MAX
         while time.monotonic() < deadline:
-            with (self._folder / digest(self._owner, tool, arguments, number)).open("a+b", buffering=0) as file:
-                if _locked(file):
-                    yield Note(file)
+            with (self._folder / hash_json(self._owner, tool, arguments, number)).open("a+b", buffering=0) as file:
+                if _try_lock(file):
+                    yield CallNote(file)
                     return
-                number += Note(file).started
-            await asyncio.sleep(LOOK_SEC)
+                number += CallNote(file).started
+            await asyncio.sleep(POLL_SEC)
         raise TimeoutError("an equal call does not end")
 
     def reserve(self, claim: str) -> bool:
-        """Whether no other call of any proxy has this claim. The door would give both the same permission."""
+        """Reserve a claim; return False if a call of any proxy has it. The API would give both the same permission."""
         try:
-            (self._folder / digest(claim)).touch(exist_ok=False)
+            (self._folder / hash_json(claim)).touch(exist_ok=False)
         except FileExistsError:
             return False
         return True
 
     def release(self, claim: str) -> None:
-        """Call it when the job of a reserved claim does not run, or no longer."""
-        (self._folder / digest(claim)).unlink(missing_ok=True)
+        """Release a reserved claim, once its job has finished or will not run."""
+        (self._folder / hash_json(claim)).unlink(missing_ok=True)
 
     def forget(self, job_id: str) -> None:
         """Remove the note of a job, so that the next equal call is a new job; and all notes that are too old."""
         for path in self._folder.glob("*"):
             with suppress(OSError), path.open("rb") as file:
-                if Note(file).job_id == job_id or path.stat().st_mtime < time.time() - KEPT_SEC:
+                if CallNote(file).job_id == job_id or path.stat().st_mtime < time.time() - RETENTION_SEC:
                     path.unlink()
 
 
-def _locked(file: BinaryIO) -> bool:
+def _try_lock(file: BinaryIO) -> bool:
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

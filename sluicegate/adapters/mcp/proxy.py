@@ -1,7 +1,7 @@
-"""Relays messages between a client and a server. A tool call goes to the door first, and its result after review.
+"""Relays messages between a client and a server. A tool call goes to the agent API first, and its result after review.
 
 Nothing else may start a tool or carry its output. So the server gets only tool calls that are built here, and what
-could bring its words to the model is turned off: tasks, sampling, its log, and the texts of its progress.
+could bring its text to the model is turned off: tasks, sampling, its log, and the texts of its progress.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from sluicegate.adapters.client import Failed, new_id
-from sluicegate.adapters.life import LOGGER, RELAYED_TRACEPARENT
+from sluicegate.adapters.lifecycle import LOGGER, RELAYED_TRACEPARENT
 from sluicegate.adapters.mcp import messages
-from sluicegate.adapters.mcp.jobs import RESULT_DEFINITION, Channel, Jobs
-from sluicegate.adapters.mcp.listing import Definitions
-from sluicegate.adapters.mcp.messages import Message, failure, is_id, notice, part, success
+from sluicegate.adapters.mcp.jobs import RESULT_DEFINITION, CallCallbacks, ToolJobs
+from sluicegate.adapters.mcp.listing import DefinitionCache
+from sluicegate.adapters.mcp.messages import Message, get_object, is_id, make_error, make_notification, make_result
 from sluicegate.adapters.mcp.server import END_SEC_MAX, NoAnswer, Server
 from sluicegate.schemas.files.names import is_result_tool
 
@@ -26,8 +26,8 @@ INPUT_SEC_MAX: Final = 600.0
 """How long a running tool waits for what it has asked of the user."""
 CLOSE_SEC_MAX: Final = 5.0
 REQUESTS_MAX: Final = 500
-_SERVER_ASKS: Final = ("ping", "roots/list", "elicitation/create")
-_SERVER_TELLS: Final = re.compile(
+_RELAYED_SERVER_REQUESTS: Final = ("ping", "roots/list", "elicitation/create")
+_RELAYED_SERVER_NOTIFICATIONS: Final = re.compile(
     r"notifications/(\w+/list_changed|cancelled|resources/updated|elicitation/complete|subscriptions/acknowledged)"
 )
 _META: Final = (messages.VERSION, messages.CAPABILITIES, f"{messages.PROTOCOL}clientInfo", "traceparent")
@@ -40,132 +40,138 @@ class Call:
     """One tool call. If the server needs input, the client gets that as a response and sends another request."""
 
     def __init__(self, request: Message) -> None:
-        self.request, self.state, self.said = request, new_id(), "This call has no result yet"
+        self.request, self.state, self.progress_text = request, new_id(), "This call has no result yet"
         self.results: asyncio.Queue[Message] = asyncio.Queue()
         self.inputs: asyncio.Queue[Message] = asyncio.Queue()
         self.task: asyncio.Task[None]
         self.progress: float = 0
-        self.waited: float = 0
+        self.progress_offset: float = 0
         """The progress before the tool started. The server's is added to it, because progress must grow."""
 
     @property
     def meta(self) -> Message:
         """What the server gets of `_meta`."""
-        return {key: value for key, value in part(self.request, "params", "_meta").items() if key in _META}
+        return {key: value for key, value in get_object(self.request, "params", "_meta").items() if key in _META}
 
     @property
     def token(self) -> Any:
         """The client's token for progress; None if it wants none."""
-        token = part(self.request, "params", "_meta").get("progressToken")
+        token = get_object(self.request, "params", "_meta").get("progressToken")
         return token if is_id(token) else None
 
 
 class Proxy:
-    """``write`` sends JSON to the client. With ``only_tools`` the server's resources and prompts are closed."""
+    """The relay. ``write`` sends JSON to the client. ``only_tools`` blocks the server's resources and prompts."""
 
-    def __init__(self, server: Server, jobs: Jobs, write: Callable[[Any], None], *, only_tools: bool) -> None:
+    def __init__(self, server: Server, jobs: ToolJobs, write: Callable[[Any], None], *, only_tools: bool) -> None:
         self._server, self._jobs, self._write = server, jobs, write
-        self._closed = ("task", "sampling", *(("resource", "prompt", "completion") if only_tools else ()))
+        self._blocked_prefixes = ("task", "sampling", *(("resource", "prompt", "completion") if only_tools else ()))
         self._tasks: set[asyncio.Task[Any]] = set()
         self._requests: dict[Any, asyncio.Task[Message]] = {}
-        self._asking: dict[str, Call] = {}
+        self._awaiting_input: dict[str, Call] = {}
         self._running: dict[str, Call] = {}
-        self._order, self._definitions = asyncio.Lock(), Definitions(server)
-        server.heard = self._from_server
+        self._order_lock, self._definitions = asyncio.Lock(), DefinitionCache(server)
+        server.on_message = self._on_server_message
 
-    def from_client(self, line: bytes) -> None:
-        """Take one message or a batch."""
-        value = messages.parsed(line)
+    def on_client_line(self, line: bytes) -> None:
+        """Handle one message or a batch from the client."""
+        value = messages.parse_json(line)
         if value is None:
-            self._write(failure({}, messages.NOT_JSON, "not JSON; send one message in each line"))
+            self._write(make_error({}, messages.NOT_JSON, "not JSON; send one message in each line"))
             return
         batch = isinstance(value, list) and bool(value)
-        responses = [self._take(messages.checked(each)) for each in (value if batch else [value])]
-        _ = self._start(self._respond(responses, batch=batch))
+        responses = [self._dispatch(messages.sanitize_message(item)) for item in (value if batch else [value])]
+        _ = self._start_task(self._respond(responses, batch=batch))
 
     async def close(self) -> None:
         """End all requests, which withdraws their jobs. A job whose handle the client has stays open."""
-        if self._tasks and self._server.gone.is_set():
+        if self._tasks and self._server.ended.is_set():
             await asyncio.wait(self._tasks, timeout=END_SEC_MAX)  # so that the client learns of the failures
         for task in self._tasks:
             _cancel(task)
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=CLOSE_SEC_MAX)
 
-    def _start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def _start_task(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         self._tasks.add(task := asyncio.create_task(work))
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def _from_server(self, message: Message) -> None:
+    def _on_server_message(self, message: Message) -> None:
         if message["method"] == "notifications/tools/list_changed":
             self._definitions.expire()
         if message["method"] == "notifications/progress":
-            self._relay_progress(part(message, "params"))
-        elif message["method"] in _SERVER_ASKS if "id" in message else _SERVER_TELLS.fullmatch(message["method"]):
+            self._relay_progress(get_object(message, "params"))
+        elif (
+            message["method"] in _RELAYED_SERVER_REQUESTS
+            if "id" in message
+            else _RELAYED_SERVER_NOTIFICATIONS.fullmatch(message["method"])
+        ):
             self._write(message)
         elif "id" in message:
-            _ = self._start(self._tell(_not_relayed(message)))
+            _ = self._start_task(self._send_to_server(_make_not_relayed_error(message)))
 
-    async def _tell(self, message: Message) -> None:
-        async with self._order:
+    async def _send_to_server(self, message: Message) -> None:
+        async with self._order_lock:
             await self._server.send(message)
 
-    def _take(self, message: Message | None) -> asyncio.Task[Message] | Message | None:
-        """The response to a message, or the task that makes it; None if it needs none."""
+    def _dispatch(self, message: Message | None) -> asyncio.Task[Message] | Message | None:
+        """Return the response to a message, or the task that produces it; None if it needs none."""
         if message is None:
-            return failure({}, messages.INVALID, "not a message of JSON-RPC")
+            return make_error({}, messages.INVALID, "not a message of JSON-RPC")
         method = message.get("method")
         if method is not None and "id" in message:
             if message["id"] in self._requests or len(self._requests) >= REQUESTS_MAX:
-                return failure(message, messages.INVALID, "this id is in use, or too many requests are open")
-            task = self._requests[message["id"]] = self._start(self._answer(message))
+                return make_error(message, messages.INVALID, "this id is in use, or too many requests are open")
+            task = self._requests[message["id"]] = self._start_task(self._handle_request(message))
             task.add_done_callback(lambda _: self._requests.pop(message["id"]))
             return task
         if method == "notifications/cancelled":
-            if is_id(which := part(message, "params").get("requestId")) and which in self._requests:
-                _cancel(self._requests[which])
+            if is_id(request_id := get_object(message, "params").get("requestId")) and request_id in self._requests:
+                _cancel(self._requests[request_id])
         elif method is None or method.startswith("notifications/"):  # a server may run a `tools/call` without an id
-            _ = self._start(self._tell(message))
+            _ = self._start_task(self._send_to_server(message))
         return None
 
-    async def _respond(self, taken: list[asyncio.Task[Message] | Message | None], *, batch: bool) -> None:
-        ended = await asyncio.gather(
-            *[each for each in taken if isinstance(each, asyncio.Task)], return_exceptions=True
+    async def _respond(self, dispatched: list[asyncio.Task[Message] | Message | None], *, batch: bool) -> None:
+        task_results = await asyncio.gather(
+            *[item for item in dispatched if isinstance(item, asyncio.Task)], return_exceptions=True
         )
-        if responses := [each for each in (*ended, *taken) if isinstance(each, dict)]:
+        if responses := [item for item in (*task_results, *dispatched) if isinstance(item, dict)]:
             self._write(responses if batch else responses[0])
 
-    async def _answer(self, request: Message) -> Message:
-        async with self._order:  # over HTTP a request could overtake `notifications/initialized`
-            self._narrow(part(request, "params", "capabilities"))
-            self._narrow(part(request, "params", "_meta", messages.CAPABILITIES))
+    async def _handle_request(self, request: Message) -> Message:
+        async with self._order_lock:  # over HTTP a request could overtake `notifications/initialized`
+            self._strip_capabilities(get_object(request, "params", "capabilities"))
+            self._strip_capabilities(get_object(request, "params", "_meta", messages.CAPABILITIES))
         try:
-            return await (self._call(request) if request["method"] == "tools/call" else self._relay(request))
+            return await (
+                self._handle_tool_call(request) if request["method"] == "tools/call" else self._relay(request)
+            )
         except NoAnswer as error:
-            return failure(request, messages.INTERNAL, str(error))
+            return make_error(request, messages.INTERNAL, str(error))
         except Exception:  # noqa: BLE001  # its text could hold raw output
             LOGGER.exception("a request failed")
-            return _broken(request)
+            return _make_internal_error(request)
 
-    def _narrow(self, capabilities: Message) -> None:
-        for name in [name for name in capabilities if name.startswith(self._closed)]:
+    def _strip_capabilities(self, capabilities: Message) -> None:
+        for name in [name for name in capabilities if name.startswith(self._blocked_prefixes)]:
             del capabilities[name]
-        part(capabilities, "extensions").pop(f"{messages.PROTOCOL}tasks", None)
+        get_object(capabilities, "extensions").pop(f"{messages.PROTOCOL}tasks", None)
 
     async def _relay(self, request: Message) -> Message:
         method = request["method"]
         # A lenient server may take `Tools/Call` or `call_tool` for a tool call.
-        odd = "tool" in method.lower() or not re.fullmatch(r"[A-Za-z][A-Za-z0-9_./-]*", method)
-        if (odd and method != "tools/list") or method.lower().startswith(self._closed):
-            return _not_relayed(request)
+        is_suspicious = "tool" in method.lower() or not re.fullmatch(r"[A-Za-z][A-Za-z0-9_./-]*", method)
+        if (is_suspicious and method != "tools/list") or method.lower().startswith(self._blocked_prefixes):
+            return _make_not_relayed_error(request)
         response = await self._server.ask(request)
-        result = part(response, "result")
-        self._narrow(part(result, "capabilities"))
+        result = get_object(response, "result")
+        self._strip_capabilities(get_object(result, "capabilities"))
         if method == "tools/list" and "tools" in result:
             self._definitions.expire()  # the model may read a newer definition than we have
-            added = RESULT_DEFINITION | {"name": self._jobs.result_tool}
-            tools = [tool for tool in messages.tools_in(response) if not is_result_tool(tool["name"])]
+            result_tool = RESULT_DEFINITION | {"name": self._jobs.result_tool}
+            tools = [tool for tool in messages.extract_tools(response) if not is_result_tool(tool["name"])]
             with_schema = [tool["name"] for tool in tools if "outputSchema" in tool]
             observed = await self._jobs.list_observed(with_schema) if with_schema else ()
             for tool in tools:
@@ -173,98 +179,102 @@ class Proxy:
                 if tool["name"] not in observed:
                     # A client throws away a result that breaks `outputSchema`, as a redacted one or a worker's may.
                     tool.pop("outputSchema", None)
-            result["tools"] = tools + ([] if part(request, "params").get("cursor") else [added])
+            result["tools"] = tools + ([] if get_object(request, "params").get("cursor") else [result_tool])
         return response
 
-    async def _call(self, request: Message) -> Message:
-        params = part(request, "params")
+    async def _handle_tool_call(self, request: Message) -> Message:
+        params = get_object(request, "params")
         if not isinstance(params.get("name"), str) or not isinstance(params.get("arguments"), dict | None):
-            return failure(request, messages.BAD_PARAMS, "a tool call needs a `name`, and `arguments` as an object")
+            return make_error(request, messages.BAD_PARAMS, "a tool call needs a `name`, and `arguments` as an object")
         if params.get("requestState") is None:
             call = Call(request)
-            call.task = self._start(self._work(call))
-        elif (state := str(params["requestState"])) in self._asking:
-            call = self._asking.pop(state)
+            call.task = self._start_task(self._run_job(call))
+        elif (state := str(params["requestState"])) in self._awaiting_input:
+            call = self._awaiting_input.pop(state)
             call.request = request
-            call.inputs.put_nowait(part(params, "inputResponses"))
+            call.inputs.put_nowait(get_object(params, "inputResponses"))
         else:
-            return failure(request, messages.BAD_PARAMS, "no call waits for this input")
-        ticking = self._start(self._tick(call))
+            return make_error(request, messages.BAD_PARAMS, "no call waits for this input")
+        keepalive = self._start_task(self._send_keepalives(call))
         try:
             return await call.results.get()
         except asyncio.CancelledError:
             _cancel(call.task)
             raise
         finally:
-            ticking.cancel()
+            keepalive.cancel()
 
-    async def _tick(self, call: Call) -> None:
+    async def _send_keepalives(self, call: Call) -> None:
         while True:
             await asyncio.sleep(PROGRESS_SEC)
             if call.state not in self._running:  # a tool that hangs runs into the client's time-out, as without us
-                self._say(call, call.said)
+                self._report_progress(call, call.progress_text)
 
-    def _say(self, call: Call, text: str) -> None:
-        call.said = text
+    def _report_progress(self, call: Call, text: str) -> None:
+        call.progress_text = text
         self._write_progress(call, progress=call.progress + 1, message=text)
 
     def _relay_progress(self, params: Message) -> None:
         call = self._running.get(str(params.get("progressToken")))
         numbers = {key: params[key] for key in ("progress", "total") if type(params.get(key)) in (int, float)}
         if call is not None and "progress" in numbers:
-            self._write_progress(call, **{key: call.waited + number for key, number in numbers.items()})
+            self._write_progress(call, **{key: call.progress_offset + number for key, number in numbers.items()})
 
     def _write_progress(self, call: Call, **params: Any) -> None:
         call.progress = params["progress"]
         if call.token is not None:
-            self._write(notice("notifications/progress", progressToken=call.token, **params))
+            self._write(make_notification("notifications/progress", progressToken=call.token, **params))
 
-    async def _work(self, call: Call) -> None:
+    async def _run_job(self, call: Call) -> None:
         RELAYED_TRACEPARENT.set(str(call.meta.get("traceparent", "")))
-        channel = Channel(partial(self._run, call), partial(self._define, call), partial(self._say, call))
+        callbacks = CallCallbacks(
+            partial(self._run_tool, call), partial(self._get_definition, call), partial(self._report_progress, call)
+        )
         try:
-            answer = await self._jobs.answer(call.request["params"], channel)
-        except Exception:  # noqa: BLE001  # as in `_answer`
+            answer = await self._jobs.answer(call.request["params"], callbacks)
+        except Exception:  # noqa: BLE001  # as in `_handle_request`
             LOGGER.exception("a tool call failed")
-            answer = _broken(call.request)
+            answer = _make_internal_error(call.request)
         envelope = {"jsonrpc": "2.0", "id": call.request["id"]}
-        call.results.put_nowait(success(call.request, answer["result"]) if "result" in answer else envelope | answer)
+        call.results.put_nowait(
+            make_result(call.request, answer["result"]) if "result" in answer else envelope | answer
+        )
 
-    async def _define(self, call: Call, tool: str, must_list: bool) -> Message:
+    async def _get_definition(self, call: Call, tool: str, must_list: bool) -> Message:
         if must_list:
             self._definitions.expire()
         return await self._definitions.get(tool, {"_meta": call.meta} if call.meta else {})
 
-    async def _run(self, call: Call, tool: str, payload: Any) -> Message:
-        """The server's last response to a call. Raises Failed or NoAnswer."""
-        call.said, call.waited = "This call runs", call.progress
+    async def _run_tool(self, call: Call, tool: str, payload: Any) -> Message:
+        """Call the tool and return the server's last response. Raises Failed or NoAnswer."""
+        call.progress_text, call.progress_offset = "This call runs", call.progress
         meta = call.meta | ({} if call.token is None else {"progressToken": call.state})
         params = {"name": tool, "arguments": payload} | ({"_meta": meta} if meta else {})
-        more: Message = {}
+        continuation: Message = {}
         self._running[call.state] = call
         try:
             while True:
-                response = await self._server.request("tools/call", **params, **more)
-                result = part(response, "result")
+                response = await self._server.request("tools/call", **params, **continuation)
+                result = get_object(response, "result")
                 if result.get("resultType") != "input_required":
                     return response
-                more = {"requestState": result["requestState"]} if "requestState" in result else {}
-                more["inputResponses"] = await self._input(call, part(result, "inputRequests"))
+                continuation = {"requestState": result["requestState"]} if "requestState" in result else {}
+                continuation["inputResponses"] = await self._request_input(call, get_object(result, "inputRequests"))
         finally:
             del self._running[call.state]
 
-    async def _input(self, call: Call, requests: Message) -> Message:
-        """The client's answers. The job stays the same, and the server's state stays here."""
-        if any(part(each).get("method") not in _SERVER_ASKS for each in requests.values()):
+    async def _request_input(self, call: Call, requests: Message) -> Message:
+        """Ask the client for input and return its answers. The job stays the same; the server's state stays here."""
+        if any(get_object(request).get("method") not in _RELAYED_SERVER_REQUESTS for request in requests.values()):
             raise Failed({"error": {"message": "the tool needs sampling, which Sluicegate does not relay"}})
-        self._asking[call.state] = call
-        asked = {"resultType": "input_required", "inputRequests": requests, "requestState": call.state}
-        call.results.put_nowait(success(call.request, asked))
+        self._awaiting_input[call.state] = call
+        result = {"resultType": "input_required", "inputRequests": requests, "requestState": call.state}
+        call.results.put_nowait(make_result(call.request, result))
         try:
             async with asyncio.timeout(INPUT_SEC_MAX):
                 return await call.inputs.get()
         finally:
-            self._asking.pop(call.state, None)
+            self._awaiting_input.pop(call.state, None)
 
 
 def _cancel(task: asyncio.Task[Any]) -> None:
@@ -272,11 +282,11 @@ def _cancel(task: asyncio.Task[Any]) -> None:
         task.cancel()
 
 
-def _not_relayed(request: Message) -> Message:
-    return failure(request, messages.NO_METHOD, "Sluicegate does not relay this method")
+def _make_not_relayed_error(request: Message) -> Message:
+    return make_error(request, messages.NO_METHOD, "Sluicegate does not relay this method")
 
 
-def _broken(request: Message) -> Message:
-    return failure(
+def _make_internal_error(request: Message) -> Message:
+    return make_error(
         request, messages.INTERNAL, "the proxy failed, and its log says why; the request may have had effect"
     )

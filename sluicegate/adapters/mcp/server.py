@@ -1,4 +1,4 @@
-"""The server behind the proxy, and the kind of it that is a program on this machine."""
+"""The base class for the MCP server behind the proxy, and its implementation for a local process."""
 
 from __future__ import annotations
 
@@ -12,13 +12,20 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from sluicegate.adapters.client import new_id
-from sluicegate.adapters.mcp.messages import MESSAGE_BYTES_MAX, Message, checked, line_of, notice, parsed
+from sluicegate.adapters.mcp.messages import (
+    MESSAGE_BYTES_MAX,
+    Message,
+    encode_line,
+    make_notification,
+    parse_json,
+    sanitize_message,
+)
 from sluicegate.schemas.errors import BadInput, Unavailable
 
 ANSWER_SEC_MAX: Final = 3_600.0
-"""The door waits as long for an output."""
+"""The agent API waits as long for an output."""
 END_SEC_MAX: Final = 1.0
-"""For each step of ending. Clients kill the proxy after a few seconds."""
+"""The time for each step of shutting down. Clients kill the proxy after a few seconds."""
 
 
 class NoAnswer(Unavailable):
@@ -30,17 +37,17 @@ class NewSession(NoAnswer):
 
 
 class Server(ABC):
-    """Use it with `async with`. ``heard`` gets its requests and notifications; ``identity`` tells it from others."""
+    """An MCP server, for `async with`. ``on_message`` gets its requests and notifications; ``identity`` names it."""
 
     def __init__(self, *identity: str) -> None:
-        self.identity, self.gone = identity, asyncio.Event()
-        self.heard: Callable[[Message], None] = lambda _: None
-        self._asked: dict[Any, asyncio.Future[Message | NoAnswer]] = {}
+        self.identity, self.ended = identity, asyncio.Event()
+        self.on_message: Callable[[Message], None] = lambda _: None
+        self._pending: dict[Any, asyncio.Future[Message | NoAnswer]] = {}
 
     @property
     def open_count(self) -> int:
         """How many requests wait for their response."""
-        return len(self._asked)
+        return len(self._pending)
 
     @abstractmethod
     async def __aenter__(self) -> Self: ...
@@ -53,12 +60,12 @@ class Server(ABC):
         """Send a message once. If a request fails, `ask` raises NoAnswer."""
 
     async def request(self, method: str, **params: Any) -> Message:
-        """As `ask`, under an id that the client cannot guess, so it cannot get the raw response."""
-        return await self.ask(notice(method, **params) | {"id": new_id()})
+        """Send a request as `ask` does, under an id that the client cannot guess, so it cannot get the raw response."""
+        return await self.ask(make_notification(method, **params) | {"id": new_id()})
 
     async def ask(self, request: Message) -> Message:
-        """The response to a request. A cancellation is passed on. Raises NoAnswer."""
-        response = self._asked[request["id"]] = asyncio.Future[Message | NoAnswer]()
+        """Send a request and return the response. A cancellation is forwarded. Raises NoAnswer."""
+        response = self._pending[request["id"]] = asyncio.Future[Message | NoAnswer]()
         try:
             # A subscription is not a wait: it is answered when it ends.
             async with asyncio.timeout(None if request["method"] == "subscriptions/listen" else ANSWER_SEC_MAX):
@@ -71,29 +78,31 @@ class Server(ABC):
             await self._cancel(request)
             raise
         finally:
-            self._asked.pop(request["id"], None)
+            self._pending.pop(request["id"], None)
         if isinstance(answer, NoAnswer):
             raise answer
         return answer
 
     async def _cancel(self, request: Message) -> None:
         with suppress(TimeoutError):
-            await asyncio.wait_for(self.send(notice("notifications/cancelled", requestId=request["id"])), END_SEC_MAX)
+            await asyncio.wait_for(
+                self.send(make_notification("notifications/cancelled", requestId=request["id"])), END_SEC_MAX
+            )
 
     def _receive(self, value: Any) -> None:
-        """A response that nobody waits for is dropped: it could be the late or second output of a tool."""
-        for message in filter(None, map(checked, value if isinstance(value, list) else [value])):
+        """Dispatch received messages. An unexpected response is dropped: it could be a tool's late or second output."""
+        for message in filter(None, map(sanitize_message, value if isinstance(value, list) else [value])):
             if "method" in message:
-                self.heard(message)
+                self.on_message(message)
             else:
-                self._settle(message["id"], message)
+                self._resolve(message["id"], message)
 
-    def _settle(self, request_id: Any, answer: Message | NoAnswer) -> None:
-        if (response := self._asked.pop(request_id, None)) and not response.done():
+    def _resolve(self, request_id: Any, answer: Message | NoAnswer) -> None:
+        if (response := self._pending.pop(request_id, None)) and not response.done():
             response.set_result(answer)
 
 
-class Program(Server):
+class StdioServer(Server):
     """A server on standard input and output. Entering raises BadInput if it cannot be started."""
 
     def __init__(self, command: Sequence[str]) -> None:
@@ -110,27 +119,27 @@ class Program(Server):
             )
         except OSError as error:
             raise BadInput(f"cannot start `{self._command[0]}` ({error.strerror}); check the command") from None
-        self._reading = asyncio.create_task(self._read())
+        self._reader = asyncio.create_task(self._read())
         return self
 
     async def __aexit__(self, *_: object) -> None:
         assert self._process.stdin is not None
         self._process.stdin.close()
-        for number in (0, signal.SIGTERM, signal.SIGKILL):  # to the group, because `npx` starts the real server
+        for signal_number in (0, signal.SIGTERM, signal.SIGKILL):  # to the group, because `npx` starts the real server
             with suppress(ProcessLookupError):
-                os.killpg(self._process.pid, number)
+                os.killpg(self._process.pid, signal_number)
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._process.wait(), END_SEC_MAX)
                 break
-        self._reading.cancel()
+        self._reader.cancel()
 
     async def send(self, message: Message) -> None:
         assert self._process.stdin is not None
-        if self.gone.is_set():
-            self._end()
+        if self.ended.is_set():
+            self._on_ended()
             return
         with suppress(ConnectionError):
-            self._process.stdin.write(line_of(message))
+            self._process.stdin.write(encode_line(message))
             await self._process.stdin.drain()
 
     async def _read(self) -> None:
@@ -138,11 +147,11 @@ class Program(Server):
         try:
             with suppress(ValueError):  # the rest of a line that is too long must not be read as a message
                 while line := await self._process.stdout.readline():
-                    self._receive(parsed(line))
+                    self._receive(parse_json(line))
         finally:
-            self._end()
+            self._on_ended()
 
-    def _end(self) -> None:
-        for request_id in list(self._asked):
-            self._settle(request_id, NoAnswer("the MCP server has ended"))
-        self.gone.set()
+    def _on_ended(self) -> None:
+        for request_id in list(self._pending):
+            self._resolve(request_id, NoAnswer("the MCP server has ended"))
+        self.ended.set()

@@ -1,4 +1,4 @@
-import type { CallOptions, Door } from "./index.js";
+import type { CallOptions, Client } from "./index.js";
 
 export interface GateOptions<Name extends PropertyKey> {
   /** The id of the conversation. With it and the same messages, a repeated call is the same job, and runs once. */
@@ -18,10 +18,12 @@ export interface GateOptions<Name extends PropertyKey> {
   waitSec?: number;
   /** Abort it when the conversation is over: that withdraws the jobs that these tools have left waiting. */
   signal?: AbortSignal;
-  /** Gets the errors of the door, of which the model reads only `messageOf`. Default: `console.error`. */
+  /** Gets the errors of the agent API, of which the model reads only `messageOf`. Default: `console.error`. */
   onError?: (error: unknown) => void;
   fields?: CallOptions["fields"];
-  door?: Door;
+  client?: Client;
+  /** @deprecated The former name of `client`. */
+  door?: Client;
 }
 
 /**

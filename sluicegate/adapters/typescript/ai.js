@@ -1,7 +1,7 @@
 // The wrapper for the Vercel AI SDK; ai.d.ts documents it. It imports nothing of the SDK.
 
 import { AsyncLocalStorage } from "node:async_hooks";
-import { Door, DoorError, messageOf, ok, textOf } from "./index.js";
+import { Client, ClientError, messageOf, ok, textOf } from "./index.js";
 
 const CHECK = "sluicegate_check";
 const TRIES_MAX = 100;
@@ -51,8 +51,8 @@ function gateInPlace(tools, name) {
 
 export function gated(group, tools, options = {}) {
   const { runId, topics = {}, ungated = [], workers = [], enforces = {}, waitSec = Infinity, signal } = options;
-  const { door = new Door(), onError = console.error } = options;
-  if (!runId) throw new DoorError("settings", "give `runId`, the id of the conversation");
+  const { client = options.door ?? new Client(), onError = console.error } = options;
+  if (!runId) throw new ClientError("settings", "give `runId`, the id of the conversation");
   const fields = { correlation_id: runId, ...options.fields };
   const names = Object.keys(tools).filter((name) => !ungated.includes(name));
   const functionOf = (name) => originals.get(tools[name].execute) ?? tools[name].execute?.bind(tools[name]);
@@ -61,7 +61,7 @@ export function gated(group, tools, options = {}) {
   const prefixOf = async (name) => `ai-${await digest(runId, name, topicOf(name))}-`;
   const waiting = new Set();
   const inputs = new Map(); // by handle, for `toModelOutput`
-  const withdraw = (jobId) => door.withdraw(jobId).catch((error) => error.code === "too_late" || onError(error));
+  const withdraw = (jobId) => client.withdraw(jobId).catch((error) => error.code === "too_late" || onError(error));
   signal?.addEventListener("abort", () => waiting.forEach(withdraw));
 
   // Run a tool so that the tools of any sub-agent in it are gated too.
@@ -74,7 +74,7 @@ export function gated(group, tools, options = {}) {
     const checked = (output) => {
       if (!escaped.length) return output;
       const advice = "it is frozen, or the provider runs it; remove it, or name it in `ungated`";
-      const error = new DoorError("settings", `a sub-agent had the tool \`${escaped[0]}\` without the gate: ${advice}`);
+      const error = new ClientError("settings", `a sub-agent had the tool \`${escaped[0]}\` without the gate: ${advice}`);
       onError(error);
       throw error;
     };
@@ -85,7 +85,7 @@ export function gated(group, tools, options = {}) {
     return { [Symbol.asyncIterator]: () => ({ next, return: (value) => outputs.return?.(value) ?? { done: true } }) };
   }
 
-  // `ask` is the door's `call` or `resume`. A sub-agent has no tool to check on a call, so its job is withdrawn.
+  // `ask` is the agent API's `call` or `resume`. A sub-agent has no tool to check on a call, so its job is withdrawn.
   async function outputOf(name, execute, call, ask, isNested) {
     const ended = AbortSignal.any([signal, call.abortSignal].filter(Boolean));
     const run = (input, { constraints, signal }) =>
@@ -93,7 +93,7 @@ export function gated(group, tools, options = {}) {
     let status;
     try {
       status = await ask(execute && run, { waitSec, enforces: enforces[name], signal: ended });
-      if (isNested && !status.done) status = await door.withdraw(status.job_id).catch(() => status);
+      if (isNested && !status.done) status = await client.withdraw(status.job_id).catch(() => status);
     } catch (error) {
       if (ended.aborted) throw ended.reason;
       onError(error);
@@ -116,7 +116,7 @@ export function gated(group, tools, options = {}) {
       async function ask(run, more) {
         for (let number = 1; ; number++) {
           const jobId = number > 1 ? `${firstId}.${number}` : firstId;
-          const status = await door.call(topicOf(name), input, run, { ...more, jobId, fields });
+          const status = await client.call(topicOf(name), input, run, { ...more, jobId, fields });
           if (!status.done) inputs.set(jobId, input);
           // A call that an earlier run has given up is a new job.
           if (!status.interrupted || status.permittedHere || number === TRIES_MAX) return status;
@@ -131,11 +131,11 @@ export function gated(group, tools, options = {}) {
     const original = functionOf(name);
     if (!names.includes(name) && !original) return [name, tool];
     if (isProviders(tool) && !original) {
-      throw new DoorError("settings", `the provider runs \`${name}\` itself; remove it, or name it in \`ungated\``);
+      throw new ClientError("settings", `the provider runs \`${name}\` itself; remove it, or name it in \`ungated\``);
     }
     if (!original && !workers.includes(name)) {
       const advice = "name it in `ungated` if your application answers it, or in `workers` if a worker runs it";
-      throw new DoorError("settings", `the tool \`${name}\` has no \`execute\`; ${advice}`);
+      throw new ClientError("settings", `the tool \`${name}\` has no \`execute\`; ${advice}`);
     }
     const execute = names.includes(name) ? gate(name, original) : (input, call) => delegating(original, input, call);
     originals.set(execute, null);
@@ -150,7 +150,7 @@ export function gated(group, tools, options = {}) {
   async function check({ job_id }, call) {
     const name = await nameOf(job_id);
     const remembering = (run) => (input, more) => (inputs.set(job_id, input), run(input, more));
-    return outputOf(name, functionOf(name), call, (run, more) => door.resume(job_id, run && remembering(run), more));
+    return outputOf(name, functionOf(name), call, (run, more) => client.resume(job_id, run && remembering(run), more));
   }
 
   // What the model reads of a check is what it would have read of the tool itself.

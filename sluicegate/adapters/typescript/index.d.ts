@@ -1,4 +1,4 @@
-/** `JobStatus` in the door's OpenAPI document explains each state. */
+/** `JobStatus` in the agent API's OpenAPI document explains each state. */
 export type State =
   | "paused" | "waiting" | "queued" | "ready" | "permitted" | "running" | "output_held"
   | "succeeded" | "failed" | "denied" | "expired" | "withdrawn" | "lapsed" | "unknown";
@@ -69,7 +69,7 @@ export interface CallOptions extends ResumeOptions {
   };
 }
 
-export interface DoorOptions {
+export interface ClientOptions {
   /** Default: SLUICEGATE_URL. Outside this host it must be `https://`. Name your own CA in NODE_EXTRA_CA_CERTS. */
   url?: string;
   /** Default: SLUICEGATE_TOKEN. */
@@ -80,15 +80,15 @@ export interface DoorOptions {
   traceparent?: () => string | undefined;
 }
 
-/** `code` is one of the door's, `settings`, `not_a_door`, or `unreported`: the job has run, so do not repeat it. */
-export class DoorError extends Error {
+/** `code` is one of the agent API's, `settings`, `not_a_door`, or `unreported`: the job has run, so do not repeat it. */
+export class ClientError extends Error {
   constructor(code: string, message: string);
   code: string;
 }
 
-/** One agent's client. A denial is a status. Methods throw DoorError, or the reason of an aborted signal. */
-export class Door {
-  constructor(options?: DoorOptions);
+/** One agent's client. A denial is a status. Methods throw ClientError, or the reason of an aborted signal. */
+export class Client {
+  constructor(options?: ClientOptions);
   /**
    * Submit a job, call `run` if it is permitted, and report what that returns or throws. Leave `run` out if a worker
    * runs the job. If the status is not `done`, give its `job_id` to `resume` later.
@@ -112,3 +112,6 @@ export function ok(status: Status): boolean;
 export function textOf(status: Status): string;
 /** For the model: a text instead of an error, whose own text names hosts and limits. */
 export function messageOf(error: unknown): string;
+
+/** The former names. */
+export { Client as Door, ClientError as DoorError, type ClientOptions as DoorOptions };

@@ -1,4 +1,4 @@
-// The client of Sluicegate's door; index.d.ts documents it. It is JavaScript, so that installing needs no build.
+// The client of Sluicegate's agent API; index.d.ts documents it. It is JavaScript, so that installing needs no build.
 
 import { fromJson, restore, toJson } from "./values.js";
 
@@ -9,15 +9,15 @@ const PAUSE_SEC_MAX = 2;
 const TIMER_MS_MAX = 2 ** 31 - 1; // a longer timer fires at once
 const REVIEWED_BYTES_PER_SEC_MIN = 100_000;
 const OPEN_CALLS_MAX = 100; // how many calls that have not ended keep their objects in this process
-const KEPT_BY_THE_DOOR = ["max_runtime_sec", "max_output_bytes"];
+const KEPT_BY_THE_API = ["max_runtime_sec", "max_output_bytes"];
 const UNFIT = ["unfit_payload", "not_json", "too_large", "payload_bytes_max", "intent_bytes_max"];
 const unreviewable = (error) => `This call has run, but its output cannot be reviewed: ${error.message}.`;
 
 // The objects of this process's calls that have not ended. A server may make a new client for each request.
 const openCalls = new Map();
 
-export class DoorError extends Error {
-  name = "DoorError";
+export class ClientError extends Error {
+  name = "ClientError";
 
   constructor(code, message) {
     super(message);
@@ -25,7 +25,7 @@ export class DoorError extends Error {
   }
 }
 
-export class Door {
+export class Client {
   #url;
   #headers;
   #retrySec;
@@ -39,12 +39,12 @@ export class Door {
   } = {}) {
     if (!URL.canParse(url) || !/^[!-~]+$/.test(token?.trim() ?? "")) {
       const where = "`sluicegate agents token NAME` prints both";
-      throw new DoorError("settings", `set the variables SLUICEGATE_URL and SLUICEGATE_TOKEN; ${where}`);
+      throw new ClientError("settings", `set the variables SLUICEGATE_URL and SLUICEGATE_TOKEN; ${where}`);
     }
-    if (url.includes("@")) throw new DoorError("settings", "remove the login from the URL of the door; the token is the login");
+    if (url.includes("@")) throw new ClientError("settings", "remove the login from the URL of the agent API; the token is the login");
     const { protocol, hostname } = new URL(url);
     if (protocol !== "https:" && !/^(localhost|127(\.\d+){3}|\[::1\])$/.test(hostname)) {
-      throw new DoorError("settings", `\`${url}\` would send the token over the network in clear; use \`https://\``);
+      throw new ClientError("settings", `\`${url}\` would send the token over the network in clear; use \`https://\``);
     }
     this.#url = url.replace(/\/$/, "");
     this.#headers = { Authorization: `Bearer ${token.trim()}`, "Content-Type": "application/json" };
@@ -93,7 +93,7 @@ export class Door {
       while (!status.done && status.state !== "permitted" && left()) status = await start(pathOf(jobId, "/start"));
       signal?.throwIfAborted();
     } catch (error) {
-      if (signal?.aborted) await this.#giveUp(jobId, claim).catch(() => {}); // without a door the job expires
+      if (signal?.aborted) await this.#giveUp(jobId, claim).catch(() => {}); // without an agent API the job expires
       throw error;
     }
     const permittedHere = status.state === "permitted";
@@ -134,13 +134,13 @@ export class Door {
   }
 
   async #report(jobId, { output, succeeded, interrupted }) {
-    // With patience for a door that restarts: an output that is given up is lost.
+    // With patience for an agent API that restarts: an output that is given up is lost.
     const send = (output) =>
       this.#send("POST", pathOf(jobId, "/output"), { output, succeeded, interrupted, wait_sec: 0 }, { patience: 6 });
     return send(output)
       .catch((error) => (UNFIT.includes(error.code) ? send(unreviewable(error)) : Promise.reject(error)))
       .catch((error) => {
-        throw new DoorError("unreported", `job \`${jobId}\` has run, but its output is not reported: ${error.message}`);
+        throw new ClientError("unreported", `job \`${jobId}\` has run, but its output is not reported: ${error.message}`);
       });
   }
 
@@ -159,7 +159,7 @@ export class Door {
       deadline ??= nowSec() + this.#retrySec * patience;
       const sec = tried.afterSec + (pauseSec * (1 + Math.random())) / 2; // so that clients do not return together
       if (nowSec() + sec > deadline) {
-        throw new DoorError("unavailable", `the door at \`${this.#url}\` is not available: ${tried.why}`);
+        throw new ClientError("unavailable", `the agent API at \`${this.#url}\` is not available: ${tried.why}`);
       }
       await new Promise((resolve) => setTimeout(resolve, sec * 1000));
     }
@@ -193,7 +193,7 @@ const nowSec = () => performance.now() / 1000;
 const pathOf = (jobId, step = "") => `/v1/jobs/${encodeURIComponent(jobId)}${step}`;
 const interruption = (type, message) => outcome({ error: { type, message } }, { succeeded: false, interrupted: true });
 
-// One try. It gives the answer, or why and when to try again, or throws the door's refusal.
+// One try. It gives the answer, or why and when to try again, or throws the agent API's refusal.
 async function exchange(url, request) {
   let response, answer;
   try {
@@ -204,9 +204,9 @@ async function exchange(url, request) {
     return { why, afterSec: 0 };
   }
   if (response.ok && (answer?.state || answer?.tools)) return { answer };
-  const why = answer?.detail ?? `HTTP ${response.status} is not the answer of a door; check SLUICEGATE_URL`;
+  const why = answer?.detail ?? `HTTP ${response.status} is not the answer of an agent API; check SLUICEGATE_URL`;
   if (response.status < 500 && ![408, 429].includes(response.status)) {
-    throw new DoorError(answer?.code ?? "not_a_door", why);
+    throw new ClientError(answer?.code ?? "not_a_door", why);
   }
   return { why, afterSec: Number(response.headers.get("Retry-After")) || 0 };
 }
@@ -224,7 +224,7 @@ async function within(sec, signal, work) {
 
 async function outcomeOf(run, { payload, payload_types, constraints }, submission, enforces, signal) {
   const unkept = Object.keys(constraints)
-    .filter((name) => !KEPT_BY_THE_DOOR.includes(name) && !enforces.includes(name))
+    .filter((name) => !KEPT_BY_THE_API.includes(name) && !enforces.includes(name))
     .filter((name) => !(["read_only", "dry_run"].includes(name) && constraints[name] === false));
   const notRun = (type, why) => interruption(type, `the call has not run: ${why}`);
   if (unkept.length) return notRun("ConstraintUnenforceable", `the tool does not enforce ${unkept.join(", ")}`);
@@ -279,7 +279,7 @@ function described(payload, types) {
   try {
     return toJson(payload, types);
   } catch (error) {
-    throw new DoorError("not_json", error.message);
+    throw new ClientError("not_json", error.message);
   }
 }
 
@@ -287,6 +287,8 @@ function encoded(value) {
   try {
     return JSON.stringify(value);
   } catch (error) {
-    throw new DoorError("not_json", `not JSON (${error.message}); use objects, arrays, strings, numbers and booleans`);
+    throw new ClientError("not_json", `not JSON (${error.message}); use objects, arrays, strings, numbers and booleans`);
   }
 }
+
+export { Client as Door, ClientError as DoorError }; // their former names

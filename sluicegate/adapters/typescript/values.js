@@ -1,7 +1,7 @@
 // Values as JSON for rules, people and review, and the way back; as sluicegate/adapters/values.py. The JSON is only a description:
 // everybody gets the own objects wherever no person has edited them and review has not changed them.
 
-const DEPTH_MAX = 60; // the door's limit, less the levels of a request
+const DEPTH_MAX = 60; // the agent API's limit, less the levels of a request
 const BINARY = "data:application/octet-stream;base64,";
 const bytesOf = (text) => (text.startsWith(BINARY) ? Buffer.from(text.slice(BINARY.length), "base64") : Buffer.from(text));
 const FROM_JSON = {

@@ -1,6 +1,6 @@
 """The records of each job, found by its id: a copy of a part of the log in SQLite.
 
-It is only a cache. A door that has lost it reads the log again. Payloads and results stay encrypted in it.
+It is only a cache. An agent API that has lost it reads the log again. Payloads and results stay encrypted in it.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ from typing import Final
 import msgspec
 
 from sluicegate.api.jobs.job import Entry
-from sluicegate.schemas.codec import Codec, decoder_of
+from sluicegate.schemas.codec import Codec, get_decoder
 from sluicegate.schemas.events import AttemptStarted
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.keys.identity import STALE_AFTER_MS
-from sluicegate.streams.views.jobs import outcome_of
+from sluicegate.streams.views.jobs import get_outcome
 
 KEPT_LONGER_MS: Final = STALE_AFTER_MS
 """How much longer than the gate the index keeps a job. It must know every id that the gate would not take as new."""
-FORGET_AT_ONCE: Final = 1_000
+PURGE_BATCH_MAX: Final = 1_000
 _TABLES: Final = """
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL;
@@ -35,7 +35,7 @@ CREATE TABLE IF NOT EXISTS positions (topic, part, at_offset, PRIMARY KEY (topic
 
 
 class JobIndex:
-    """The index in one file; a damaged one is begun anew. Safe to share between threads."""
+    """The index, in one SQLite file. A damaged file is recreated empty. Thread-safe."""
 
     def __init__(self, path: Path, codec: Codec) -> None:
         self._codec, self._lock = codec, threading.Lock()
@@ -43,8 +43,8 @@ class JobIndex:
         try:
             self._open(path)
         except sqlite3.DatabaseError:
-            for each in path.parent.glob(f"{path.name}*"):
-                each.unlink()
+            for db_file in path.parent.glob(f"{path.name}*"):
+                db_file.unlink()
             self._open(path)
 
     def _open(self, path: Path) -> None:
@@ -57,14 +57,14 @@ class JobIndex:
             self._db.close()
 
     def positions(self) -> dict[tuple[str, int], int]:
-        """The next offset to read, by topic and partition; empty for a new index."""
+        """Return the next offset to read, by topic and partition; empty for a new index."""
         with self._lock:
             return {(topic, part): offset for topic, part, offset in self._db.execute("SELECT * FROM positions")}
 
     def add(
         self, entries: Iterable[tuple[str, str, Entry]], positions: Mapping[tuple[str, int], int], kept_ms: int
     ) -> None:
-        """Store (agent, job id, entry) and how far the log is read, all or nothing.
+        """Store (agent, job id, entry) tuples and the read offsets in one transaction, and purge expired jobs.
 
         Forgets jobs that ended more than ``kept_ms`` before these entries.
         """
@@ -73,48 +73,51 @@ class JobIndex:
             for agent, job, (record, event) in entries:
                 runner = event.worker_id if isinstance(event, AttemptStarted) else None
                 place = (agent, job, getattr(event, "submission_seq", 0), record.topic, record.offset)
-                row = (*place, record.timestamp_ms, outcome_of(event) is not None, runner, _packed(record))
+                row = (*place, record.timestamp_ms, get_outcome(event) is not None, runner, _encode_record(record))
                 db.execute("INSERT OR IGNORE INTO records VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", row)
                 reached_ms = record.timestamp_ms
-            db.executemany("REPLACE INTO positions VALUES (?, ?, ?)", [(*at, next_) for at, next_ in positions.items()])
+            db.executemany(
+                "REPLACE INTO positions VALUES (?, ?, ?)",
+                [(*partition, offset) for partition, offset in positions.items()],
+            )
             query = "SELECT agent, job, submission FROM records WHERE ends AND at_ms < ? LIMIT ?"
-            over = db.execute(query, (reached_ms - kept_ms, FORGET_AT_ONCE)).fetchall()
-            db.executemany("DELETE FROM records WHERE agent = ? AND job = ? AND submission = ?", over)
+            expired = db.execute(query, (reached_ms - kept_ms, PURGE_BATCH_MAX)).fetchall()
+            db.executemany("DELETE FROM records WHERE agent = ? AND job = ? AND submission = ?", expired)
 
-    def entries(self, agent: str, job: str) -> list[Entry]:
-        """Those of one job, in the order of each topic."""
+    def get_entries(self, agent: str, job: str) -> list[Entry]:
+        """Return the entries of one job, ordered by topic and offset."""
         query = "SELECT record FROM records WHERE agent = ? AND job = ? ORDER BY topic, at_offset"
         with self._lock:
             rows = self._db.execute(query, (agent, job)).fetchall()
-        records = [decoder_of(Record).decode(row[0]) for row in rows]
+        records = [get_decoder(Record).decode(row[0]) for row in rows]
         return [Entry(record, self._codec.decode(record.value)) for record in records]
 
-    def started_by(self, agent: str, runner: str, prefix: str = "") -> str | None:
-        """The id of the last job with a prefix that a runner has started."""
+    def find_started_by(self, agent: str, runner: str, prefix: str = "") -> str | None:
+        """Find the id of the last job that ``runner`` started, among ids that begin with ``prefix``."""
         query = "SELECT job FROM records WHERE agent = ? AND runner = ? AND instr(job, ?) = 1 ORDER BY rowid DESC"
-        return self._one(query, agent, runner, prefix)
+        return self._query_one(query, agent, runner, prefix)
 
-    def last_started(self, agent: str, prefix: str) -> str | None:
-        """The id of the last job with a prefix that anybody has started."""
+    def find_last_started(self, agent: str, prefix: str) -> str | None:
+        """Find the id of the last job that anybody started, among ids that begin with ``prefix``."""
         query = "SELECT job FROM records WHERE agent = ? AND job BETWEEN ? AND ? AND runner > '' ORDER BY rowid DESC"
-        return self._one(query, agent, prefix, f"{prefix}\x7f")
+        return self._query_one(query, agent, prefix, f"{prefix}\x7f")
 
-    def open_with(self, agent: str, prefix: str) -> list[str]:
-        """The ids with a prefix whose jobs have not ended."""
+    def list_open(self, agent: str, prefix: str) -> list[str]:
+        """List the ids that begin with ``prefix`` and whose jobs have not ended."""
         query = """SELECT job FROM records WHERE agent = ? AND job BETWEEN ? AND ?
         GROUP BY job, submission HAVING NOT max(ends)"""
         with self._lock:
             return [row[0] for row in self._db.execute(query, (agent, prefix, f"{prefix}\x7f"))]
 
-    def last_with(self, agent: str, prefix: str) -> str | None:
-        """The greatest job id with a prefix."""
+    def find_last(self, agent: str, prefix: str) -> str | None:
+        """Find the greatest job id that begins with ``prefix``."""
         query = "SELECT job FROM records WHERE agent = ? AND job BETWEEN ? AND ? ORDER BY job DESC"
-        return self._one(query, agent, prefix, f"{prefix}\x7f")
+        return self._query_one(query, agent, prefix, f"{prefix}\x7f")
 
-    def _one(self, query: str, *values: str) -> str | None:
+    def _query_one(self, query: str, *values: str) -> str | None:
         with self._lock:
             row = self._db.execute(f"{query} LIMIT 1", values).fetchone()
         return None if row is None else str(row[0])
 
 
-_packed: Final = msgspec.msgpack.encode
+_encode_record: Final = msgspec.msgpack.encode

@@ -8,67 +8,73 @@ from typing import TYPE_CHECKING, Final
 import typer
 
 from sluicegate.cli import output
-from sluicegate.cli.configuration import settings, speaker
+from sluicegate.cli.configuration import load_settings, resolve_actor
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.formatting import format_time
 from sluicegate.schemas.safe_text import escape_line
-from sluicegate.schemas.wording import when
 
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import VerdictAnswer
     from sluicegate.clients.reviewer import Reviewer
     from sluicegate.policies.people.terms import DeskTerms
-    from sluicegate.processors.turn.control import Control
+    from sluicegate.processors.base.control import Control
 
-_EXITS: Final = {"refused": output.NEGATIVE, "unanswered": output.UNDECIDED}
+_EXIT_CODES: Final = {"refused": output.NEGATIVE, "unanswered": output.UNDECIDED}
 
 
-def reviewer_of(person: str) -> Reviewer:
+def open_reviewer(person: str) -> Reviewer:
     """The client of the named person, or of the only one with a key here."""
-    found = settings()
-    name = speaker(found, "person", person)
+    settings = load_settings()
+    name = resolve_actor(settings, "person", person)
     from sluicegate.clients.reviewer import Reviewer
 
-    return Reviewer(found, name, payload_fault=lambda topic, payload: _control().policy.action(topic).fault(payload))
+    return Reviewer(
+        settings,
+        name,
+        payload_fault=lambda topic, payload: _load_control().policy.get_action(topic).find_schema_violation(payload),
+    )
 
 
-def desk_terms() -> DeskTerms:
+def load_desk_terms() -> DeskTerms:
     """People, queues and limits of the active policy. Raises BadInput when none is active."""
-    return _control().desk
+    return _load_control().desk
 
 
-def _control() -> Control:
+def _load_control() -> Control:
     """The active policy and the logins. Raises BadInput when no policy is active."""
-    from sluicegate.admin.active_policy import control_state
-    from sluicegate.processors.turn.control import Control
+    from sluicegate.admin.active_policy import load_control_state
+    from sluicegate.processors.base.control import Control
     from sluicegate.streams.keys.folder import MASTER, has_secret, load_names_key
 
-    found = settings()
-    names_key = load_names_key(found) if found.enrolment is None and has_secret(found, MASTER) else None
-    control = Control(control_state(found, "reviewer", logins=True), found.tenant, None, {}, names_key=names_key)
-    if not control.ready:
+    settings = load_settings()
+    names_key = load_names_key(settings) if settings.enrolment is None and has_secret(settings, MASTER) else None
+    control = Control(
+        load_control_state(settings, "reviewer", logins=True), settings.tenant, None, {}, names_key=names_key
+    )
+    if not control.is_ready:
         raise BadInput("no policy is active; publish one with `sluicegate policy publish`")
     return control
 
 
-def report(out: Output, answers: Sequence[VerdictAnswer], said: str) -> None:
+def report_answers(out: Output, answers: Sequence[VerdictAnswer], success_text: str) -> None:
     """Print the desk's answers. Exits 1 when it refused one, 4 when it has not answered."""
-    out.result(answers if len(answers) > 1 else answers[0])
+    out.print_json(answers if len(answers) > 1 else answers[0])
     for answer in answers:
-        _say(out, answer, said, f"{escape_line(answer.request_id)}: " if len(answers) > 1 else "")
-    failed = [_EXITS[answer.status] for answer in answers if answer.status != "accepted"]
-    if failed:
-        raise typer.Exit(min(failed))
+        _print_answer(out, answer, success_text, f"{escape_line(answer.request_id)}: " if len(answers) > 1 else "")
+    exit_codes = [_EXIT_CODES[answer.status] for answer in answers if answer.status != "accepted"]
+    if exit_codes:
+        raise typer.Exit(min(exit_codes))
 
 
-def _say(out: Output, answer: VerdictAnswer, said: str, about: str) -> None:
+def _print_answer(out: Output, answer: VerdictAnswer, success_text: str, prefix: str) -> None:
     if answer.status == "accepted":
-        more = ", ".join([escape_line(rule) or "another person" for rule in answer.still_needed])
-        out.say(f"{said} {escape_line(answer.request_id)}{f'; still needed: {more}' if more else ''}")
+        needed = ", ".join([escape_line(rule) or "another person" for rule in answer.still_needed])
+        out.say(f"{success_text} {escape_line(answer.request_id)}{f'; still needed: {needed}' if needed else ''}")
     elif answer.status == "unanswered":
-        out.say(f"{about}{escape_line(answer.message or '')}")
+        out.say(f"{prefix}{escape_line(answer.message or '')}")
     else:
-        first = f"; {answer.winner} was first at {when(answer.winner_at_ms or 0)}" if answer.winner else ""
+        first = f"; {answer.winner} was first at {format_time(answer.winner_at_ms or 0)}" if answer.winner else ""
         out.say(
-            f"{about}refused [{escape_line(answer.code or '')}]: {escape_line((answer.message or '') + first, 600)}"
+            f"{prefix}refused [{escape_line(answer.code or '')}]: {escape_line((answer.message or '') + first, 600)}"
         )

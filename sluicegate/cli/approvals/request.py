@@ -7,23 +7,23 @@ from typing import TYPE_CHECKING, Final
 
 from sluicegate.cli import output
 from sluicegate.cli.output import Output
+from sluicegate.schemas.formatting import format_time, format_time_left
 from sluicegate.schemas.ids import NOT_ENFORCED
 from sluicegate.schemas.safe_text import escape_line
-from sluicegate.schemas.wording import left, when
 
 if TYPE_CHECKING:
-    from sluicegate.clients.desk.request import Chain, Request, Told
+    from sluicegate.clients.desk.request import NamedValue, Request, RunSummary
     from sluicegate.schemas.events import Threshold
-    from sluicegate.streams.views.requests import Moment
+    from sluicegate.streams.views.requests import HistoryEntry
 
-_BLOCKS: Final = {"output": "output, masked", "level": "the agent's record"}
-"""The name of a request's payload, where it is not what would run."""
-_SILENCE: Final = {
+_PAYLOAD_LABELS: Final = {"output": "output, masked", "level": "the agent's record"}
+"""The label of the payload, for kinds of request whose payload is not a job to run."""
+_TIMEOUT_TEXTS: Final = {
     "deny": "it expires",
     "escalate": "it escalates to the next queue",
     "approve": "it is approved, and the rule is recorded",
 }
-_HAPPENED: Final = {
+_HISTORY_TEXTS: Final = {
     "opened": "opened",
     "approve": "approved",
     "deny": "denied",
@@ -44,112 +44,122 @@ _HAPPENED: Final = {
 }
 
 
-def say_request(out: Output, found: Request) -> None:
+def print_request(out: Output, request: Request) -> None:
     """Print what is requested, why, what happened so far, and what would run."""
-    for name, value in _lines(found):
+    for name, value in _list_fields(request):
         out.say(f"{name:13}{escape_line(value, 600)}")
-    if found.kind != "step" or found.chain is None:
-        say_block(out, _BLOCKS.get(found.kind, "payload"), found.payload)
-    for detail in found.details:
+    if request.kind != "step" or request.chain is None:
+        print_block(out, _PAYLOAD_LABELS.get(request.kind, "payload"), request.payload)
+    for detail in request.details:
         out.say(f"    {escape_line(detail.field)}: {escape_line(detail.reason)}, {escape_line(detail.action)}")
-    if found.output is not None:
-        say_block(out, "result, as delivered", found.output)
-    if found.chain is not None:
-        _say_chain(out, found.chain)
-    elif found.context is not None:
-        say_block(out, "what the agent says (not verified)", found.context)
-    for inquiry in found.inquiries:
-        say_block(out, f"{escape_line(inquiry.by)} asked the agent", inquiry.text)
-        say_block(out, "the agent's answer (not verified)", inquiry.answer or "none yet")
-    if len(found.history) > 1:
-        say_block(out, "history", "\n".join([_moment(each) for each in found.history]))
+    if request.output is not None:
+        print_block(out, "result, as delivered", request.output)
+    if request.chain is not None:
+        _print_chain(out, request.chain)
+    elif request.context is not None:
+        print_block(out, "what the agent says (not verified)", request.context)
+    for inquiry in request.inquiries:
+        print_block(out, f"{escape_line(inquiry.by)} asked the agent", inquiry.text)
+        print_block(out, "the agent's answer (not verified)", inquiry.answer or "none yet")
+    if len(request.history) > 1:
+        print_block(out, "history", "\n".join([_format_history_entry(entry) for entry in request.history]))
 
 
-def say_block(out: Output, name: str, text: str) -> None:
+def print_block(out: Output, name: str, text: str) -> None:
     """Print a text of several lines under its name, in full length: people must see all that they approve."""
     out.say(f"{name}:")
     for line in text.splitlines():
         out.say(f"    {escape_line(line, len(line))}")
 
 
-def _say_chain(out: Output, chain: Chain) -> None:
+def _print_chain(out: Output, chain: RunSummary) -> None:
     """Print how a workflow run came to this request: who started it, what each step returned, what is next."""
-    lines = [f"{chain.began_by} started it with (not verified):", *_told(chain.began_with)]
+    lines = [f"{chain.began_by} started it with (not verified):", *_format_values(chain.began_with)]
     for before in chain.steps_before:
-        lines += [f"{before.step} returned, after output review:", *_told(before.result)]
+        lines += [f"{before.step} returned, after output review:", *_format_values(before.result)]
     lines.append(f"next: {chain.step}")
-    say_block(out, f"workflow {escape_line(chain.workflow)}, run {escape_line(chain.run)}", "\n".join(lines))
+    print_block(out, f"workflow {escape_line(chain.workflow)}, run {escape_line(chain.run)}", "\n".join(lines))
 
 
-def _told(values: Iterable[Told]) -> Iterator[str]:
-    for each in values:
-        text = f"{each.name}: {each.value}" if each.name else each.value
+def _format_values(values: Iterable[NamedValue]) -> Iterator[str]:
+    for entry in values:
+        text = f"{entry.name}: {entry.value}" if entry.name else entry.value
         yield from (f"    {line}" for line in text.splitlines())
 
 
-def _lines(found: Request) -> Iterator[tuple[str, str]]:
-    chosen = f" ({found.choice})" if found.choice else ""
-    ended = f"{found.outcome}{chosen}{f' by {found.by}' if found.by else ''}"
-    if found.title is not None:
-        yield "title", found.title.line
-    yield "request", f"{found.request_id} ({found.kind}), queue {found.queue}"
-    yield "state", "open" if found.outcome is None else ended
-    if found.kind == "audit":
-        yield "outcome", f"{found.ended}, approved by {', '.join(found.approved_by) or 'nobody'}"
-    yield "agent", f"{found.agent_id} {found.agent_version}".rstrip() + f", owned by {found.agent_owner or 'nobody'}"
-    yield "job", f"{found.job_id}, attempt {found.attempt}" if found.job_id else "none"
-    yield "wants", f"{found.topic} [{', '.join(found.risk_tags)}]"
-    yield "reason", f"{'; '.join((found.reason, *found.more_reasons))} ({', '.join(found.rules)})"
-    yield "facts", _facts(found)
-    yield "limits", output.json_text(found.constraints) if found.constraints else "none"
-    if found.run_by_agent:
+def _list_fields(request: Request) -> Iterator[tuple[str, str]]:
+    chosen = f" ({request.choice})" if request.choice else ""
+    ended = f"{request.outcome}{chosen}{f' by {request.by}' if request.by else ''}"
+    if request.title is not None:
+        yield "title", request.title.line
+    yield "request", f"{request.request_id} ({request.kind}), queue {request.queue}"
+    yield "state", "open" if request.outcome is None else ended
+    if request.kind == "audit":
+        yield "outcome", f"{request.ended}, approved by {', '.join(request.approved_by) or 'nobody'}"
+    yield (
+        "agent",
+        f"{request.agent_id} {request.agent_version}".rstrip() + f", owned by {request.agent_owner or 'nobody'}",
+    )
+    yield "job", f"{request.job_id}, attempt {request.attempt}" if request.job_id else "none"
+    yield "wants", f"{request.topic} [{', '.join(request.risk_tags)}]"
+    yield "reason", f"{'; '.join((request.reason, *request.more_reasons))} ({', '.join(request.rules)})"
+    yield "facts", _format_facts(request)
+    yield "limits", output.to_json(request.constraints) if request.constraints else "none"
+    if request.run_by_agent:
         yield "note", NOT_ENFORCED
-    yield "editable", ", ".join(found.editable) or "nothing"
-    if found.permit is not None:
-        yield "permit", _permit(found)
-    yield "policy", found.policy_snapshot
-    yield "created", when(found.created_at_ms)
-    if found.kind == "audit":
-        yield "due", f"{when(found.expires_at_ms)}, overdue {found.escalations} times"
+    yield "editable", ", ".join(request.editable) or "nothing"
+    if request.permit is not None:
+        yield "permit", _format_permit(request)
+    yield "policy", request.policy_snapshot
+    yield "created", format_time(request.created_at_ms)
+    if request.kind == "audit":
+        yield "due", f"{format_time(request.expires_at_ms)}, overdue {request.escalations} times"
     else:
-        yield "expires", when(found.expires_at_ms)
-        yield "tier", f"{found.tier}; if nobody decides in time, {_SILENCE[found.on_timeout]}"
-    for rule in sorted({f"{way.layer}/{way.rule}" for way in found.thresholds}):
-        ways = [_threshold(way) for way in found.thresholds if f"{way.layer}/{way.rule}" == rule]
-        yield "needs", f"{', or '.join(ways)} ({rule})"
-    if found.claims:
-        yield "claimed by", ", ".join([f"{claim.person} for {left(claim.until_ms)}" for claim in found.claims])
-    if found.votes:
-        yield "verdicts", ", ".join([f"{vote.person} {vote.verdict}" for vote in found.votes])
-    if found.on_behalf_of:
-        yield "on behalf of", found.on_behalf_of
+        yield "expires", format_time(request.expires_at_ms)
+        yield "tier", f"{request.tier}; if nobody decides in time, {_TIMEOUT_TEXTS[request.on_timeout]}"
+    for rule in sorted({f"{threshold.layer}/{threshold.rule}" for threshold in request.thresholds}):
+        alternatives = [
+            _format_threshold(threshold)
+            for threshold in request.thresholds
+            if f"{threshold.layer}/{threshold.rule}" == rule
+        ]
+        yield "needs", f"{', or '.join(alternatives)} ({rule})"
+    if request.claims:
+        yield (
+            "claimed by",
+            ", ".join([f"{claim.person} for {format_time_left(claim.until_ms)}" for claim in request.claims]),
+        )
+    if request.votes:
+        yield "verdicts", ", ".join([f"{vote.person} {vote.verdict}" for vote in request.votes])
+    if request.on_behalf_of:
+        yield "on behalf of", request.on_behalf_of
 
 
-def _threshold(way: Threshold) -> str:
-    people = f"{way.approve} to approve, {way.deny} to deny"
-    return f"{people} of {way.groups.replace(',', ' or ')}" if way.groups else people
+def _format_threshold(threshold: Threshold) -> str:
+    people = f"{threshold.approve} to approve, {threshold.deny} to deny"
+    return f"{people} of {threshold.groups.replace(',', ' or ')}" if threshold.groups else people
 
 
-def _permit(found: Request) -> str:
-    permit = found.permit
+def _format_permit(request: Request) -> str:
+    permit = request.permit
     if permit is None:
         return "none"
     budget = "" if permit.budget_usd is None else f", {permit.budget_usd:g} USD in all"
     return f"the same again at most {permit.uses_max} times within {permit.lasts_sec} s{budget}"
 
 
-def _facts(found: Request) -> str:
+def _format_facts(request: Request) -> str:
     """The facts behind the decision, each with its source."""
-    level = [] if found.level is None else [f"level {found.level}"]
-    named = [
+    level = [] if request.level is None else [f"level {request.level}"]
+    facts = [
         f"{name} {'unknown' if value is None else f'{value:g}'} ({source})"
-        for name, (value, source) in found.facts.items()
+        for name, (value, source) in request.facts.items()
     ]
-    return ", ".join([*level, *named]) or "none"
+    return ", ".join([*level, *facts]) or "none"
 
 
-def _moment(moment: Moment) -> str:
-    to = f" to {moment.to}" if moment.to else f" to queue {moment.queue}" if moment.what == "escalate" else ""
-    note = f": {moment.note}" if moment.note else ""
-    by = f"{moment.by} " if moment.by else ""
-    return f"{when(moment.at_ms)} {by}{_HAPPENED.get(moment.what, moment.what)}{to}{note}"
+def _format_history_entry(entry: HistoryEntry) -> str:
+    to = f" to {entry.to}" if entry.to else f" to queue {entry.queue}" if entry.what == "escalate" else ""
+    note = f": {entry.note}" if entry.note else ""
+    by = f"{entry.by} " if entry.by else ""
+    return f"{format_time(entry.at_ms)} {by}{_HISTORY_TEXTS.get(entry.what, entry.what)}{to}{note}"

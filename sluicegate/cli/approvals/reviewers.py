@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 from typer import Argument, Option
 
-from sluicegate.cli.approvals.answers import desk_terms
-from sluicegate.cli.approvals.staffing import SINCE, HandlingOption, PerHourOption, check_staff
-from sluicegate.cli.configuration import settings
+from sluicegate.cli.approvals.answers import load_desk_terms
+from sluicegate.cli.approvals.staffing import DEFAULT_SINCE, HandlingOption, PerHourOption, check_staff
+from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption, LogOption, PoliciesOption, SinceOption
 from sluicegate.cli.output import Columns, Output
+from sluicegate.schemas.formatting import format_time_left
 from sluicegate.schemas.safe_text import escape_line
-from sluicegate.schemas.wording import left
 from sluicegate.streams.contract import wall_clock
-from sluicegate.web.login_link import login_link
+from sluicegate.web.login_link import create_login_link
 
 if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
@@ -38,7 +38,7 @@ def list_(
     per_hour: PerHourOption = None,
     handling_sec: HandlingOption = None,
     policies: PoliciesOption = None,
-    since: SinceOption = SINCE,
+    since: SinceOption = DEFAULT_SINCE,
     log: LogOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -52,87 +52,94 @@ def list_(
     if check:
         check_staff(out, policies, per_hour, handling_sec, since, log)
         return
-    terms = desk_terms()
+    terms = load_desk_terms()
     from sluicegate.clients.desk.view import DeskView
 
-    with DeskView(settings()) as view:
+    with DeskView(load_settings()) as view:
         view.refresh()
-        holds = Counter([claim.person for request in view.requests() for claim in request.claims])
+        claim_count = Counter([claim.person for request in view.requests() for claim in request.claims])
         records = {person.id: view.record(person.id) for person in terms.people}
     now_ms = wall_clock.now_ms()
-    people = [_shown(terms, records[person.id], person.name, holds[person.id], now_ms) for person in terms.people]
-    out.result(people)
-    out.entries(people, PEOPLE, empty="nobody in `reviewers.yaml` has a key")
+    people = [
+        _summarize_reviewer(terms, records[person.id], person.name, claim_count[person.id], now_ms)
+        for person in terms.people
+    ]
+    out.print_json(people)
+    out.print_entries(people, REVIEWER_COLUMNS, empty="nobody in `reviewers.yaml` has a key")
 
 
-def _shown(terms: DeskTerms, record: ReviewerRecord, name: str, holds: int, now_ms: int) -> dict[str, Any]:
-    """One person for JSON."""
-    from sluicegate.policies.trust.statistics import upper_bound
+def _summarize_reviewer(
+    terms: DeskTerms, record: ReviewerRecord, name: str, claim_count: int, now_ms: int
+) -> dict[str, Any]:
+    """Return one reviewer's entry for the table and for --json."""
+    from sluicegate.policies.trust.statistics import compute_upper_bound
 
-    bound = upper_bound(record.disagreements, record.second_reviews, CONFIDENCE)
-    deputy = terms.deputy_of(record.person, now_ms)
+    bound = compute_upper_bound(record.disagreements, record.second_reviews, CONFIDENCE)
+    deputy = terms.get_deputy(record.person, now_ms)
     return {
         "name": name,
-        "queues": [queue for queue in terms.queues if terms.serves(record.person, queue)],
+        "queues": [queue for queue in terms.queues if terms.can_serve(record.person, queue)],
         "lead": terms.is_lead(record.person),
         "away": terms.is_away(record.person, now_ms),
         "deputies": [*([] if deputy is None else [deputy]), *[acting.person for acting in record.deputies]],
-        "holds": holds,
+        "holds": claim_count,
         "record": record,
         "disagreement_at_most": float(bound),
     }
 
 
-def _duty(person: dict[str, Any]) -> str:
+def _format_duty(person: dict[str, Any]) -> str:
     record: ReviewerRecord = person["record"]
     deputies = f", {', '.join(person['deputies'])} acts" if person["deputies"] else ""
     if person["away"]:
         return f"away{deputies}"
     if record.rests_until_ms is not None:
-        return f"rests for {left(record.rests_until_ms)}{deputies}"
+        return f"rests for {format_time_left(record.rests_until_ms)}{deputies}"
     return f"on duty{deputies}"
 
 
-PEOPLE: Final[Columns] = {
-    "person": lambda each: each["record"].person,
-    "name": lambda each: each["name"],
-    "queues": lambda each: ", ".join(each["queues"]) or "any without members",
-    "duty": _duty,
-    "claims": lambda each: each["holds"],
-    "in a row": lambda each: each["record"].approvals_in_a_row,
-    "decided": lambda each: each["record"].decisions,
-    "median": lambda each: None if each["record"].median_ms is None else f"{each['record'].median_ms / 1000:.0f} s",
-    "hurried": lambda each: f"{each['record'].hurried} of {each['record'].timed}",
-    "second look": lambda each: f"{each['record'].disagreements} of {each['record'].second_reviews}",
-    "at most": lambda each: f"{each['disagreement_at_most']:.0%}",
+REVIEWER_COLUMNS: Final[Columns] = {
+    "person": lambda person: person["record"].person,
+    "name": lambda person: person["name"],
+    "queues": lambda person: ", ".join(person["queues"]) or "any without members",
+    "duty": _format_duty,
+    "claims": lambda person: person["holds"],
+    "in a row": lambda person: person["record"].approvals_in_a_row,
+    "decided": lambda person: person["record"].decisions,
+    "median": lambda person: (
+        None if person["record"].median_ms is None else f"{person['record'].median_ms / 1000:.0f} s"
+    ),
+    "hurried": lambda person: f"{person['record'].hurried} of {person['record'].timed}",
+    "second look": lambda person: f"{person['record'].disagreements} of {person['record'].second_reviews}",
+    "at most": lambda person: f"{person['disagreement_at_most']:.0%}",
 }
 
 
 @app.command()
 def login(
     person: Annotated[str, Argument(help="The person's id in `reviewers.yaml`.", show_default=False)],
-    token: Annotated[bool, Option("--token", help="Create a lasting token instead of a link.")] = False,
+    token: Annotated[bool, Option("--token", help="Create a reusable login token instead of a one-time link.")] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Print a link that logs a person in to the reviewers' page.
+    """Print a link that logs a person in to the web UI.
 
     The link works once, within 15 minutes, for whoever opens it. A token lasts: it is shown once, and its line for
     `reviewers.yaml` must be published.
     """
     out = Output(as_json)
     if not token:
-        link = login_link(settings(), person)
-        out.result({"person": person, "link": link})
+        link = create_login_link(load_settings(), person)
+        out.print_json({"person": person, "link": link})
         out.say(link)
         return
     from sluicegate.schemas.ids import token_sha256
 
-    made = secrets.token_urlsafe(TOKEN_BYTES)
-    digest = token_sha256(made)
-    out.result({"person": person, "token": made, "login_sha256": digest})
-    out.say(f"token of {escape_line(person)}, shown only now: {made}")
+    new_token = secrets.token_urlsafe(TOKEN_BYTES)
+    digest = token_sha256(new_token)
+    out.print_json({"person": person, "token": new_token, "login_sha256": digest})
+    out.say(f"token of {escape_line(person)}, shown only now: {new_token}")
     out.say(
         "add this line to their entry under `people` in reviewers.yaml, and publish it; it replaces an older token:"
     )
     out.say(f"    login_sha256: {digest}")
-    out.next("sluicegate policy publish")
+    out.suggest("sluicegate policy publish")

@@ -11,24 +11,24 @@ import typer
 from typer import Option
 
 from sluicegate.cli import output
-from sluicegate.cli.configuration import settings
-from sluicegate.cli.log.since import newest_of, read_back, since_ms
+from sluicegate.cli.configuration import load_settings
+from sluicegate.cli.log.since import find_newest_ms, parse_since_ms, read_topics
 from sluicegate.cli.output import Columns, Output
-from sluicegate.cli.policy.loading import ready_bundle, whole_answer
+from sluicegate.cli.policy.loading import errors_as_json, load_policy
 from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.schemas.formatting import format_count, format_duration, format_percent
 from sluicegate.schemas.safe_text import escape_line
-from sluicegate.schemas.wording import counted, duration, percent
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.keys.logins import READER
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 
 if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
     from sluicegate.policies.snapshot.load import Bundle
-    from sluicegate.processors.reports.staffing import Limit, QueueStaff, StaffReport
+    from sluicegate.processors.reports.staffing import ClaimLimitCheck, QueueStaff, StaffReport
     from sluicegate.processors.reports.workload import Workload
 
-SINCE: Final = "7d"
-BROKER_SEC: Final = 2.0
+DEFAULT_SINCE: Final = "7d"
+BROKER_TIMEOUT_SEC: Final = 2.0
 """How long Kafka has to answer before the check works without measurements."""
 PerHourOption = Annotated[
     float | None,
@@ -61,33 +61,45 @@ def check_staff(
     log: Path | None,
 ) -> None:
     """Print whether the reviewers can meet their targets. Exits 1 when they cannot."""
-    from sluicegate.processors.reports.staffing import Given, staff_report
+    from sluicegate.processors.reports.staffing import Assumptions, build_staff_report
 
-    with whole_answer(out):
+    with errors_as_json(out):
         for name, value in (("--arrivals-per-hour", per_hour), ("--handling-sec", handling_sec)):
             if value is not None and math.isnan(value):
                 raise BadInput(f"{name} `nan` is not a number")
-        since_ms(since, 0)  # refuse a bad time before reading the log
-        bundle, _ = ready_bundle(out, policies)
-        work = _workload(out, log, since)
-    staff = staff_report(_terms(bundle), Given(per_hour, handling_sec, _routed(bundle)), work, wall_clock.now_ms())
-    out.result({"ok": staff.holds, "policy_snapshot": bundle.snapshot_name, "staff": staff, "work": _told(work)})
-    say_staff(out, staff)
-    if work is not None:
-        say_workload(out, work)
+        parse_since_ms(since, 0)  # refuse a bad time before reading the log
+        bundle, _ = load_policy(out, policies)
+        workload = _measure_workload(out, log, since)
+    staff = build_staff_report(
+        _build_desk_terms(bundle),
+        Assumptions(per_hour, handling_sec, _list_routed_queues(bundle)),
+        workload,
+        wall_clock.now_ms(),
+    )
+    out.print_json(
+        {
+            "ok": staff.holds,
+            "policy_snapshot": bundle.snapshot_name,
+            "staff": staff,
+            "work": _summarize_workload(workload),
+        }
+    )
+    print_staffing(out, staff)
+    if workload is not None:
+        print_workload(out, workload)
     if not staff.holds:
         raise typer.Exit(output.NEGATIVE)
 
 
-def _terms(bundle: Bundle) -> DeskTerms:
-    """The reviewers, as if everybody had a key already."""
+def _build_desk_terms(bundle: Bundle) -> DeskTerms:
+    """Return the desk's terms as if every reviewer already had a key."""
     from sluicegate.policies.people.terms import DeskTerms
-    from sluicegate.policies.snapshot.references import with_keys
+    from sluicegate.policies.snapshot.references import assume_keys
 
-    return DeskTerms(bundle.contract, with_keys(bundle.reviewers))
+    return DeskTerms(bundle.contract, assume_keys(bundle.reviewers))
 
 
-def _routed(bundle: Bundle) -> frozenset[str]:
+def _list_routed_queues(bundle: Bundle) -> frozenset[str]:
     """The queues to which the contract sends work directly."""
     contract = bundle.contract
     if contract is None:
@@ -95,74 +107,78 @@ def _routed(bundle: Bundle) -> frozenset[str]:
     return frozenset((*contract.routing.values(), *(route.queue for route in contract.routes)))
 
 
-def _workload(out: Output, log: Path | None, since: str) -> Workload | None:
-    """What the log measures; None when Kafka does not answer. Raises BadInput for a file that is no copy."""
-    from sluicegate.processors.reports.workload import NEEDED, workload_of
+def _measure_workload(out: Output, log: Path | None, since: str) -> Workload | None:
+    """Measure the workload in the log; None if Kafka does not answer. Raises BadInput if ``log`` is no log copy."""
+    from sluicegate.processors.reports.workload import REQUIRED_TOPICS, measure_workload
 
     try:
         if log is None:
-            _ask_broker()
-        codec, records = read_back(out, log, NEEDED)
+            _check_broker()
+        codec, records = read_topics(out, log, REQUIRED_TOPICS)
     except SluicegateError as error:
         if log is not None:
             raise
         out.note(f"no measurements: {error}")
         return None
-    with out.working("measuring"):
-        return workload_of(records, codec, since_ms(since, newest_of(records)) or 0)
+    with out.show_status("measuring"):
+        return measure_workload(records, codec, parse_since_ms(since, find_newest_ms(records)) or 0)
 
 
-def _ask_broker() -> None:
+def _check_broker() -> None:
     """Find out quickly whether there is a log to read. Raises BadInput, LoginRefused or Unavailable."""
     from sluicegate.streams.kafka.connection import await_broker
-    from sluicegate.streams.keys.logins import kafka_config
+    from sluicegate.streams.keys.logins import build_kafka_config
 
-    await_broker(kafka_config(settings(), READER), BROKER_SEC)
+    await_broker(build_kafka_config(load_settings(), AUDITOR_LOGIN), BROKER_TIMEOUT_SEC)
 
 
-def _told(work: Workload | None) -> object:
-    """The measurements without each single arrival."""
-    if work is None:
+def _summarize_workload(workload: Workload | None) -> object:
+    """Return the measurements for --json, without the individual arrivals."""
+    if workload is None:
         return None
-    queues = {name: msgspec.structs.asdict(flow) | {"came": None} for name, flow in work.queues.items()}
-    return msgspec.structs.asdict(work) | {"queues": queues}
+    queues = {name: msgspec.structs.asdict(flow) | {"came": None} for name, flow in workload.queues.items()}
+    return msgspec.structs.asdict(workload) | {"queues": queues}
 
 
 SPANS_MAX: Final = 3
 """How many of a queue's unserved hours are printed; --json has all."""
-_HOLDS: Final = {True: "yes", False: "NO", None: "unknown"}
-QUEUES: Final[Columns] = {
+_KEEPS_UP_TEXTS: Final = {True: "yes", False: "NO", None: "unknown"}
+QUEUE_COLUMNS: Final[Columns] = {
     "queue": "queue",
-    "can keep up": lambda each: _HOLDS[each.holds],
+    "can keep up": lambda queue: _KEEPS_UP_TEXTS[queue.holds],
     "reviewers at work": "at_work",
-    "requests an hour": lambda each: _known(each.per_hour, each.per_hour_from),
-    "time each": lambda each: f"{duration(each.handling_sec)} ({each.handling_from})",
-    "half wait": lambda each: _wait(each.median_wait_sec, each),
-    "95 % wait": lambda each: _wait(each.p95_wait_sec, each),
-    "can take an hour": lambda each: f"{each.per_hour_max:g}",
+    "requests an hour": lambda queue: _format_rate(queue.per_hour, queue.per_hour_from),
+    "time each": lambda queue: f"{format_duration(queue.handling_sec)} ({queue.handling_from})",
+    "half wait": lambda queue: _format_wait(queue.median_wait_sec, queue),
+    "95 % wait": lambda queue: _format_wait(queue.p95_wait_sec, queue),
+    "can take an hour": lambda queue: f"{queue.per_hour_max:g}",
     "reviewers needed": "people_needed",
 }
-RULES: Final[Columns] = {
+RULE_COLUMNS: Final[Columns] = {
     "rule": "rule",
     "jobs held": "held",
-    "share": lambda each: percent(each.share, 1),
-    "approved by people": lambda each: f"{each.approved} of {each.decided}",
-    "advice": lambda each: (
-        "always approved: allow it within limits, and audit a sample" if each.always_approved else ""
+    "share": lambda rule: format_percent(rule.share, 1),
+    "approved by people": lambda rule: f"{rule.approved} of {rule.decided}",
+    "advice": lambda rule: (
+        "always approved: allow it within limits, and audit a sample" if rule.always_approved else ""
     ),
 }
 
 
-def say_staff(out: Output, staff: StaffReport) -> None:
+def print_staffing(out: Output, staff: StaffReport) -> None:
     """The targets, the limit for one person, each queue, and what is missing."""
-    asked = {"half of the requests": staff.targets.median_sec, "95 %": staff.targets.p95_sec}
-    targets = ", ".join([f"{name} within {duration(sec)}" for name, sec in asked.items() if sec is not None])
+    target_secs = {"half of the requests": staff.targets.median_sec, "95 %": staff.targets.p95_sec}
+    targets = ", ".join(
+        [f"{name} within {format_duration(sec)}" for name, sec in target_secs.items() if sec is not None]
+    )
     out.say(f"targets: {targets or 'none in the policies'}")
     if staff.limit is not None:
-        _say_limit(out, staff.limit)
-    out.listed("queues", len(staff.queues), sorted(staff.queues, key=lambda each: each.holds is not False), QUEUES)
+        _print_limit(out, staff.limit)
+    out.print_list(
+        "queues", len(staff.queues), sorted(staff.queues, key=lambda queue: queue.holds is not False), QUEUE_COLUMNS
+    )
     for queue in staff.queues:
-        _say_missing(out, queue)
+        _print_coverage_gaps(out, queue)
     for person, zone in staff.unknown_zones.items():
         out.say(
             f"`{escape_line(person)}` has the unknown time zone `{escape_line(zone)}`; write it as `Europe/Stockholm`"
@@ -173,47 +189,50 @@ def say_staff(out: Output, staff: StaffReport) -> None:
         out.say("reviewers.yaml has no working hours, so everybody counts as always at work")
 
 
-def _say_limit(out: Output, limit: Limit) -> None:
-    each = f"a reviewer with {limit.held_max} requests has {duration(limit.sec_each)} for each"
-    takes = f"a decision takes {duration(limit.handling_sec)} ({limit.handling_from})"
+def _print_limit(out: Output, limit: ClaimLimitCheck) -> None:
+    time_budget = f"a reviewer with {limit.held_max} requests has {format_duration(limit.sec_each)} for each"
+    handling_time = f"a decision takes {format_duration(limit.handling_sec)} ({limit.handling_from})"
     if limit.holds:
-        out.say(f"{each}; {takes}")
+        out.say(f"{time_budget}; {handling_time}")
     elif limit.held_that_holds:
         remedy = f"set `max_open_requests_per_reviewer` to {limit.held_that_holds} at most"
-        out.say(f"too many requests for one reviewer: {each}, but {takes}; {remedy}")
+        out.say(f"too many requests for one reviewer: {time_budget}, but {handling_time}; {remedy}")
     else:
-        out.say(f"the target cannot be met: {takes}, longer than the target itself")
+        out.say(f"the target cannot be met: {handling_time}, longer than the target itself")
 
 
-def _say_missing(out: Output, queue: QueueStaff) -> None:
+def _print_coverage_gaps(out: Output, queue: QueueStaff) -> None:
     name = escape_line(queue.queue)
     if not queue.members:
         out.say(f"nobody can decide in queue `{name}`; add members with its skills")
     elif queue.unserved_hours:
         times = ", ".join(queue.unserved[:SPANS_MAX])
-        more = f" and {len(queue.unserved) - SPANS_MAX} more times" if len(queue.unserved) > SPANS_MAX else ""
-        came = f"; {counted(queue.came_unserved, 'request')} came then" if queue.came_unserved else ""
-        came += ", too many for the target" if queue.empty_too_often else ""
+        omitted = f" and {len(queue.unserved) - SPANS_MAX} more times" if len(queue.unserved) > SPANS_MAX else ""
+        arrivals = f"; {format_count(queue.came_unserved, 'request')} came then" if queue.came_unserved else ""
+        arrivals += ", too many for the target" if queue.empty_too_often else ""
         hours = f"{queue.unserved_hours:g} of 168 hours a week"
-        out.say(f"nobody works on queue `{name}` in {hours}: {times}{more} (UTC){came}")
+        out.say(f"nobody works on queue `{name}` in {hours}: {times}{omitted} (UTC){arrivals}")
     if queue.no_way_up:
         out.say(f"queue `{name}` does not escalate, so its requests expire; name another queue in `escalates_to`")
 
 
-def say_workload(out: Output, work: Workload) -> None:
+def print_workload(out: Output, workload: Workload) -> None:
     """How many jobs were held, by which rules, and what people always approve."""
-    if not work.jobs:
+    if not workload.jobs:
         out.say("no job was judged in this time")
         return
-    share = f"{percent(work.held_share, 1)} of {counted(work.jobs, 'job')} ({work.held_place} 5 to 10 %)"
-    out.listed(f"held {share}; rules", len(work.rules), work.rules, RULES)
+    share = (
+        f"{format_percent(workload.held_share, 1)} of {format_count(workload.jobs, 'job')} ({workload.held_place} 5 "
+        "to 10 %)"
+    )
+    out.print_list(f"held {share}; rules", len(workload.rules), workload.rules, RULE_COLUMNS)
 
 
-def _known(per_hour: float | None, source: str | None) -> str:
+def _format_rate(per_hour: float | None, source: str | None) -> str:
     return "unknown" if per_hour is None else f"{per_hour:g} ({source or 'given'})"
 
 
-def _wait(sec: float | None, queue: QueueStaff) -> str | None:
+def _format_wait(sec: float | None, queue: QueueStaff) -> str | None:
     if sec is None:
         return "ever longer" if queue.per_hour else None
-    return duration(sec) if sec else "not at all"
+    return format_duration(sec) if sec else "not at all"

@@ -11,8 +11,8 @@ from typer import Argument, Option
 from sluicegate.cli import output
 from sluicegate.cli.audit.evidence import write_evidence
 from sluicegate.cli.audit.report import report_confidence, report_errors
-from sluicegate.cli.configuration import settings
-from sluicegate.cli.log.tail import Filter
+from sluicegate.cli.configuration import load_settings
+from sluicegate.cli.log.tail import EventFilter
 from sluicegate.cli.options import JsonOption, LogOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.safe_text import escape_line
@@ -26,7 +26,10 @@ app = typer.Typer(no_args_is_help=True, help="See what happened: one job, SQL ov
 @app.command()
 def job(
     job: Annotated[str, Argument(help="The job's id.", show_default=False)],
-    evidence: Annotated[Path | None, Option(metavar="FOLDER", help="Write everything into this new folder.")] = None,
+    evidence: Annotated[
+        Path | None,
+        Option(metavar="FOLDER", help="Export the job's records, signatures and policy into this new folder."),
+    ] = None,
     agent: Annotated[str, Option(help="With --evidence: whose job, if several agents used the id.")] = "",
     log: LogOption = None,
     wait: WaitOption = 0.0,
@@ -34,9 +37,9 @@ def job(
 ) -> None:
     """Show what happened to a job, oldest first, or write it into a folder for others.
 
-    Each event is one sentence, with its topic, partition and offset. --json has every field, and housekeeping, too.
+    Each event is one sentence, with its topic, partition and offset. --json has every field, and internal events.
 
-    The folder needs nothing of Sluicegate: `explanation.html` tells what happened, and how to check hashes and
+    The folder is readable without Sluicegate: `explanation.html` tells what happened, and how to check hashes and
     signatures with sha256sum and openssl. Exit code 1: there is no event about the job.
     """
     out = Output(as_json)
@@ -45,15 +48,15 @@ def job(
         return
     from sluicegate.clients.auditor import Auditor
 
-    auditor = Auditor(settings())
-    caught_up(out, auditor, wait)
-    found = auditor.timeline(job)
-    out.result(_document(found))
-    _say_events(out, found, f"no event about job `{job}` yet; try again with --wait 10")
-    _say_fresh(out, found)
-    if not found.rows:
+    auditor = Auditor(load_settings())
+    wait_for_clickhouse(out, auditor, wait)
+    timeline = auditor.timeline(job)
+    out.print_json(_table_to_dict(timeline))
+    _print_events(out, timeline, f"no event about job `{job}` yet; try again with --wait 10")
+    _print_freshness(out, timeline)
+    if not timeline.rows:
         raise typer.Exit(output.NEGATIVE)
-    out.next(f"sluicegate audit job {job} --evidence FOLDER")
+    out.suggest(f"sluicegate audit job {job} --evidence FOLDER")
 
 
 @app.command()
@@ -64,15 +67,15 @@ def query(
     """Run one read-only SQL query over everything that happened, for at most 10 s and 10,000 rows."""
     from sluicegate.clients.auditor import Auditor
 
-    found = Auditor(settings()).query(sql)
-    _show(Output(as_json), found, found.rows, "no rows")
+    table = Auditor(load_settings()).query(sql)
+    _print_rows(Output(as_json), table, table.rows, "no rows")
 
 
 @app.command()
 def report(
     since: Annotated[str, Option(metavar="TIME", help="`30d`, a UTC time, or `2026-11-01..2026-12-01`.")] = "30d",
     agent: Annotated[str, Option(help="Only jobs of this agent.")] = "",
-    html: Annotated[Path | None, Option(metavar="FILE", help="Also write a page to print and sign.")] = None,
+    html: Annotated[Path | None, Option(metavar="FILE", help="Also write a printable HTML report.")] = None,
     confidence: Annotated[
         bool, Option("--confidence", help="Instead compare stated confidence with outcomes.")
     ] = False,
@@ -90,54 +93,54 @@ def report(
     if coverage:
         from sluicegate.clients.auditor import Auditor
 
-        found = Auditor(settings()).coverage(wait)
-        behind = [list(row.values()) for row in found.dicts() if row["behind"]]
-        whole = f"ClickHouse holds everything in the {len(found.rows)} partitions of the log"
-        _show(out, found, behind, whole if found.rows else "ClickHouse holds nothing yet")
+        table = Auditor(load_settings()).coverage(wait)
+        behind = [list(row.values()) for row in table.dicts() if row["behind"]]
+        up_to_date = f"ClickHouse holds everything in the {len(table.rows)} partitions of the log"
+        _print_rows(out, table, behind, up_to_date if table.rows else "ClickHouse holds nothing yet")
     elif confidence:
         report_confidence(out, since, agent, log)
     else:
         report_errors(out, since, agent, log, html)
 
 
-def caught_up(out: Output, auditor: Auditor, wait_sec: float) -> None:
-    """With ``wait_sec``, wait until ClickHouse holds the whole log of now. Raises Unavailable after that time."""
+def wait_for_clickhouse(out: Output, auditor: Auditor, wait_sec: float) -> None:
+    """Wait up to ``wait_sec`` (0: not at all) for ClickHouse to catch up with the log. Raises Unavailable."""
     if wait_sec:
-        with out.working("waiting for ClickHouse"):
+        with out.show_status("waiting for ClickHouse"):
             auditor.coverage(wait_sec)
 
 
-def _show(out: Output, found: Table, rows: list[list[Any]], empty: str) -> None:
+def _print_rows(out: Output, table: Table, rows: list[list[Any]], empty: str) -> None:
     """Print these rows of an answer; --json has all."""
-    out.result(_document(found))
-    out.table(found.columns, rows, empty)
-    _say_fresh(out, found)
+    out.print_json(_table_to_dict(table))
+    out.print_table(table.columns, rows, empty)
+    _print_freshness(out, table)
 
 
-def _document(found: Table) -> dict[str, Any]:
-    fresh = {"projected_to": found.projected_to, "behind": found.behind}
-    return {"columns": found.columns, "rows": found.dicts(), "truncated": found.truncated, **fresh}
+def _table_to_dict(table: Table) -> dict[str, Any]:
+    freshness = {"projected_to": table.projected_to, "behind": table.behind}
+    return {"columns": table.columns, "rows": table.dicts(), "truncated": table.truncated, **freshness}
 
 
-def _say_events(out: Output, found: Table, empty: str) -> None:
-    """The rows of a timeline as sentences, without housekeeping."""
-    from sluicegate.processors.reports.sentences import sentence
-    from sluicegate.streams.log.tables import event_of
+def _print_events(out: Output, table: Table, empty: str) -> None:
+    """Print the rows of a timeline as sentences, without internal events such as timers."""
+    from sluicegate.processors.reports.sentences import describe_event
+    from sluicegate.streams.log.tables import from_stored_body
 
-    wanted = Filter()
-    rows = [(row, event_of(row["type"], row["body"])) for row in found.dicts()]
+    event_filter = EventFilter()
+    rows = [(row, from_stored_body(row["type"], row["body"])) for row in table.dicts()]
     for row, event in rows:
-        if wanted.wants(event):
-            place = f"{row['topic']}/{row['partition']}/{row['offset']}"
-            out.say(f"{row['timestamp']}  {escape_line(place):26} {sentence(event)}")
+        if event_filter.accepts(event):
+            position = f"{row['topic']}/{row['partition']}/{row['offset']}"
+            out.say(f"{row['timestamp']}  {escape_line(position):26} {describe_event(event)}")
     if not rows:
         out.say(empty)
 
 
-def _say_fresh(out: Output, found: Table) -> None:
+def _print_freshness(out: Output, table: Table) -> None:
     """Warn of rows that were left out, and say how much of the log the answer is made from."""
-    if found.truncated:
-        out.note(f"warning: only the first {len(found.rows)} rows are shown; narrow the query")
-    if found.behind is not None:
-        up_to = f"up to {found.projected_to}" if found.projected_to else "only in part"
-        out.note(f"ClickHouse holds the log {up_to}; {found.behind} offsets are missing")
+    if table.truncated:
+        out.note(f"warning: only the first {len(table.rows)} rows are shown; narrow the query")
+    if table.behind is not None:
+        up_to = f"up to {table.projected_to}" if table.projected_to else "only in part"
+        out.note(f"ClickHouse holds the log {up_to}; {table.behind} offsets are missing")

@@ -6,7 +6,7 @@ import secrets
 
 import typer
 
-from sluicegate.cli.configuration import settings
+from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 
@@ -20,10 +20,10 @@ def plan(as_json: JsonOption = False) -> None:
     An administrator runs it; running it again does no harm. The user is that of `clickhouse_dsn`, and only a salted
     hash of its password is printed. The projector makes the tables. This command connects to nothing.
     """
-    from sluicegate.streams.log.clickhouse_plan import server_plan
+    from sluicegate.streams.log.clickhouse_plan import plan_server
 
     out = Output(as_json)
-    statements = server_plan(settings(), secrets.token_hex(16))
-    out.result({"statements": statements})
+    statements = plan_server(load_settings(), secrets.token_hex(16))
+    out.print_json({"statements": statements})
     for statement in statements:
         out.say(f"{statement};")

@@ -10,63 +10,69 @@ import typer
 
 from sluicegate.admin.reporter import LINES_MAX
 from sluicegate.cli import output
-from sluicegate.cli.configuration import settings
-from sluicegate.cli.log.since import newest_of, period_of, read_back, tenant_of
-from sluicegate.cli.output import JOB, Columns, Output
-from sluicegate.cli.policy.loading import whole_answer
+from sluicegate.cli.configuration import load_settings
+from sluicegate.cli.log.since import find_newest_ms, parse_period, read_tenant, read_topics
+from sluicegate.cli.output import JOB_COLUMNS, Columns, Output
+from sluicegate.cli.policy.loading import errors_as_json
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.formatting import (
+    format_count,
+    format_lower_bound,
+    format_percent,
+    format_time,
+    format_upper_bound,
+)
 from sluicegate.schemas.safe_text import escape_line
-from sluicegate.schemas.wording import at_least, at_most, counted, percent, when
 
 if TYPE_CHECKING:
-    from sluicegate.processors.reports.audit import AuditReport, Rate
+    from sluicegate.processors.reports.audit import AuditReport, ErrorRate
     from sluicegate.processors.reports.confidence import Calibration, ConfidenceReport
     from sluicegate.streams.keys.identity import Ed25519Verifier
 
 
 def report_errors(out: Output, since: str, agent: str, log: Path | None, html: Path | None) -> None:
     """Print the report, and write its page. Exits 1 when no job finished in that time."""
-    with whole_answer(out):
-        found = _report(out, since, agent, log)
-        page = _page(html, found, log) if html is not None and found.whole.jobs else None
-    out.result({"ok": found.whole.jobs > 0, "page": page, **msgspec.to_builtins(found)})
-    say_report(out, found)
-    if not found.whole.jobs:
-        out.note(_remedy(found, html))
+    with errors_as_json(out):
+        report = _load_error_report(out, since, agent, log)
+        html_path = _write_html(html, report, log) if html is not None and report.whole.jobs else None
+    out.print_json({"ok": report.whole.jobs > 0, "page": html_path, **msgspec.to_builtins(report)})
+    print_error_report(out, report)
+    if not report.whole.jobs:
+        out.note(_explain_empty_report(report, html))
         raise typer.Exit(output.NEGATIVE)
-    if page is not None:
-        out.say(f"wrote {escape_line(page)}")
+    if html_path is not None:
+        out.say(f"wrote {escape_line(html_path)}")
     else:
-        out.next(f"sluicegate audit report --since {since} --html report.html")
+        out.suggest(f"sluicegate audit report --since {since} --html report.html")
 
 
-def _report(out: Output, since: str, agent: str, log: Path | None) -> AuditReport:
-    from sluicegate.processors.reports.audit import report_of_log
-    from sluicegate.processors.reports.samples import NEEDED
+def _load_error_report(out: Output, since: str, agent: str, log: Path | None) -> AuditReport:
+    from sluicegate.processors.reports.audit import build_audit_report
+    from sluicegate.processors.reports.samples import REQUIRED_TOPICS
 
-    period_of(since, 0)  # refuse a bad period before reading the log
-    operators, tenant = _operators(), tenant_of(log)
-    codec, records = read_back(out, log, NEEDED)
-    with out.working("counting"):
-        whole = period_of(since, newest_of(records))
-        return report_of_log(records, codec, tenant, operators, whole, agent or None)
+    parse_period(since, 0)  # refuse a bad period before reading the log
+    operators, tenant = _load_operators(), read_tenant(log)
+    codec, records = read_topics(out, log, REQUIRED_TOPICS)
+    with out.show_status("counting"):
+        period = parse_period(since, find_newest_ms(records))
+        return build_audit_report(records, codec, tenant, operators, period, agent or None)
 
 
-def _operators() -> dict[str, Ed25519Verifier]:
+def _load_operators() -> dict[str, Ed25519Verifier]:
     """The trusted operators. Raises BadInput without any: the report would then miss all emergency access."""
-    from sluicegate.streams.keys.folder import keys_dir, trusted_operators
+    from sluicegate.streams.keys.folder import get_keys_dir, load_trusted_operators
 
-    found = settings()
-    operators = trusted_operators(found)
+    settings = load_settings()
+    operators = load_trusted_operators(settings)
     if not operators:
-        raise BadInput(f"`{keys_dir(found)}` trusts no operator; copy `operators.json` of the gate there")
+        raise BadInput(f"`{get_keys_dir(settings)}` trusts no operator; copy `operators.json` of the gate there")
     return operators
 
 
-def _page(file: Path, found: AuditReport, log: Path | None) -> str:
-    from sluicegate.cli.audit.page import page_of
+def _write_html(file: Path, report: AuditReport, log: Path | None) -> str:
+    from sluicegate.cli.audit.report_html import render_report
 
-    text = page_of(found, source="the log" if log is None else f"the copy {log.name}", tenant=tenant_of(log))
+    text = render_report(report, source="the log" if log is None else f"the copy {log.name}", tenant=read_tenant(log))
     try:
         file.write_text(text, encoding="utf-8")
     except OSError as error:
@@ -75,78 +81,89 @@ def _page(file: Path, found: AuditReport, log: Path | None) -> str:
     return str(file)
 
 
-def _remedy(found: AuditReport, html: Path | None) -> str:
-    whose = "" if found.agent_id is None else f" of agent `{escape_line(found.agent_id)}`"
+def _explain_empty_report(report: AuditReport, html: Path | None) -> str:
+    agent = "" if report.agent_id is None else f" of agent `{escape_line(report.agent_id)}`"
     unwritten = "" if html is None else "; no page was written"
-    return f"no audited job{whose} finished in this time{unwritten}; try a longer --since, or publish an `audit` policy"
+    return f"no audited job{agent} finished in this time{unwritten}; try a longer --since, or publish an `audit` policy"
 
 
 _UNITS: Final = ((86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"))
-RATES: Final[Columns] = {
+RATE_COLUMNS: Final[Columns] = {
     **{name: name for name in ("name", "jobs", "drawn", "judged", "waiting", "wrong", "harmful")},
-    "error rate": lambda each: "none found" if each.rate == 0 else percent(each.rate),
-    "at 95 % confidence": lambda each: f"{at_least(each.low)} to {at_most(each.high)}",
+    "error rate": lambda row: "none found" if row.rate == 0 else format_percent(row.rate),
+    "at 95 % confidence": lambda row: f"{format_lower_bound(row.low)} to {format_upper_bound(row.high)}",
 }
-ERROR: Final = {**JOB, "finding": "finding", "class": "error_class", "severity": "severity", "note": "note", "by": "by"}
-WAITING: Final = {**JOB, "time": "ended_at_ms", "queue": "queue", "times overdue": "overdue"}
+ERROR_COLUMNS: Final = {
+    **JOB_COLUMNS,
+    "finding": "finding",
+    "class": "error_class",
+    "severity": "severity",
+    "note": "note",
+    "by": "by",
+}
+OPEN_SAMPLE_COLUMNS: Final = {**JOB_COLUMNS, "time": "ended_at_ms", "queue": "queue", "times overdue": "overdue"}
 
 
-def say_report(out: Output, found: AuditReport) -> None:
+def print_error_report(out: Output, report: AuditReport) -> None:
     """What ran without a person first, then error rates, errors and open samples. The page and --json have more."""
-    timed_out = {**JOB, "approved by": "by"}
-    out.listed("approved by time-out, without a person", found.timed_out_count, found.timed_out, timed_out)
-    out.say(f"emergency access: {found.break_glass_count}")
-    for glass in found.break_glass:
-        whose = f"{escape_line(glass.scope)} by {escape_line(glass.by)}, {when(glass.at_ms)} to {when(glass.until_ms)}"
-        void = "" if glass.counted else " (NOT accepted by the gates; run `sluicegate verify`)"
-        reviewed: Columns = {**JOB, "review": lambda each: REVIEWED[each.review]}
-        title = f"EMERGENCY ACCESS to {whose}: {escape_line(glass.reason)}{void}; jobs"
-        out.listed(title, glass.jobs_count, glass.jobs, reviewed)
-    whose = "" if found.agent_id is None else f" of agent {escape_line(found.agent_id)}"
-    out.say(f"\nfrom {when(found.evidence.from_ms)} to before {when(found.evidence.to_ms)}:")
-    out.say(f"{counted(found.whole.jobs, 'finished job')}{whose}: {meaning(found.whole)}")
-    if not found.whole.jobs:
+    timed_out = {**JOB_COLUMNS, "approved by": "by"}
+    out.print_list("approved by time-out, without a person", report.timed_out_count, report.timed_out, timed_out)
+    out.say(f"emergency access: {report.break_glass_count}")
+    for access in report.break_glass:
+        subject = (
+            f"{escape_line(access.scope)} by {escape_line(access.by)}, {format_time(access.at_ms)} to "
+            f"{format_time(access.until_ms)}"
+        )
+        not_accepted = "" if access.counted else " (NOT accepted by the gates; run `sluicegate verify`)"
+        columns: Columns = {**JOB_COLUMNS, "review": lambda job: REVIEW_TEXTS[job.review]}
+        title = f"EMERGENCY ACCESS to {subject}: {escape_line(access.reason)}{not_accepted}; jobs"
+        out.print_list(title, access.jobs_count, access.jobs, columns)
+    subject = "" if report.agent_id is None else f" of agent {escape_line(report.agent_id)}"
+    out.say(f"\nfrom {format_time(report.evidence.from_ms)} to before {format_time(report.evidence.to_ms)}:")
+    out.say(f"{format_count(report.whole.jobs, 'finished job')}{subject}: {describe_rate(report.whole)}")
+    if not report.whole.jobs:
         return
-    if caution(found.whole):
-        out.say(f"note: {caution(found.whole)}")
-    for noun, rates in (("agents", found.agents), ("topics", found.topics), ("strata", found.strata)):
-        out.listed(noun, len(rates), rates, RATES)
-    out.listed("errors", found.errors_count, found.errors, ERROR)
-    out.listed("open samples", found.waiting_count, found.waiting, WAITING)
+    if describe_open_samples(report.whole):
+        out.say(f"note: {describe_open_samples(report.whole)}")
+    for noun, rates in (("agents", report.agents), ("topics", report.topics), ("strata", report.strata)):
+        out.print_list(noun, len(rates), rates, RATE_COLUMNS)
+    out.print_list("errors", report.errors_count, report.errors, ERROR_COLUMNS)
+    out.print_list("open samples", report.waiting_count, report.waiting, OPEN_SAMPLE_COLUMNS)
 
 
-def lasted(span_ms: int) -> str:
+def format_span(span_ms: int) -> str:
     """A span in its largest whole unit: `3 days`."""
     for unit_ms, noun in _UNITS:
         if span_ms >= unit_ms:
-            return counted(span_ms // unit_ms, noun)
+            return format_count(span_ms // unit_ms, noun)
     return "less than a minute"
 
 
-def meaning(rate: Rate) -> str:
-    """What a rate means. No error in a sample is an upper bound, not a proof."""
+def describe_rate(rate: ErrorRate) -> str:
+    """Describe an error rate in words. A sample without errors gives an upper bound, not a proof."""
     if rate.jobs == 0:
         return "no job finished"
     if rate.rate is None:
-        why = f"{counted(rate.waiting, 'sample')} still open" if rate.waiting else "none was drawn"
+        why = f"{format_count(rate.waiting, 'sample')} still open" if rate.waiting else "none was drawn"
         return f"unknown: no sample has been judged ({why})"
-    reach = f"at least {at_least(rate.low)} and at most {at_most(rate.high)} at 95 %"
+    interval = f"at least {format_lower_bound(rate.low)} and at most {format_upper_bound(rate.high)} at 95 %"
     if rate.wrong == 0:
-        return f"none found; at most {at_most(rate.high)} at 95 %"
-    return f"an estimated {percent(rate.rate)} were wrong or harmful; {reach}"
+        return f"none found; at most {format_upper_bound(rate.high)} at 95 %"
+    return f"an estimated {format_percent(rate.rate)} were wrong or harmful; {interval}"
 
 
-def caution(rate: Rate) -> str:
+def describe_open_samples(rate: ErrorRate) -> str:
     """How open samples affect the numbers; empty if there are none."""
     if not rate.waiting or rate.rate is None:
         return ""
     return (
-        f"{counted(rate.waiting, 'sample')} still open: the lower bound counts them as correct, the upper bound as "
+        f"{format_count(rate.waiting, 'sample')} still open: the lower bound counts them as correct, the upper "
+        "bound as "
         "wrong, and the estimate leaves them out"
     )
 
 
-REVIEWED: Final = {
+REVIEW_TEXTS: Final = {
     "approved": "right to run",
     "denied": "WRONG to run",
     "expired": "review EXPIRED",
@@ -159,72 +176,73 @@ REVIEWED: Final = {
 
 def report_confidence(out: Output, since: str, agent: str, log: Path | None) -> None:
     """Print stated confidence against outcomes, by agent and topic. Exits 1 when no finished job stated one."""
-    with whole_answer(out):
-        found = _confidence(out, since, agent, log)
-    out.result({"ok": found.whole.jobs > 0, **msgspec.to_builtins(found)})
-    if not found.whole.jobs:
-        out.say(f"no finished job stated a confidence; {counted(found.silent, 'job')} stated none")
+    with errors_as_json(out):
+        report = _load_confidence_report(out, since, agent, log)
+    out.print_json({"ok": report.whole.jobs > 0, **msgspec.to_builtins(report)})
+    if not report.whole.jobs:
+        out.say(f"no finished job stated a confidence; {format_count(report.silent, 'job')} stated none")
         out.note("try a longer --since, or let agents state `confidence` with their intents")
         raise typer.Exit(output.NEGATIVE)
-    say_confidence(out, found)
+    print_confidence(out, report)
 
 
-def _confidence(out: Output, since: str, agent: str, log: Path | None) -> ConfidenceReport:
-    from sluicegate.processors.reports.confidence import report_of_log
+def _load_confidence_report(out: Output, since: str, agent: str, log: Path | None) -> ConfidenceReport:
+    from sluicegate.processors.reports.confidence import build_confidence_report
     from sluicegate.streams.contract.topics import AUDITS
 
-    period_of(since, 0)  # refuse a bad period before reading the log
-    codec, records = read_back(out, log, (AUDITS,))
-    with out.working("counting"):
-        return report_of_log(records, codec, period_of(since, newest_of(records)), agent or None)
+    parse_period(since, 0)  # refuse a bad period before reading the log
+    codec, records = read_topics(out, log, (AUDITS,))
+    with out.show_status("counting"):
+        return build_confidence_report(records, codec, parse_period(since, find_newest_ms(records)), agent or None)
 
 
-def say_confidence(out: Output, found: ConfidenceReport) -> None:
+def print_confidence(out: Output, report: ConfidenceReport) -> None:
     """Each agent and topic, then what rules with `confidence_below` would have done."""
-    whole = found.whole
-    begins = when(found.from_ms) if found.from_ms else "the beginning of the log"
+    total = report.whole
+    begins = format_time(report.from_ms) if report.from_ms else "the beginning of the log"
     out.say(
-        f"{counted(whole.jobs, 'finished job')} with a stated confidence, from {begins} to before {when(found.to_ms)}; "
-        f"{whole.labelled} labelled, {counted(whole.errors, 'error')}; {found.silent} stated none"
+        f"{format_count(total.jobs, 'finished job')} with a stated confidence, from {begins} to before "
+        f"{format_time(report.to_ms)}; "
+        f"{total.labelled} labelled, {format_count(total.errors, 'error')}; {report.silent} stated none"
     )
     out.say("labelled: the job failed, its audit was answered, or a person approved it and no error was found")
-    for group in found.groups[:LINES_MAX]:
-        _say_group(out, group, found.labels_min)
-    out.more(len(found.groups), LINES_MAX)
-    _say_too_few(out, whole, found.labels_min)
+    for group in report.groups[:LINES_MAX]:
+        _print_group(out, group, report.labels_min)
+    out.print_omitted(len(report.groups), LINES_MAX)
+    _print_too_few_labels(out, total, report.labels_min)
     title = "\nwhat a rule `confidence_below: t` would have held, and the errors it would have missed"
-    out.listed(title, len(whole.thresholds), whole.thresholds, THRESHOLDS)
+    out.print_list(title, len(total.thresholds), total.thresholds, THRESHOLD_COLUMNS)
     out.say("errors found by sampling are weighted by 1 / sampling rate; unlabelled jobs count only as held")
     out.say("confidence is only the agent's claim: use it to hold more jobs, never fewer")
 
 
-def _say_group(out: Output, group: Calibration, labels_min: int) -> None:
+def _print_group(out: Output, group: Calibration, labels_min: int) -> None:
     brier = "no Brier score" if group.brier is None else f"Brier score {group.brier:.4f} (0 is best)"
-    counts = f"{group.labelled} of {counted(group.jobs, 'job')} labelled, {counted(group.errors, 'error')}"
+    counts = f"{group.labelled} of {format_count(group.jobs, 'job')} labelled, {format_count(group.errors, 'error')}"
     out.say(f"\n{escape_line(group.agent_id or '')} on {escape_line(group.topic or '')}: {counts}, {brier}")
-    _say_too_few(out, group, labels_min)
-    out.listed("by stated confidence", len(group.bins), group.bins, BINS)
+    _print_too_few_labels(out, group, labels_min)
+    out.print_list("by stated confidence", len(group.bins), group.bins, BIN_COLUMNS)
 
 
-def _say_too_few(out: Output, group: Calibration, labels_min: int) -> None:
+def _print_too_few_labels(out: Output, group: Calibration, labels_min: int) -> None:
     if group.too_few:
         out.say(f"too few labels: {group.labelled}, at least {labels_min} are needed")
 
 
-BINS: Final[Columns] = {
-    "confidence": lambda each: f"{each.from_confidence:g} to {each.to_confidence:g}",
+BIN_COLUMNS: Final[Columns] = {
+    "confidence": lambda row: f"{row.from_confidence:g} to {row.to_confidence:g}",
     "jobs": "jobs",
     "labelled": "labelled",
     "errors": "errors",
-    "error rate": lambda each: percent(each.error_rate, 1),
-    "at 95 % confidence": lambda each: f"{at_least(each.low, 1)} to {at_most(each.high, 1)}",
-    "mean confidence": lambda each: None if each.confidence_mean is None else f"{each.confidence_mean:.3f}",
-    "gap": lambda each: None if each.gap is None else f"{each.gap:+.3f}",
+    "error rate": lambda row: format_percent(row.error_rate, 1),
+    "at 95 % confidence": lambda row: f"{format_lower_bound(row.low, 1)} to {format_upper_bound(row.high, 1)}",
+    "mean confidence": lambda row: None if row.confidence_mean is None else f"{row.confidence_mean:.3f}",
+    "gap": lambda row: None if row.gap is None else f"{row.gap:+.3f}",
 }
-THRESHOLDS: Final[Columns] = {
-    "t": lambda each: f"{each.below:g}",
+THRESHOLD_COLUMNS: Final[Columns] = {
+    "t": lambda row: f"{row.below:g}",
     "held": "held",
-    "share held": lambda each: percent(each.held_share, 1),
+    "share held": lambda row: format_percent(row.held_share, 1),
     "errors missed": "missed",
-    "share of errors missed": lambda each: percent(each.missed_share, 1),
+    "share of errors missed": lambda row: format_percent(row.missed_share, 1),
 }

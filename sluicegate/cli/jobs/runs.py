@@ -8,9 +8,9 @@ import typer
 
 from sluicegate.cli import output
 from sluicegate.cli.output import Output
-from sluicegate.processors.reports.sentences import sentence
+from sluicegate.processors.reports.sentences import describe_event
 from sluicegate.schemas.events import Refused, RunChanged, RunEnded, RunStarted, RunWord
-from sluicegate.streams.keys.logins import OPERATOR, READER
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
 
 if TYPE_CHECKING:
     from sluicegate.clients.runs import RunEvent
@@ -19,49 +19,51 @@ if TYPE_CHECKING:
 READ_SEC: Final = 5.0
 
 
-def run_id_of(text: str) -> str | None:
+def parse_run_id(text: str) -> str | None:
     """The run that `run:ID` or a generated id such as `run-4f1c` names, or None."""
     return text.removeprefix("run:") if text.startswith(("run:", "run-")) else None
 
 
-def events_of(found: Settings, text: str, agent: str) -> list[RunEvent]:
+def read_run_events(settings: Settings, text: str, agent: str) -> list[RunEvent]:
     """Everything recorded about a run; empty when ``text`` names none. Reads as the agent, or else as the auditor."""
-    from sluicegate.clients.runs import follow
+    from sluicegate.clients.runs import follow_run
 
-    run_id = run_id_of(text)
+    run_id = parse_run_id(text)
     if run_id is None:
         return []
-    return list(follow(found, run_id, READ_SEC, user=f"agent.{agent}" if agent else READER, to_end=True))
+    return list(follow_run(settings, run_id, READ_SEC, user=f"agent.{agent}" if agent else AUDITOR_LOGIN, to_end=True))
 
 
 def show_run(out: Output, run_id: str, events: list[RunEvent]) -> None:
     """Print a run. Exits 1 when it ended otherwise than completed, 4 while it goes on."""
-    out.result({"run_id": run_id, "events": events})
+    out.print_json({"run_id": run_id, "events": events})
     for event in events:
-        out.say(sentence(event))
-    last = next((each for each in reversed(events) if isinstance(each, RunStarted | RunChanged | RunEnded)), None)
+        out.say(describe_event(event))
+    last = next((event for event in reversed(events) if isinstance(event, RunStarted | RunChanged | RunEnded)), None)
     if not isinstance(last, RunEnded):  # not started, running, or retried after it had ended
         raise typer.Exit(output.UNDECIDED)
     if last.outcome != "completed":
         raise typer.Exit(output.NEGATIVE)
 
 
-def steer_run(out: Output, found: Settings, run_id: str, word: RunWord, who: str, reason: str, step: str = "") -> None:
+def control_run(
+    out: Output, settings: Settings, run_id: str, action: RunWord, actor: str, reason: str, step: str = ""
+) -> None:
     """Cancel, pause, resume or retry a run and print the answer. Exits 1 when it is refused.
 
-    ``who`` is an operator, or the agent that started the run, whichever has a key here.
+    ``actor`` is an operator, or the agent that started the run, whichever has a key here.
     """
-    from sluicegate.clients.runs import steer
-    from sluicegate.streams.keys.folder import keys_dir
+    from sluicegate.clients.runs import send_run_command
+    from sluicegate.streams.keys.folder import get_keys_dir
 
-    folder = keys_dir(found)
-    is_agent = (folder / f"agent.{who}.key").exists() and not (folder / f"operator.{who}.key").exists()
-    if found.enrolment is not None:
-        is_agent, who = found.enrolment.role == "agent", who or found.enrolment.subject
-    speaker = {"agent": who} if is_agent else {"operator": who or OPERATOR}
-    said = steer(found, run_id, word, **speaker, step=step, reason=reason)
-    out.result({"run_id": run_id, "word": word, "answer": said})
-    out.say(sentence(said))
-    if isinstance(said, Refused):
+    folder = get_keys_dir(settings)
+    is_agent = (folder / f"agent.{actor}.key").exists() and not (folder / f"operator.{actor}.key").exists()
+    if settings.enrolment is not None:
+        is_agent, actor = settings.enrolment.role == "agent", actor or settings.enrolment.subject
+    identity = {"agent": actor} if is_agent else {"operator": actor or OPERATOR}
+    answer = send_run_command(settings, run_id, action, **identity, step=step, reason=reason)
+    out.print_json({"run_id": run_id, "word": action, "answer": answer})
+    out.say(describe_event(answer))
+    if isinstance(answer, Refused):
         raise typer.Exit(output.NEGATIVE)
-    out.next(f"sluicegate job status {run_id}")
+    out.suggest(f"sluicegate job status {run_id}")

@@ -10,11 +10,11 @@ import typer
 from typer import Argument, Option
 
 from sluicegate.cli import output
-from sluicegate.cli.configuration import settings, speaker
-from sluicegate.cli.jobs.runs import steer_run
+from sluicegate.cli.configuration import load_settings, resolve_actor
+from sluicegate.cli.jobs.runs import control_run
 from sluicegate.cli.options import AsAgent, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
-from sluicegate.cli.policy.loading import check_workflows, definition_in, text_of, whole_answer
+from sluicegate.cli.policy.loading import check_workflows, errors_as_json, load_workflow, read_text_file
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.safe_text import escape_line
 
@@ -41,35 +41,35 @@ def start(
 
     Exit code 0: it completed. 1: it was denied, failed or expired. 4: it has not ended within --wait.
     """
-    out, found = Output(as_json), settings()
+    out, settings = Output(as_json), load_settings()
     if bool(trigger) == bool(retry) or bool(retry) != bool(step):
         raise BadInput("give a trigger to start a workflow, or --retry RUN with --step STEP to continue a failed run")
     if retry:
-        steer_run(out, found, retry, "retry", who, reason, step)
+        control_run(out, settings, retry, "retry", who, reason, step)
         return
-    given, name = payload_of(payload), speaker(found, "agent", who)
+    trigger_payload, name = parse_payload(payload), resolve_actor(settings, "agent", who)
     from sluicegate.clients.runs import Runs
 
-    with Runs(found, name) as runs:
-        began = runs.begin(trigger, given, run_id=run_id)
-        out.say(f"started run {escape_line(began)} for {escape_line(trigger)} as {escape_line(name)}")
-        with out.working("waiting for the end"):
-            result = runs.result(began, wait)
-    shown = {"outcome": result.outcome, "refused": result.refused, "reason": result.reason, "value": result.value}
-    out.result({"run_id": began, **shown})
-    _say_result(out, result)
+    with Runs(settings, name) as runs:
+        started_id = runs.begin(trigger, trigger_payload, run_id=run_id)
+        out.say(f"started run {escape_line(started_id)} for {escape_line(trigger)} as {escape_line(name)}")
+        with out.show_status("waiting for the end"):
+            result = runs.result(started_id, wait)
+    fields = {"outcome": result.outcome, "refused": result.refused, "reason": result.reason, "value": result.value}
+    out.print_json({"run_id": started_id, **fields})
+    _report_result(out, result)
 
 
-def _say_result(out: Output, result: RunResult) -> None:
-    why = f": {escape_line(result.reason)}" if result.reason else ""
+def _report_result(out: Output, result: RunResult) -> None:
+    reason = f": {escape_line(result.reason)}" if result.reason else ""
     if result.refused is not None:
-        out.say(f"refused [{escape_line(result.refused)}]{why}")
+        out.say(f"refused [{escape_line(result.refused)}]{reason}")
         raise typer.Exit(output.NEGATIVE)
     if result.outcome is None:
         out.say("still running")
-        out.next(f"sluicegate job status {result.run_id}")
+        out.suggest(f"sluicegate job status {result.run_id}")
         raise typer.Exit(output.UNDECIDED)
-    out.say(f"{result.outcome}{why}")
+    out.say(f"{result.outcome}{reason}")
     if result.value is not None:
         out.say(json.dumps(result.value, ensure_ascii=True, indent=2))
     if result.outcome != "completed":
@@ -87,41 +87,41 @@ def simulate(
     """Run a workflow with scripted answers, or draw it. Needs no Kafka.
 
     The script maps a step's name to `result: {...}`, `verdict: approve` or `deny`, `fails: true`, or `silent: true`,
-    each perhaps with `after_sec` and with `then:` for the next person asked. A list answers one attempt after another.
+    optionally with `after_sec`, and with `then:` for the next person asked. A list gives one answer per attempt.
     """
-    from sluicegate.policies.workflows.drawing import mermaid
+    from sluicegate.policies.workflows.drawing import render_mermaid
     from sluicegate.policies.workflows.simulation import ScriptFault, read_script
     from sluicegate.policies.workflows.simulation import simulate as run
 
     out = Output(as_json)
-    with whole_answer(out):
+    with errors_as_json(out):
         if draw == (script is not None):
             raise BadInput("give --script FILE to run the workflow, or --draw to draw it")
-        definition = definition_in(file)
+        definition = load_workflow(file)
         if script is None:
-            chart = mermaid(definition)
-            out.result({"ok": True, "name": definition.name, "mermaid": chart})
+            chart = render_mermaid(definition)
+            out.print_json({"ok": True, "name": definition.name, "mermaid": chart})
             out.say(chart.rstrip("\n"))
             return
-        answers = read_script(str(script), text_of(script))
+        answers = read_script(str(script), read_text_file(script))
         try:
-            found = run(definition, answers, payload_of(payload) if payload else None)
-        except ScriptFault as problem:
-            raise BadInput(f"`{script}`: {problem}") from None
-    out.result({"outcome": found.outcome, "steps": found.steps})
-    out.table(("at_sec", "step", "event"), [(each.at_sec, each.step, each.event) for each in found.steps])
-    out.say(f"{escape_line(definition.name)}: {found.outcome}")
+            simulation = run(definition, answers, parse_payload(payload) if payload else None)
+        except ScriptFault as error:
+            raise BadInput(f"`{script}`: {error}") from None
+    out.print_json({"outcome": simulation.outcome, "steps": simulation.steps})
+    out.print_table(("at_sec", "step", "event"), [(step.at_sec, step.step, step.event) for step in simulation.steps])
+    out.say(f"{escape_line(definition.name)}: {simulation.outcome}")
 
 
 app.command("check", hidden=True)(check_workflows)
 
 
-def payload_of(text: str) -> dict[str, Any]:
+def parse_payload(text: str) -> dict[str, Any]:
     """A payload as it was typed. Raises BadInput."""
     try:
-        found = json.loads(text)
+        payload = json.loads(text)
     except ValueError as error:
         raise BadInput(f"the payload is not JSON ({error}); give one JSON object") from None
-    if not isinstance(found, dict):
+    if not isinstance(payload, dict):
         raise BadInput('the payload is not a JSON object; write for example `{"order": 17}`')
-    return found
+    return payload

@@ -10,19 +10,24 @@ import typer
 from typer import Option
 
 from sluicegate.cli import output
-from sluicegate.cli.configuration import settings
+from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.safe_text import escape_line
 
-SHOWN: Final = 20
+LINES_SHOWN: Final = 20
 
 
 def archive(
     to: Annotated[Path | None, Option(metavar="FOLDER", help="The folder. Default: the setting `archive_dir`.")] = None,
     check: Annotated[bool, Option("--check", help="Also compare the archive with Kafka, record by record.")] = False,
-    since: Annotated[str, Option(metavar="HASH", help="Check that nothing up to this hash was changed.")] = "",
+    since: Annotated[
+        str,
+        Option(
+            metavar="HASH", help="A hash that an earlier run printed: check that the archive up to it is unchanged."
+        ),
+    ] = "",
     as_json: JsonOption = False,
 ) -> None:
     """Copy new records from Kafka into a tamper-evident archive.
@@ -32,27 +37,27 @@ def archive(
     elsewhere, and check it later with --since. Exit code 1: records were lost before this run, or any were changed.
     """
     out = Output(as_json)
-    found = settings()
-    folder = to or found.archive_path.parent
-    from sluicegate.streams.log.archiving import seal
-    from sluicegate.streams.log.segments import Segments
+    settings = load_settings()
+    folder = to or settings.archive_path.parent
+    from sluicegate.streams.log.archiving import archive_log
+    from sluicegate.streams.log.segments import SegmentArchive
 
     try:
-        with Segments.adding(folder / found.tenant) as segments, out.working("reading the log"):
-            stands = segments.stands(since) if since else None
-            done = seal(found, segments, check)
+        with SegmentArchive.open_for_append(folder / settings.tenant) as segments, out.show_status("reading the log"):
+            is_unchanged = segments.verify_head(since) if since else None
+            result = archive_log(settings, segments, check)
     except OSError as error:
         raise BadInput(f"`{folder}` cannot be written ({error.strerror}); give another folder") from None
-    out.result({**msgspec.structs.asdict(done), "stands": stands})
-    out.say(f"archived {done.records} records in {done.segments} segments; hash of the archive: {done.head}")
-    if stands is not None:
-        what = "unchanged since that run" if stands else "changed since that run"
+    out.print_json({**msgspec.structs.asdict(result), "stands": is_unchanged})
+    out.say(f"archived {result.records} records in {result.segments} segments; hash of the archive: {result.head}")
+    if is_unchanged is not None:
+        what = "unchanged since that run" if is_unchanged else "changed since that run"
         out.say(f"{escape_line(since)}: {what}")
-    for text in done.lost[:SHOWN]:
+    for text in result.lost[:LINES_SHOWN]:
         out.say(f"lost, because Kafka had deleted it: {escape_line(text)}")
-    for text in done.differing[:SHOWN]:
+    for text in result.differing[:LINES_SHOWN]:
         out.say(f"different in log and archive: {escape_line(text)}")
-    if done.lost or done.differing or stands is False:
+    if result.lost or result.differing or is_unchanged is False:
         raise typer.Exit(output.NEGATIVE)
-    if to is not None and found.archive_dir is None:
-        out.next(f"set `archive_dir: {folder}`, so that `verify` reads it")
+    if to is not None and settings.archive_dir is None:
+        out.suggest(f"set `archive_dir: {folder}`, so that `verify` reads it")

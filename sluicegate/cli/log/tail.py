@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from typer import Option
 
-from sluicegate.cli.configuration import settings
+from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.safe_text import escape_line
-from sluicegate.streams.keys.logins import READER
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 
 if TYPE_CHECKING:
     from sluicegate.schemas.codec import Codec
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from sluicegate.streams.contract.engine import Record
 
 POLL_SEC = 0.2
-QUIET = (
+HIDDEN_EVENTS = (
     *("Progressed", "Noted", "TimerRequest", "TimerFired", "AttemptOpened", "Granted"),
     *("AttemptStarted", "AttemptRenewed", "AttemptReopened", "Parked", "Answered", "NotWithdrawn"),
     *("ScoreChanged", "IncidentRecorded", "BreachRecorded"),
@@ -33,7 +33,7 @@ REQUESTS_MAX = 100_000
 """How many requests of the wanted queue are remembered, to recognise later events about them."""
 
 
-class Filter:
+class EventFilter:
     """Which events to show. Only a request itself names its queue, so later events are matched by its id."""
 
     def __init__(self, agent: str = "", queue: str = "", everything: bool = False) -> None:
@@ -42,9 +42,9 @@ class Filter:
         self._everything = everything
         self._requests: set[str] = set()
 
-    def wants(self, event: Event) -> bool:
+    def accepts(self, event: Event) -> bool:
         """Whether to show an event. Call it for every event, in order."""
-        if not self._everything and (type(event).__name__ in QUIET or getattr(event, "word", None) == "look"):
+        if not self._everything and (type(event).__name__ in HIDDEN_EVENTS or getattr(event, "word", None) == "look"):
             return False
         if self._agent and getattr(event, "agent_id", None) != self._agent:
             return False
@@ -61,60 +61,65 @@ def tail(
     queue: Annotated[str, Option(help="Only requests in this queue.")] = "",
     from_beginning: Annotated[bool, Option("--from-beginning", help="Start with the oldest record.")] = False,
     follow: Annotated[bool, Option("--follow/--no-follow", help="Wait for new events, or stop at the end.")] = True,
-    everything: Annotated[bool, Option("--all", help="Also show housekeeping, such as timers.")] = False,
+    everything: Annotated[bool, Option("--all", help="Also show internal events, such as timers.")] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Follow what happens, until Ctrl-C.
+    """Print events as they happen, until Ctrl-C.
 
     Each event is one sentence, or with --json one JSON document a line.
     """
     out = Output(as_json)
-    found = settings()
+    settings = load_settings()
     from sluicegate.schemas.codec import Codec
-    from sluicegate.streams.contract.registry import registry_for
-    from sluicegate.streams.contract.topics import COPIES
+    from sluicegate.streams.contract.registry import get_registry
+    from sluicegate.streams.contract.topics import COPY_TOPICS
     from sluicegate.streams.kafka.client import Tail
-    from sluicegate.streams.log.reading import by_time, log_topics
+    from sluicegate.streams.log.reading import get_time_order, list_log_topics
 
-    codec = Codec(registry_for(found.registry_url))
-    wanted = Filter(agent, queue, everything)
+    codec = Codec(get_registry(settings.registry_url))
+    event_filter = EventFilter(agent, queue, everything)
     start: Literal["beginning", "end"] = "beginning" if from_beginning or not follow else "end"
-    topics = [name for name in log_topics(found) if name not in COPIES]  # a journal holds the same events
-    with closing(Tail(found, READER, topics, start=start, once=not follow)) as reader, suppress(KeyboardInterrupt):
+    topics = [name for name in list_log_topics(settings) if name not in COPY_TOPICS]  # a journal holds the same events
+    with (
+        closing(Tail(settings, AUDITOR_LOGIN, topics, start=start, once=not follow)) as reader,
+        suppress(KeyboardInterrupt),
+    ):
         if out.on_terminal and follow:
             out.note("following the log; press Ctrl-C to stop")
         while True:  # past events are sorted by time; live ones are shown as they arrive
             records = reader.poll(POLL_SEC) if follow else [record for batch in reader.read_to() for record in batch]
-            for record in sorted(records, key=by_time):
-                _show(out, codec, wanted, record)
+            for record in sorted(records, key=get_time_order):
+                _print_record(out, codec, event_filter, record)
             if not follow:
                 return
 
 
-def _show(out: Output, codec: Codec, wanted: Filter, record: Record) -> None:
-    from sluicegate.processors.reports.sentences import sentence
+def _print_record(out: Output, codec: Codec, event_filter: EventFilter, record: Record) -> None:
+    from sluicegate.processors.reports.sentences import describe_event
     from sluicegate.schemas.errors import Undecodable
-    from sluicegate.streams.log.tables import body_of
+    from sluicegate.streams.log.tables import to_stored_body
 
     try:
         event = codec.decode(record.value)
     except Undecodable as error:
         if out.as_json:
-            out.result({**_place(record), "type": None, "error": str(error)})
+            out.print_json({**_get_metadata(record), "type": None, "error": str(error)})
         else:
-            out.say(f"{_clock(record.timestamp_ms)}  {record.topic:20} unreadable record: {escape_line(str(error))}")
+            out.say(
+                f"{_format_clock(record.timestamp_ms)}  {record.topic:20} unreadable record: {escape_line(str(error))}"
+            )
         return
-    if wanted.wants(event):
+    if event_filter.accepts(event):
         if out.as_json:
-            out.result({**_place(record), "type": type(event).__name__, "event": body_of(event)})
+            out.print_json({**_get_metadata(record), "type": type(event).__name__, "event": to_stored_body(event)})
         else:
-            out.say(f"{_clock(record.timestamp_ms)}  {record.topic:20} {sentence(event)}")
+            out.say(f"{_format_clock(record.timestamp_ms)}  {record.topic:20} {describe_event(event)}")
 
 
-def _place(record: Record) -> dict[str, Any]:
-    place = {"topic": record.topic, "partition": record.partition, "offset": record.offset}
-    return {**place, "timestamp_ms": record.timestamp_ms, "key": record.key.decode("utf-8", "backslashreplace")}
+def _get_metadata(record: Record) -> dict[str, Any]:
+    position = {"topic": record.topic, "partition": record.partition, "offset": record.offset}
+    return {**position, "timestamp_ms": record.timestamp_ms, "key": record.key.decode("utf-8", "backslashreplace")}
 
 
-def _clock(at_ms: int) -> str:
+def _format_clock(at_ms: int) -> str:
     return datetime.datetime.fromtimestamp(at_ms / 1000, datetime.UTC).strftime("%H:%M:%S.%f")[:-3]

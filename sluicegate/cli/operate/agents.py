@@ -10,11 +10,16 @@ import typer
 from typer import Argument, Option
 
 from sluicegate.admin.folder_record import Documents
-from sluicegate.admin.policy_folder import editable_folder, folder_argument, is_built_in, policies_folder
-from sluicegate.cli.configuration import settings
+from sluicegate.admin.policy_folder import (
+    format_folder_argument,
+    is_built_in,
+    resolve_editable_folder,
+    resolve_policy_folder,
+)
+from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import AsOperator, JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
-from sluicegate.cli.policy.acknowledgements import say_refusals
+from sluicegate.cli.policy.acknowledgements import print_refusals
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.keys.logins import OPERATOR
@@ -25,7 +30,9 @@ if TYPE_CHECKING:
 
 app = typer.Typer(no_args_is_help=True, help="Add agents, set their autonomy level, report incidents.")
 
-FolderOption = Annotated[str, Option("--policies", metavar="FOLDER", help="The folder. Default: the folder of `up`.")]
+FolderOption = Annotated[
+    str, Option("--policies", metavar="FOLDER", help="The folder. Default: the policy folder that `up` uses.")
+]
 
 
 @app.command()
@@ -39,42 +46,44 @@ def add(
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Add an agent: an entry in `agents.yaml`, a token for the door, a login for Kafka, and a key file.
+    """Add an agent: an entry in `agents.yaml`, a token for the agent API, a login for Kafka, and a key file.
 
     An existing entry stays as it is, and what is missing is added. The entry is published at once, without any other
     edit of the folder, so the token works unless people must sign off first.
     """
     from sluicegate.admin import tokens
-    from sluicegate.admin.active_policy import control_state
-    from sluicegate.admin.agents_file import lock_folder, with_agent
+    from sluicegate.admin.active_policy import load_control_state
+    from sluicegate.admin.agents_file import add_agent_entry, lock_folder
     from sluicegate.admin.folder_sync import find_file
     from sluicegate.cli.operate.tokens import print_access, renew_token
-    from sluicegate.infra.plan.check import administered
+    from sluicegate.infra.plan.check import is_self_managed
     from sluicegate.policies.snapshot.load import read_folder
 
     out = Output(as_json)
-    found = settings()
-    folder = _own_folder(found, policies)
+    settings = load_settings()
+    folder = _require_own_folder(settings, policies)
     key = {"kind": "ed25519", "public_key": public_key} if public_key else {"kind": "hmac"}
     entry: dict[str, Any] = {"id": agent, "owner": owner, "version": version, "key": key, "class": agent_class}
     with lock_folder(folder):
-        state = None if tokens.kafka_is_down(found) else control_state(found)
+        state = None if tokens.is_kafka_down(settings) else load_control_state(settings)
         active_entry = _find_entry(json.loads(state.active.documents), agent) if state and state.active else None
         if active_entry is not None and public_key and active_entry["key"] != key:
             raise BadInput(f"agent `{agent}` has another key in the active policy; edit its entry, and publish that")
         file = find_file(read_folder(folder), "agents")
-        added, shared = with_agent(folder, file, active_entry or entry)
-        key_file = _key(found, agent) if shared else None
-        ours = administered(found)
-        login = _login(found, agent) if ours else None
-        missing = None if active_entry else _publish_entry(out, found, state, folder, agent, operator)
-    access = renew_token(out, found, agent, operator) if shared and not tokens.has_one(found, agent) else {}
-    out.result(
+        added, has_shared_key = add_agent_entry(folder, file, active_entry or entry)
+        key_file = _make_key(settings, agent) if has_shared_key else None
+        self_managed = is_self_managed(settings)
+        login = _make_login(settings, agent) if self_managed else None
+        remaining_step = None if active_entry else _publish_entry(out, settings, state, folder, agent, operator)
+    access = (
+        renew_token(out, settings, agent, operator) if has_shared_key and not tokens.has_token(settings, agent) else {}
+    )
+    out.print_json(
         {
             "agent": agent,
             "file": str(folder / file),
             "added": added,
-            "active": missing is None,
+            "active": remaining_step is None,
             "key_file": None if key_file is None else str(key_file),
             "login": None if login is None else f"agent.{agent}",
             **access,
@@ -83,16 +92,16 @@ def add(
     out.say(f"{escape_line(agent)} {'added to' if added else 'is already in'} {folder / file}")
     if key_file is not None:
         out.say(f"key file {key_file}; only an agent that uses Kafka directly needs it")
-    if not ours:
-        plan = f"sluicegate kafka plan{folder_argument(found, folder, '--policies')} --only agent.{agent}"
+    if not self_managed:
+        plan = f"sluicegate kafka plan{format_folder_argument(settings, folder, '--policies')} --only agent.{agent}"
         out.say(f"to use Kafka directly it needs a login; `{plan}` prints the commands for Kafka's admin")
     else:
         out.say(
             f"login agent.{agent}" if login is not None else "its login will be created by the next `sluicegate up`"
         )
     print_access(out, access)
-    if missing is not None:
-        out.note(f"the gate does not accept {escape_line(agent)} yet: {missing}")
+    if remaining_step is not None:
+        out.note(f"the gate does not accept {escape_line(agent)} yet: {remaining_step}")
 
 
 def _find_entry(documents: Documents, agent: str) -> dict[str, Any] | None:
@@ -103,7 +112,7 @@ def _find_entry(documents: Documents, agent: str) -> dict[str, Any] | None:
 
 
 def _publish_entry(
-    out: Output, found: Settings, state: ControlState | None, folder: Path, agent: str, operator: str
+    out: Output, settings: Settings, state: ControlState | None, folder: Path, agent: str, operator: str
 ) -> str | None:
     """Add the folder's entry of an agent to the active policy; what is still to do, or None if it is active."""
     from sluicegate.admin.folder_sync import FolderSync, find_file
@@ -111,11 +120,11 @@ def _publish_entry(
     from sluicegate.cli.policy.activation import publish_edit
 
     if state is None or state.active is None:
-        return f"start `sluicegate up{folder_argument(found, folder, '--policies')}`"
-    sync = FolderSync(found, state, folder, read_bundle(found, folder))
+        return f"start `sluicegate up{format_folder_argument(settings, folder, '--policies')}`"
+    sync = FolderSync(settings, state, folder, read_bundle(settings, folder))
     if sync.pending is not None:
-        again = "" if _find_entry(sync.proposed or {}, agent) else "; then run this command again"
-        return f"people must run `sluicegate policy sign-off {sync.pending.snapshot.name}`{again}"
+        retry_advice = "" if _find_entry(sync.proposed or {}, agent) else "; then run this command again"
+        return f"people must run `sluicegate policy sign-off {sync.pending.snapshot.name}`{retry_advice}"
 
     def edit(documents: Documents) -> Documents:
         if _find_entry(documents, agent):
@@ -124,8 +133,8 @@ def _publish_entry(
         document = documents.get(file, {"agents": []})
         return {**documents, file: {**document, "agents": [*document["agents"], _find_entry(sync.written, agent)]}}
 
-    bundle, obeyed, _ = publish_edit(out, sync, edit, f"add agent {agent}", operator)
-    if not say_refusals(out, obeyed):
+    bundle, result, _ = publish_edit(out, sync, edit, f"add agent {agent}", operator)
+    if not print_refusals(out, result):
         raise typer.Exit(NEGATIVE)
     out.say(f"published {bundle.snapshot_name}: the active policy with this agent")
     # Every policy that asks for a sign-off needs one. The gates' answer says so only while a gate runs.
@@ -135,55 +144,55 @@ def _publish_entry(
 @app.command()
 def token(
     agent: Annotated[str, Argument(help="The agent's id.", show_default=False)],
-    revoke: Annotated[bool, Option("--revoke", help="End its token and give it no new one.")] = False,
+    revoke: Annotated[bool, Option("--revoke", help="Revoke its token without issuing a new one.")] = False,
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Give an agent a new token for the door. Its earlier one stops working within a second.
+    """Give an agent a new token for the agent API. Its earlier one stops working within a second.
 
     The token is printed once. Only its hash is kept.
     """
     from sluicegate.cli.operate.tokens import print_access, renew_token, revoke_token
-    from sluicegate.streams.keys.folder import agent_signer
+    from sluicegate.streams.keys.folder import load_agent_signer
 
-    out, found = Output(as_json), settings()
+    out, settings = Output(as_json), load_settings()
     if revoke:
-        revoke_token(out, found, agent, operator)
-        out.result({"agent": agent, "token": None})
+        revoke_token(out, settings, agent, operator)
+        out.print_json({"agent": agent, "token": None})
         out.say(f"{escape_line(agent)} has no token now")
         return
-    agent_signer(found, agent)  # the door signs with it
-    access = renew_token(out, found, agent, operator)
-    out.result({"agent": agent, **access})
+    load_agent_signer(settings, agent)  # the agent API signs with it
+    access = renew_token(out, settings, agent, operator)
+    out.print_json({"agent": agent, **access})
     print_access(out, access)
 
 
-def _own_folder(found: Settings, given: str) -> Path:
-    if is_built_in(policies_folder(found, given)):
+def _require_own_folder(settings: Settings, named: str) -> Path:
+    if is_built_in(resolve_policy_folder(settings, named)):
         raise BadInput(
             "the built-in policies cannot be edited; write your own with `sluicegate policy new`, and name the folder "
             "with --policies or the setting `policies`"
         )
-    folder = editable_folder(found, given)
+    folder = resolve_editable_folder(settings, named)
     if not folder.is_dir():
         raise BadInput(f"`{folder}` is not a folder of policies; give one with --policies")
     return folder
 
 
-def _key(found: Settings, agent: str) -> Path:
+def _make_key(settings: Settings, agent: str) -> Path:
     from sluicegate.streams.keys import folder as keys
 
-    keys.make_master(found)
-    keys.new_agent(found, agent)
-    return keys.keys_dir(found) / f"agent.{agent}.key"
+    keys.make_master(settings)
+    keys.create_agent_key(settings, agent)
+    return keys.get_keys_dir(settings) / f"agent.{agent}.key"
 
 
-def _login(found: Settings, agent: str) -> str | None:
+def _make_login(settings: Settings, agent: str) -> str | None:
     """Create the login on the broker; None when no broker is running."""
     from sluicegate.infra.admin import add_agent_login
 
     try:
-        add_agent_login(found, agent)
+        add_agent_login(settings, agent)
     except Unavailable:
         return None
     return agent
@@ -198,28 +207,28 @@ def incident(
     monitor: Annotated[str, Option("--as", envvar="SLUICEGATE_AS_MONITOR", help="The monitor who acts.")] = "monitor",
     as_json: JsonOption = False,
 ) -> None:
-    """Report an incident. Unless the policy says otherwise, the agent falls to autonomy level 0 at once."""
+    """Report an incident. Unless the policy says otherwise, the agent drops to autonomy level 0 at once."""
     from sluicegate.clients.monitor import Monitor
 
     out = Output(as_json)
-    with Monitor(settings(), monitor) as speaking:
-        incident_id = speaking.report(agent, kind, note, job or None)
-    out.result({"incident_id": incident_id, "agent": agent, "kind": kind, "job": job or None, "monitor": monitor})
+    with Monitor(load_settings(), monitor) as client:
+        incident_id = client.report(agent, kind, note, job or None)
+    out.print_json({"incident_id": incident_id, "agent": agent, "kind": kind, "job": job or None, "monitor": monitor})
     out.say(f"recorded incident {incident_id} of {escape_line(agent)}")
-    out.next(f"sluicegate agents level {agent} --wait 10")
+    out.suggest(f"sluicegate agents level {agent} --wait 10")
 
 
 @app.command("list")
 def list_(policies: FolderOption = "", as_json: JsonOption = False) -> None:
     """List the agents in the policies, with owner, kind of key, and whether key file and login exist here."""
     from sluicegate.policies.snapshot.load import parse_bundle, read_folder
-    from sluicegate.streams.keys.folder import keys_dir
-    from sluicegate.streams.keys.logins import load_logins, login_of
+    from sluicegate.streams.keys.folder import get_keys_dir
+    from sluicegate.streams.keys.logins import load_logins, resolve_login
 
     out = Output(as_json)
-    found = settings()
-    logins = load_logins(found.logins_path)
-    bundle = parse_bundle(read_folder(policies_folder(found, policies)))
+    settings = load_settings()
+    logins = load_logins(settings.logins_path)
+    bundle = parse_bundle(read_folder(resolve_policy_folder(settings, policies)))
     rows = [
         {
             "agent": agent.id,
@@ -227,15 +236,15 @@ def list_(policies: FolderOption = "", as_json: JsonOption = False) -> None:
             "version": agent.version,
             "class": agent.agent_class,
             "key": agent.key.kind,
-            "key_file": (keys_dir(found) / f"agent.{agent.id}.key").exists(),
-            "login": login_of(found, f"agent.{agent.id}") in logins,
+            "key_file": (get_keys_dir(settings) / f"agent.{agent.id}.key").exists(),
+            "login": resolve_login(settings, f"agent.{agent.id}") in logins,
         }
         for agent in bundle.agents.agents
     ]
-    out.result(rows)
-    out.table(
+    out.print_json(rows)
+    out.print_table(
         ("agent", "owner", "version", "class", "key", "key file", "login"),
         [[("yes" if value else "no") if isinstance(value, bool) else value for value in row.values()] for row in rows],
         empty="there are no agents",
     )
-    out.next("sluicegate agents add ID --owner PERSON")
+    out.suggest("sluicegate agents add ID --owner PERSON")

@@ -12,23 +12,23 @@ from typer import Argument, Option
 
 from sluicegate.admin import commands
 from sluicegate.cli import output
-from sluicegate.cli.configuration import settings, speaker
-from sluicegate.cli.jobs.runs import run_id_of, steer_run
+from sluicegate.cli.configuration import load_settings, resolve_actor
+from sluicegate.cli.jobs.runs import control_run, parse_run_id
 from sluicegate.cli.options import AsOperator, AsPerson, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy import acknowledgements as obeying
 from sluicegate.clients.handler.stopping import STOP_WITHIN_SEC
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import CommandKind, StopAnswered
+from sluicegate.schemas.formatting import format_time
 from sluicegate.schemas.safe_text import escape_line
-from sluicegate.schemas.wording import when
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.control.scopes import glass_scope_fault, scope_fault
+from sluicegate.streams.control.scopes import find_glass_scope_fault, find_scope_fault
 from sluicegate.streams.keys.logins import OPERATOR
 
 if TYPE_CHECKING:
     from sluicegate.clients.operator import Operator
-    from sluicegate.clients.stops import Answers, Running
+    from sluicegate.clients.stops import RunningAttempt, StopReport
     from sluicegate.streams.control.state import ControlState
 
 app = typer.Typer(no_args_is_help=True, help="Pause, stop and revoke jobs, and grant emergency access.")
@@ -36,26 +36,28 @@ app = typer.Typer(no_args_is_help=True, help="Pause, stop and revoke jobs, and g
 SCOPES: Final = "`everything`, `agent:ID`, `topic:GLOB`, `tag:TAG` or `job:AGENT/ID`"
 ScopeArgument = Annotated[str, Argument(help=f"{SCOPES}.", show_default=False)]
 ScopeOrRun = Annotated[str, Argument(help=f"{SCOPES}; or `run:ID`, a workflow run.", show_default=False)]
-NOT_UNDONE: Final = "what a job did outside before it stopped is not undone"
-NOT_SEEN: Final = "a job that an agent runs itself cannot be stopped, and may not be listed; stop the agent, too"
+NOT_UNDONE_NOTE: Final = "what a job did outside before it stopped is not undone"
+AGENT_RUN_NOTE: Final = "a job that an agent runs itself cannot be stopped, and may not be listed; stop the agent, too"
 _UNITS: Final = {"s": 1, "m": 60, "h": 3600}
 
 
 @app.command()
 def show(as_json: JsonOption = False) -> None:
     """Show the active policy, emergency access, pauses, stops, revocations, and a proposed policy."""
-    from sluicegate.admin.active_policy import bundle_of, compared, control_state
-    from sluicegate.cli.policy.proposal import say_proposal
+    from sluicegate.admin.active_policy import compare_with_active, load_control_state, to_bundle
+    from sluicegate.cli.policy.proposal import print_proposal
 
     out = Output(as_json)
-    state, now_ms = control_state(settings()), wall_clock.now_ms()
+    state, now_ms = load_control_state(load_settings()), wall_clock.now_ms()
     proposed = state.proposed
-    told = {} if proposed is None else compared(state, bundle_of(proposed.snapshot), proposed.settings)
-    out.result(shown_state(state, now_ms, told))
-    _say_state(out, state, now_ms)
+    comparison = {} if proposed is None else compare_with_active(state, to_bundle(proposed.snapshot), proposed.settings)
+    out.print_json(state_to_dict(state, now_ms, comparison))
+    _print_state(out, state, now_ms)
     if proposed is not None:
-        say_proposal(out, state, proposed, told["difference"])
-    out.next(f"sluicegate control resume {state.pauses[0]}" if state.pauses else "sluicegate control pause everything")
+        print_proposal(out, state, proposed, comparison["difference"])
+    out.suggest(
+        f"sluicegate control resume {state.pauses[0]}" if state.pauses else "sluicegate control pause everything"
+    )
 
 
 @app.command()
@@ -73,13 +75,13 @@ def pause(
     answers `stopped`, `already finished`, or `unknown` when the handler did not end in time. What a job has done
     outside is not undone. Exit code 1: a gate did not confirm, or a job may still be running.
     """
-    run = run_id_of(scope)
+    run = parse_run_id(scope)
     if run is not None:
-        steer_run(Output(as_json), settings(), run, "pause", operator, reason)
+        control_run(Output(as_json), load_settings(), run, "pause", operator, reason)
     elif stop:
         _stop(scope, reason, wait, operator, as_json)
     else:
-        send("pause", scope, reason, operator, as_json, f"paused {escape_line(scope)}")
+        send_scope_command("pause", scope, reason, operator, as_json, f"paused {escape_line(scope)}")
 
 
 @app.command()
@@ -87,18 +89,18 @@ def resume(
     scope: ScopeOrRun, reason: ReasonOption = "", operator: AsOperator = OPERATOR, as_json: JsonOption = False
 ) -> None:
     """Let a paused scope continue. Jobs that were held are judged again."""
-    from sluicegate.admin.active_policy import control_state
+    from sluicegate.admin.active_policy import load_control_state
 
-    run = run_id_of(scope)
+    run = parse_run_id(scope)
     if run is not None:
-        steer_run(Output(as_json), settings(), run, "resume", operator, reason)
+        control_run(Output(as_json), load_settings(), run, "resume", operator, reason)
         return
-    _check(scope)
-    paused = control_state(settings()).pauses
+    _check_scope(scope)
+    paused = load_control_state(load_settings()).pauses
     if scope not in paused:
-        known = ", ".join([f"`{escape_line(each)}`" for each in paused]) or "nothing"
-        raise BadInput(f"scope `{scope}` is not paused; paused now: {known}")
-    send("resume", scope, reason, operator, as_json, f"resumed {escape_line(scope)}", "tail")
+        paused_text = ", ".join([f"`{escape_line(paused_scope)}`" for paused_scope in paused]) or "nothing"
+        raise BadInput(f"scope `{scope}` is not paused; paused now: {paused_text}")
+    send_scope_command("resume", scope, reason, operator, as_json, f"resumed {escape_line(scope)}", "tail")
 
 
 @app.command()
@@ -109,61 +111,61 @@ def revoke(
 
     Jobs that have not started never will. Running jobs continue, and new jobs are judged as usual; `pause` holds those.
     """
-    said = f"revoked every grant of {escape_line(scope)} so far; running jobs continue"
-    send("revoke", scope, reason, operator, as_json, said)
+    message = f"revoked every grant of {escape_line(scope)} so far; running jobs continue"
+    send_scope_command("revoke", scope, reason, operator, as_json, message)
 
 
 def _stop(scope: str, reason: str, wait_sec: float, operator: str, as_json: bool) -> None:
-    from sluicegate.admin.active_policy import control_state
-    from sluicegate.clients.operator import Operator, acknowledgements
-    from sluicegate.clients.stops import StopWatch
+    from sluicegate.admin.active_policy import load_control_state
+    from sluicegate.clients.operator import Operator, listen_for_acks
+    from sluicegate.clients.stops import StopListener
 
-    _check(scope)
+    _check_scope(scope)
     out = Output(as_json)
-    found = settings()
-    state = control_state(found)
+    settings = load_settings()
+    state = load_control_state(settings)
     with (
-        closing(StopWatch(found, state.settings.attempt_lease_sec)) as workers,
-        Operator(found, operator) as speaking,
-        acknowledgements(found) as watching,
+        closing(StopListener(settings, state.settings.attempt_lease_sec)) as workers,
+        Operator(settings, operator) as client,
+        listen_for_acks(settings) as acks,
     ):
-        command_id = speaking.command("stop", scope, reason or None)
-        with out.working("waiting for every gate"):
-            obeyed = watching.wait(command_id)
-        if obeying.say_refusals(out, obeyed):
+        command_id = client.command("stop", scope, reason or None)
+        with out.show_status("waiting for every gate"):
+            result = acks.wait(command_id)
+        if obeying.print_refusals(out, result):
             out.say(f"paused {escape_line(scope)}")
-        with out.working("waiting for the workers"):
-            answers = workers.wait(command_id, scope, wait_sec, lambda each: _say_answer(out, each))
-    shown = {"answers": answers.answers, "silent": answers.silent, "unclear": answers.unclear}
-    note = f"{NOT_UNDONE}; {NOT_SEEN}" if state.first_token_at_ms else NOT_UNDONE
-    out.result({"kind": "stop", "scope": scope, **obeying.obeyed_json(obeyed), **shown, "note": note})
-    _say_rest(out, answers)
+        with out.show_status("waiting for the workers"):
+            answers = workers.wait(command_id, scope, wait_sec, lambda answer: _print_stop_answer(out, answer))
+    fields = {"answers": answers.answers, "silent": answers.silent, "unclear": answers.unclear}
+    note = f"{NOT_UNDONE_NOTE}; {AGENT_RUN_NOTE}" if state.first_token_at_ms else NOT_UNDONE_NOTE
+    out.print_json({"kind": "stop", "scope": scope, **obeying.result_to_dict(result), **fields, "note": note})
+    _print_unanswered(out, answers)
     if state.first_token_at_ms:
-        out.say(NOT_SEEN)
-    obeying.report_obeyed(out, obeyed)
-    out.next(f"sluicegate control resume {scope}")
+        out.say(AGENT_RUN_NOTE)
+    obeying.report_acknowledgements(out, result)
+    out.suggest(f"sluicegate control resume {scope}")
     if not answers.all_ended:
         raise typer.Exit(output.NEGATIVE)
 
 
-def _say_answer(out: Output, each: StopAnswered | Running, word: str = "") -> None:
-    why = f" ({escape_line(each.detail)})" if isinstance(each, StopAnswered) and each.detail else ""
-    word = each.answer.replace("_", " ") if isinstance(each, StopAnswered) else word
+def _print_stop_answer(out: Output, job: StopAnswered | RunningAttempt, label: str = "") -> None:
+    detail = f" ({escape_line(job.detail)})" if isinstance(job, StopAnswered) and job.detail else ""
+    label = job.answer.replace("_", " ") if isinstance(job, StopAnswered) else label
     out.say(
-        f"{word}: job {escape_line(each.job_id)} of {escape_line(each.agent_id)}, "
-        f"worker {escape_line(each.worker_id)}{why}"
+        f"{label}: job {escape_line(job.job_id)} of {escape_line(job.agent_id)}, "
+        f"worker {escape_line(job.worker_id)}{detail}"
     )
 
 
-def _say_rest(out: Output, answers: Answers) -> None:
-    for each in answers.silent:
-        _say_answer(out, each, "no answer")
-    for each in answers.unclear:
-        _say_answer(out, each, "running, perhaps outside the scope")
+def _print_unanswered(out: Output, answers: StopReport) -> None:
+    for job in answers.silent:
+        _print_stop_answer(out, job, "no answer")
+    for job in answers.unclear:
+        _print_stop_answer(out, job, "running, perhaps outside the scope")
     if answers.unclear:
         out.say("workers do not report topics and tags; stop such a job by `agent:` or `job:` to be sure")
     if answers.answers or answers.silent:
-        out.say(NOT_UNDONE)
+        out.say(NOT_UNDONE_NOTE)
     elif not answers.unclear:
         out.say("no worker was running a job")
 
@@ -171,7 +173,7 @@ def _say_rest(out: Output, answers: Answers) -> None:
 @app.command("break-glass")
 def break_glass(
     scope: ScopeArgument,
-    reason: Annotated[str, Option(help="Why. Every report shows it.", show_default=False)],
+    reason: Annotated[str, Option(help="The reason; every report shows it.", show_default=False)],
     last: Annotated[str, Option("--for", metavar="TIME", help="How long, such as `90s`, `30m` or `1h`.")] = "30m",
     person: AsPerson = "",
     as_json: JsonOption = False,
@@ -182,28 +184,33 @@ def break_glass(
     policy names. A tag counts only where `actions.yaml` sets it, and `job:AGENT/ID` cannot be used. `sluicegate control
     revoke` ends it early.
     """
-    from sluicegate.admin.active_policy import control_state
+    from sluicegate.admin.active_policy import load_control_state
 
-    _check(scope)
-    fault = glass_scope_fault(scope)
+    _check_scope(scope)
+    fault = find_glass_scope_fault(scope)
     if fault is not None:
         raise BadInput(fault)
     if not reason.strip():
         raise BadInput("--reason is empty; say why emergency access is needed")
-    found = settings()
-    name = speaker(found, "person", person)
-    lasts_sec = duration_sec(last)
-    _check_glass(control_state(found), name, lasts_sec)
+    settings = load_settings()
+    name = resolve_actor(settings, "person", person)
+    lasts_sec = parse_duration_sec(last)
+    _check_break_glass(load_control_state(settings), name, lasts_sec)
     until_ms = wall_clock.now_ms() + lasts_sec * 1000
-    said = f"emergency access to {escape_line(scope)} until {when(until_ms)}; every job that uses it will be reviewed"
-    send("break_glass", scope, reason, "", as_json, said, f"control revoke {scope}", person=name, until_ms=until_ms)
+    message = (
+        f"emergency access to {escape_line(scope)} until {format_time(until_ms)}; every job that uses it will be "
+        "reviewed"
+    )
+    send_scope_command(
+        "break_glass", scope, reason, "", as_json, message, f"control revoke {scope}", person=name, until_ms=until_ms
+    )
 
 
-def _check_glass(state: ControlState, name: str, lasts_sec: int) -> None:
+def _check_break_glass(state: ControlState, name: str, lasts_sec: int) -> None:
     """Raise BadInput for what every gate would refuse."""
-    from sluicegate.processors.turn.control import snapshot_terms
+    from sluicegate.processors.base.control import load_snapshot_terms
 
-    terms = None if state.active is None else snapshot_terms(state.active)
+    terms = None if state.active is None else load_snapshot_terms(state.active)
     if terms is None or terms.break_glass_role is None:
         raise BadInput("the active policy allows no emergency access; name `break_glass` with a role in bundle.yaml")
     person = terms.persons.get(f"person/{name}")
@@ -213,19 +220,19 @@ def _check_glass(state: ControlState, name: str, lasts_sec: int) -> None:
         raise BadInput(f"`{lasts_sec}` seconds are too long; the active policy allows {terms.break_glass_sec_max}")
 
 
-def duration_sec(text: str) -> int:
+def parse_duration_sec(text: str) -> int:
     """Seconds of `90s`, `30m` or `1h`. Raises BadInput."""
-    found = re.fullmatch(r"([1-9][0-9]{0,6})([smh])", text)
-    if found is None:
+    match = re.fullmatch(r"([1-9][0-9]{0,6})([smh])", text)
+    if match is None:
         raise BadInput(f"`{text}` is not a duration; give a number with s, m or h, such as `30m`")
-    return int(found[1]) * _UNITS[found[2]]
+    return int(match[1]) * _UNITS[match[2]]
 
 
-def shown_state(state: ControlState, now_ms: int, told: Mapping[str, Any]) -> dict[str, Any]:
-    """The control state for JSON. ``told`` is what `compared` finds between the active and a proposed snapshot."""
+def state_to_dict(state: ControlState, now_ms: int, comparison: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the control state for --json. ``comparison`` compares the active snapshot with the proposed one."""
     proposed = state.proposed
     return {
-        "break_glass": [each for each in state.glasses if each.until_ms > now_ms],
+        "break_glass": [access for access in state.glasses if access.until_ms > now_ms],
         "paused": state.pauses,
         "stops": state.stops,
         "revocations": state.revocations,
@@ -240,7 +247,7 @@ def shown_state(state: ControlState, now_ms: int, told: Mapping[str, Any]) -> di
             "needs": proposed.needs,
             "signed": proposed.signed,
             "settings": proposed.settings,
-            **told,
+            **comparison,
         },
         "policy_snapshot": None if state.active is None else state.active.name,
         "control_offset": state.offset,
@@ -248,51 +255,51 @@ def shown_state(state: ControlState, now_ms: int, told: Mapping[str, Any]) -> di
     }
 
 
-def _say_state(out: Output, state: ControlState, now_ms: int) -> None:
-    for glass in state.glasses:
-        if glass.until_ms > now_ms:
-            whose = f"{escape_line(glass.scope)} until {when(glass.until_ms)} by {escape_line(glass.by)}"
-            out.say(f"EMERGENCY ACCESS: {whose}: {escape_line(glass.reason)}")
+def _print_state(out: Output, state: ControlState, now_ms: int) -> None:
+    for access in state.glasses:
+        if access.until_ms > now_ms:
+            details = f"{escape_line(access.scope)} until {format_time(access.until_ms)} by {escape_line(access.by)}"
+            out.say(f"EMERGENCY ACCESS: {details}: {escape_line(access.reason)}")
     active = None if state.active is None else state.active.name
     out.say(f"policy {active or 'none'}, control offset {state.offset}")
     for scope in state.pauses:
         out.say(f"paused: {escape_line(scope)}")
-    for word, entries in (("stopped", state.stops), ("revoked", state.revocations)):
-        for each in entries:
-            because = f": {escape_line(each.reason)}" if each.reason else ""
-            over = ", resumed since" if word == "stopped" and each.scope not in state.pauses else ""
+    for label, entries in (("stopped", state.stops), ("revoked", state.revocations)):
+        for entry in entries:
+            reason = f": {escape_line(entry.reason)}" if entry.reason else ""
+            resumed = ", resumed since" if label == "stopped" and entry.scope not in state.pauses else ""
             out.say(
-                f"{word}: {escape_line(each.scope)} at {when(each.appended_at_ms)} "
-                f"by {escape_line(each.by)}{over}{because}"
+                f"{label}: {escape_line(entry.scope)} at {format_time(entry.appended_at_ms)} "
+                f"by {escape_line(entry.by)}{resumed}{reason}"
             )
 
 
-def _check(scope: str) -> None:
-    fault = scope_fault(scope)
+def _check_scope(scope: str) -> None:
+    fault = find_scope_fault(scope)
     if fault is not None:
         raise BadInput(fault)
 
 
-def send(
+def send_scope_command(
     kind: CommandKind,
     scope: str,
     reason: str,
     operator: str,
     as_json: bool,
-    said: str,
-    follows: str = "control show",
+    success_text: str,
+    next_command: str = "control show",
     *,
     person: str = "",
-    **more: Any,
+    **fields: Any,
 ) -> None:
     """Send a command and wait until every gate has answered it. Raises BadInput for an unknown scope."""
-    _check(scope)
+    _check_scope(scope)
     out = Output(as_json)
 
-    def write(speaking: Operator) -> str:
-        return speaking.command(kind, scope, reason or None, **more)
+    def write(client: Operator) -> str:
+        return client.command(kind, scope, reason or None, **fields)
 
-    obeyed = commands.send(out, settings(), write, operator=operator, person=person)
+    result = commands.send_and_wait(out, load_settings(), write, operator=operator, person=person)
     by = {"by": person} if person else {}
-    obeying.finish(out, obeyed, {"kind": kind, "scope": scope, **by, **more}, said)
-    out.next(f"sluicegate {follows}")
+    obeying.report_result(out, result, {"kind": kind, "scope": scope, **by, **fields}, success_text)
+    out.suggest(f"sluicegate {next_command}")

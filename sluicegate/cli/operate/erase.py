@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from typer import Option
 
-from sluicegate.cli.configuration import settings
+from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import AsOperator, JsonOption, ReasonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, SluicegateError
@@ -16,10 +16,10 @@ from sluicegate.streams.keys.logins import OPERATOR
 if TYPE_CHECKING:
     from sluicegate.streams.keys.request import ErasedUnit
 
-GONE: Final = (
+ERASED_TEXT: Final = (
     "payload, context, raw output and result, in every copy: the encrypted bytes remain, but nobody can read them"
 )
-STAYS: Final = (
+REMAINING_TEXTS: Final = (
     "hashes, decisions, facts, verdicts and resolutions, from which `sluicegate verify` still checks every decision",
     "what a handler did outside, and what an agent or a person has read and written down",
     "copies of `keystore.db` in backups: delete them, because an old copy makes the data readable again",
@@ -44,54 +44,54 @@ def erase(
     between, run it again.
     """
     from sluicegate.clients.operator import Operator
-    from sluicegate.streams.keys.client import key_client
-    from sluicegate.streams.keys.folder import operator_signer
-    from sluicegate.streams.keys.request import Erased, Erasure
+    from sluicegate.streams.keys.client import create_key_client
+    from sluicegate.streams.keys.folder import load_operator_signer
+    from sluicegate.streams.keys.request import Erasure, ErasureResult
 
     if not agent and not job:
         raise BadInput("give --agent or --job, to say whose data is erased")
     if not reason.strip():
         raise BadInput("--reason is empty; say why the data is erased")
     out = Output(as_json)
-    found = settings()
+    settings = load_settings()
     scope = f"job:{job}" if job else f"agent:{agent}"
     months = sorted(set(month or ()))
-    meant = _meant(agent, job, months)
+    target = _describe_target(agent, job, months)
     if not yes:
         off_terminal = "this cannot be undone; confirm it on a terminal, or give --yes"
-        out.confirm("erase", f"erase the data of {meant}", "nothing was erased", off_terminal)
+        out.confirm("erase", f"erase the data of {target}", "nothing was erased", off_terminal)
     with Operator(
-        found, operator
-    ) as speaking:  # opened first: without an operator who can record it, nothing is erased
+        settings, operator
+    ) as operator_client:  # opened first: without an operator who can record it, nothing is erased
         by = f"operator/{operator}"
-        client = key_client(found, operator_signer(found, operator))
-        units = client.ask(Erased, verb="erase", erasure=Erasure(agent, job, months, reason)).units
+        client = create_key_client(settings, load_operator_signer(settings, operator))
+        units = client.ask(ErasureResult, verb="erase", erasure=Erasure(agent, job, months, reason)).units
         try:
-            command_id = speaking.command(
-                "erase", scope, f"{reason} ({meant})" if months or (agent and job) else reason
+            command_id = operator_client.command(
+                "erase", scope, f"{reason} ({target})" if months or (agent and job) else reason
             )
         except SluicegateError:
             out.note(
-                f"error: the keys of {meant} are deleted, but this is not recorded yet; run the same command again"
+                f"error: the keys of {target} are deleted, but this is not recorded yet; run the same command again"
             )
             raise
-    _tell(out, meant, {"scope": scope, "by": by, "reason": reason, "command_id": command_id}, units)
+    _print_result(out, target, {"scope": scope, "by": by, "reason": reason, "command_id": command_id}, units)
 
 
-def _meant(agent: str, job: str, months: list[str]) -> str:
-    whose = (
+def _describe_target(agent: str, job: str, months: list[str]) -> str:
+    subject = (
         f"job {escape_line(job)}" + (f" of {escape_line(agent)}" if agent else "")
         if job
         else f"all of {escape_line(agent)}"
     )
-    return f"{whose} in {', '.join([escape_line(each) for each in months])}" if months else whose
+    return f"{subject} in {', '.join([escape_line(month) for month in months])}" if months else subject
 
 
-def _tell(out: Output, meant: str, said: dict[str, Any], units: tuple[ErasedUnit, ...]) -> None:
-    out.result({"kind": "erase", **said, "units": units, "gone": GONE, "stays": STAYS})
+def _print_result(out: Output, target: str, fields: dict[str, Any], units: tuple[ErasedUnit, ...]) -> None:
+    out.print_json({"kind": "erase", **fields, "units": units, "gone": ERASED_TEXT, "stays": REMAINING_TEXTS})
     rows = [(unit.agent_id, unit.month, "before" if unit.before else "now") for unit in units]
-    out.table(("agent", "month", "keys deleted"), rows)
-    out.say(f"erased for {meant}: {GONE}")
-    for line in STAYS:
+    out.print_table(("agent", "month", "keys deleted"), rows)
+    out.say(f"erased for {target}: {ERASED_TEXT}")
+    for line in REMAINING_TEXTS:
         out.say(f"remains: {line}")
-    out.next("sluicegate verify")
+    out.suggest("sluicegate verify")

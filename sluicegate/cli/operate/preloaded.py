@@ -9,7 +9,7 @@ import gc
 from importlib import import_module
 from typing import Final
 
-IMPORTED: Final = (
+PRELOADED_MODULES: Final = (
     "cli.main",
     "api.process",
     "web.process",
@@ -29,7 +29,7 @@ IMPORTED: Final = (
     "streams.process.logs",
 )
 
-for name in IMPORTED:
+for name in PRELOADED_MODULES:
     import_module(f"sluicegate.{name}")
 gc.collect()
 gc.freeze()  # the garbage collector no longer touches this memory, so forks can share it

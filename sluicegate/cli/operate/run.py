@@ -2,24 +2,25 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Final
 
 import typer
 from typer import Argument, Option
 
-from sluicegate.cli.configuration import settings
+from sluicegate.cli.configuration import load_settings
+from sluicegate.schemas import former_names
+from sluicegate.schemas.errors import BadInput
+from sluicegate.streams.contract.services import SERVICES
 
-Processor = Literal[
-    "gate", "outputs", "desk", "workflows", "watch", "oversight", "notify", "keys", "projector", "web", "door"
-]
+_NAMES: Final = ", ".join(SERVICES)
 
 
 def run(
-    name: Annotated[Processor, Argument(help="Which processor.", show_default=False)],
+    name: Annotated[str, Argument(help=f"Which service: {_NAMES}.", show_default=False)],
     instance: Annotated[
         str,
         Option(
-            help="Its name among several of its kind; keep it over restarts.", show_default="the enrolled name, or 0"
+            help="A unique name for this instance; keep it across restarts.", show_default="the enrolled name, or 0"
         ),
     ] = "",
 ) -> None:
@@ -29,5 +30,7 @@ def run(
     """
     from sluicegate.processors.run import run_processor
 
-    current = settings()
-    raise typer.Exit(run_processor(name, current, instance or current.instance("0")))
+    name, settings = former_names.SERVICES.get(name, name), load_settings()
+    if name not in SERVICES:
+        raise BadInput(f"unknown service `{name}`; use one of {_NAMES}")
+    raise typer.Exit(run_processor(name, settings, instance or settings.instance("0")))

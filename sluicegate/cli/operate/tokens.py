@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import typer
 
 from sluicegate.cli.output import NEGATIVE, Output
-from sluicegate.cli.policy.acknowledgements import say_refusals
+from sluicegate.cli.policy.acknowledgements import print_refusals
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import token_sha256
 
@@ -19,20 +19,20 @@ if TYPE_CHECKING:
 
 def renew_token(out: Output, settings: Settings, agent: str, operator: str) -> dict[str, str]:
     """Give an agent a new token instead of its last one; returns `url` and `token`."""
-    from sluicegate.admin.tokens import PREFIX, door_url
+    from sluicegate.admin.tokens import TOKEN_PREFIX, resolve_api_url
 
-    url, token = door_url(settings), PREFIX + secrets.token_hex(32)
-    _change(out, settings, agent, operator, token_sha256(token))
+    url, token = resolve_api_url(settings), TOKEN_PREFIX + secrets.token_hex(32)
+    _publish_token(out, settings, agent, operator, token_sha256(token))
     return {"url": url, "token": token}
 
 
 def revoke_token(out: Output, settings: Settings, agent: str, operator: str) -> None:
     """End an agent's token. Raises BadInput if it has none, because the name may be mistyped."""
-    from sluicegate.admin.tokens import has_one
+    from sluicegate.admin.tokens import has_token
 
-    if not has_one(settings, agent):
+    if not has_token(settings, agent):
         raise BadInput(f"agent `{agent}` has no token; `sluicegate agents list` shows the names")
-    _change(out, settings, agent, operator, None)
+    _publish_token(out, settings, agent, operator, None)
 
 
 def print_access(out: Output, access: Mapping[str, str]) -> None:
@@ -43,11 +43,11 @@ def print_access(out: Output, access: Mapping[str, str]) -> None:
         out.say(f"SLUICEGATE_TOKEN={access['token']}")
 
 
-def _change(out: Output, settings: Settings, agent: str, operator: str, digest: str | None) -> None:
+def _publish_token(out: Output, settings: Settings, agent: str, operator: str, digest: str | None) -> None:
     from sluicegate.admin.tokens import set_token
 
-    answers = set_token(settings, agent, operator, digest, out)
-    if answers is None:
+    result = set_token(settings, agent, operator, digest, out)
+    if result is None:
         out.note("this applies as soon as `sluicegate up` has started Kafka")
-    elif not say_refusals(out, answers):
+    elif not print_refusals(out, result):
         raise typer.Exit(NEGATIVE)

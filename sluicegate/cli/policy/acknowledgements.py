@@ -7,55 +7,57 @@ from typing import TYPE_CHECKING, Any
 
 import typer
 
-from sluicegate.admin.commands import ADVICE
+from sluicegate.admin.commands import REFUSAL_ADVICE
 from sluicegate.cli import output
 from sluicegate.cli.output import Output
 from sluicegate.schemas.safe_text import escape_line
 
 if TYPE_CHECKING:
-    from sluicegate.clients.operator import Obeyed
+    from sluicegate.clients.operator import CommandResult
 
 
-def finish(out: Output, obeyed: Obeyed, shown: Mapping[str, Any], said: str, changes: Sequence[str] = ()) -> None:
-    """Print the answers, and ``said`` if every gate accepted. Exits 1 when one refused or did not answer."""
-    out.result({**shown, **obeyed_json(obeyed)})
-    if say_refusals(out, obeyed):
-        out.say(said)
+def report_result(
+    out: Output, result: CommandResult, fields: Mapping[str, Any], success_text: str, changes: Sequence[str] = ()
+) -> None:
+    """Print the answers, and ``success_text`` if every gate accepted. Exits 1 when one refused or did not answer."""
+    out.print_json({**fields, **result_to_dict(result)})
+    if print_refusals(out, result):
+        out.say(success_text)
         for line in changes:
             out.say(f"    {escape_line(line, 400)}")
-    report_obeyed(out, obeyed)
+    report_acknowledgements(out, result)
 
 
-def obeyed_json(obeyed: Obeyed) -> dict[str, Any]:
-    """The answer of the gates for machines."""
+def result_to_dict(result: CommandResult) -> dict[str, Any]:
+    """Return the gates' answers as fields for --json."""
     return {
-        "command_id": obeyed.command_id,
-        "acknowledged": obeyed.acknowledged,
-        "refused": obeyed.refused,
-        "missing": obeyed.missing,
-        "waited_sec": obeyed.waited_sec,
-        "awaiting_sign_off": obeyed.awaiting,
+        "command_id": result.command_id,
+        "acknowledged": result.acknowledged,
+        "refused": result.refused,
+        "missing": result.missing,
+        "waited_sec": result.waited_sec,
+        "awaiting_sign_off": result.awaiting,
     }
 
 
-def say_refusals(out: Output, obeyed: Obeyed) -> bool:
-    """Print the gates that refused or did not answer; whether all accepted."""
-    for name, code in obeyed.refused.items():
-        advice = f"; {ADVICE[code]}" if code in ADVICE else ""
+def print_refusals(out: Output, result: CommandResult) -> bool:
+    """Print the gates that refused or did not answer. Return whether all accepted."""
+    for name, code in result.refused.items():
+        advice = f"; {REFUSAL_ADVICE[code]}" if code in REFUSAL_ADVICE else ""
         out.note(f"error: gate `{escape_line(name)}` refused the command as `{escape_line(code)}`{advice}")
-    for name in obeyed.missing:
-        out.note(f"error: gate `{escape_line(name)}` did not answer within {obeyed.waited_sec:g} s; see its log")
-    return not obeyed.refused and not obeyed.missing
+    for name in result.missing:
+        out.note(f"error: gate `{escape_line(name)}` did not answer within {result.waited_sec:g} s; see its log")
+    return not result.refused and not result.missing
 
 
-def report_obeyed(out: Output, obeyed: Obeyed) -> None:
-    """Print how many gates accepted, after `say_refusals`. Exits 1 when one refused or did not answer."""
-    if not obeyed.members:
+def report_acknowledgements(out: Output, result: CommandResult) -> None:
+    """Print how many gates accepted, after `print_refusals`. Exits 1 when one refused or did not answer."""
+    if not result.members:
         out.note("no gate is running; the command applies as soon as one starts")
-    if obeyed.acknowledged:
-        count = len(obeyed.acknowledged)
-        out.say(f"acknowledged by {'the gate' if count == 1 else f'{count} gates'} after {obeyed.waited_sec:g} s")
-    if obeyed.awaiting:
+    if result.acknowledged:
+        count = len(result.acknowledged)
+        out.say(f"acknowledged by {'the gate' if count == 1 else f'{count} gates'} after {result.waited_sec:g} s")
+    if result.awaiting:
         out.say("not active yet: people must sign off within 24 h; `sluicegate control show` says who")
-    if obeyed.refused or obeyed.missing:
+    if result.refused or result.missing:
         raise typer.Exit(output.NEGATIVE)

@@ -8,23 +8,23 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 from typer import Argument, Option
 
-from sluicegate.admin.commands import send
+from sluicegate.admin.commands import send_and_wait
 from sluicegate.admin.folder_record import FolderRecord
-from sluicegate.admin.observe_mode import warn_of_observing
-from sluicegate.admin.policy_folder import is_built_in, is_gone, is_policy_folder, policies_folder, quote_path
-from sluicegate.admin.sign_off import check_signers, open_proposal
-from sluicegate.cli.configuration import settings, speaker
+from sluicegate.admin.observe_mode import warn_of_observe_mode
+from sluicegate.admin.policy_folder import is_built_in, is_gone, is_policy_folder, quote_path, resolve_policy_folder
+from sluicegate.admin.sign_off import check_signers, require_proposal
+from sluicegate.cli.configuration import load_settings, resolve_actor
 from sluicegate.cli.options import AsOperator, AsPerson, JsonOption, ReasonOption
 from sluicegate.cli.output import Output
-from sluicegate.cli.policy.acknowledgements import finish
-from sluicegate.cli.policy.proposal import say_proposal
+from sluicegate.cli.policy.acknowledgements import report_result
+from sluicegate.cli.policy.proposal import print_proposal
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.keys.logins import OPERATOR
 
 if TYPE_CHECKING:
     from sluicegate.admin.folder_sync import Edit, FolderSync
-    from sluicegate.clients.operator import CommandFields, Obeyed, Operator
+    from sluicegate.clients.operator import CommandFields, CommandResult, Operator
     from sluicegate.policies.snapshot.load import Bundle
     from sluicegate.streams.contract.step_settings import StepSettings
     from sluicegate.streams.control.state import ControlState, Snapshot, SnapshotEntry
@@ -32,7 +32,9 @@ if TYPE_CHECKING:
 
 
 def publish(
-    folder: Annotated[str, Argument(metavar="[FOLDER]", help="The policies, or with --rollback a snapshot.")] = "",
+    folder: Annotated[
+        str, Argument(metavar="[FOLDER]", help="The policy folder; with --rollback, a snapshot's name or digest.")
+    ] = "",
     back: Annotated[bool, Option("--rollback", help="Activate the previous snapshot, or the named one.")] = False,
     reason: ReasonOption = "",
     operator: AsOperator = OPERATOR,
@@ -44,64 +46,67 @@ def publish(
     agree first, also for a rollback. Without FOLDER it takes that of `up`, and refuses to undo what was published in
     another way since. Exit code 1: a gate refused or did not answer.
     """
-    from sluicegate.admin.active_policy import bundle_of, control_state, load_snapshot
-    from sluicegate.admin.prepare import git_state
+    from sluicegate.admin.active_policy import load_control_state, load_snapshot, to_bundle
+    from sluicegate.admin.prepare import read_git_state
 
-    out, found = Output(as_json), settings()
+    out, settings = Output(as_json), load_settings()
     if back:
-        state, place = control_state(found), None
-        bundle = bundle_of(load_snapshot(found, earlier(state, folder)))
-        built_in = FolderRecord.load(found).built_in
+        state, source_folder = load_control_state(settings), None
+        bundle = to_bundle(load_snapshot(settings, find_rollback_target(state, folder)))
+        built_in = FolderRecord.load(settings).built_in
         if not folder and bundle.snapshot_digest in built_in and state.activated[-1] not in built_in:
             command = f"sluicegate policy publish --rollback {bundle.snapshot_name}"
             raise BadInput(f"the previous policy is a built-in one; to replace yours with it, run `{command}`")
-        obeyed, shown = _activate(out, found, state, bundle, state.settings, reason, operator, None)
-        said = f"went back to {bundle.snapshot_name}"
+        result, fields = _activate(out, settings, state, bundle, state.settings, reason, operator, None)
+        message = f"went back to {bundle.snapshot_name}"
     else:
-        bundle, sync = _read_publishable(out, found, folder)
-        place, git = sync.folder, git_state(sync.folder)
-        _warn(out, bundle, place)
-        gaps = check_kafka(out, found, sync.state, bundle)
-        obeyed, shown = _activate(out, found, sync.state, bundle, found.step_settings(), reason, operator, git)
-        shown |= {"git_commit": git[0], "git_dirty": git[1], **gaps}
-        said = f"published {bundle.snapshot_name} from {escape_line(str(place))}"
-        if not obeyed.refused:
+        bundle, sync = _read_publishable(out, settings, folder)
+        source_folder, git = sync.folder, read_git_state(sync.folder)
+        _print_warnings(out, bundle, source_folder)
+        gaps = check_kafka(out, settings, sync.state, bundle)
+        result, fields = _activate(out, settings, sync.state, bundle, settings.step_settings(), reason, operator, git)
+        fields |= {"git_commit": git[0], "git_dirty": git[1], **gaps}
+        message = f"published {bundle.snapshot_name} from {escape_line(str(source_folder))}"
+        if not result.refused:
             sync.record_published()
-        if not is_policy_folder(found, place):
-            out.note(f"other commands still take `{policies_folder(found)}`; `sluicegate up --policies` changes that")
-    finish(out, obeyed, shown, said, shown["difference"])
-    warn_of_observing(out, found, bundle, place)
-    out.next("sluicegate control show" if obeyed.awaiting else "sluicegate tail")
+        if not is_policy_folder(settings, source_folder):
+            out.note(
+                f"other commands still take `{resolve_policy_folder(settings)}`; `sluicegate up --policies` "
+                "changes that"
+            )
+    report_result(out, result, fields, message, fields["difference"])
+    warn_of_observe_mode(out, settings, bundle, source_folder)
+    out.suggest("sluicegate control show" if result.awaiting else "sluicegate tail")
 
 
-def _read_publishable(out: Output, found: Settings, named: str) -> tuple[Bundle, FolderSync]:
+def _read_publishable(out: Output, settings: Settings, named: str) -> tuple[Bundle, FolderSync]:
     """The policies to publish. Raises BadInput if something would be lost although the user named no folder."""
-    from sluicegate.admin.active_policy import control_state
+    from sluicegate.admin.active_policy import load_control_state
     from sluicegate.admin.folder_sync import FolderSync
     from sluicegate.admin.prepare import read_bundle
 
-    folder, advice = policies_folder(found, named), "name one: `sluicegate policy publish FOLDER`"
-    if not named and is_built_in(folder) and folder != found.policies:
-        raise BadInput(f"`{found.run_dir}` knows no policy folder of yours; {advice}")
-    if not named and is_gone(found, folder):
+    folder, advice = resolve_policy_folder(settings, named), "name one: `sluicegate policy publish FOLDER`"
+    if not named and is_built_in(folder) and folder != settings.policies:
+        raise BadInput(f"`{settings.run_dir}` knows no policy folder of yours; {advice}")
+    if not named and is_gone(settings, folder):
         raise BadInput(f"the policy folder `{folder}` is gone or empty; {advice}")
-    bundle = read_bundle(found, folder)
-    sync = FolderSync(found, control_state(found), folder, bundle)
+    bundle = read_bundle(settings, folder)
+    sync = FolderSync(settings, load_control_state(settings), folder, bundle)
     loss = sync.describe_loss()
     if loss is not None and not named:
         raise BadInput(
             f"nothing was published: publishing `{folder}` {loss}\n{sync.export_active()}\n"
             f"to publish the folder as it is, name it: `sluicegate policy publish {quote_path(folder)}`"
         )
-    if loss is not None and sync.base is not None and is_policy_folder(found, folder):
+    if loss is not None and sync.base is not None and is_policy_folder(settings, folder):
         out.note(f"warning: this {escape_line(loss)}")
     return bundle, sync
 
 
 def publish_edit(
     out: Output, sync: FolderSync, edit: Edit, reason: str, operator: str
-) -> tuple[Bundle, Obeyed, dict[str, Any]]:
-    """Publish the active policy with one change that the folder has got too, and with nothing else of the folder.
+) -> tuple[Bundle, CommandResult, dict[str, Any]]:
+    """Apply one edit, already made in the folder, to the active policy and publish that; other edits stay local.
 
     Returns the new policy, the gates' answer, and the fields for --json. Raises BadInput while a proposal is pending,
     or if the change does not fit the active policy.
@@ -117,81 +122,95 @@ def publish_edit(
         bundle = parse_documents(edit(json.loads(state.active.documents)))
     except PolicyFaults as faults:
         raise BadInput(f"{faults}\nthis needs other edits of `{sync.folder}`; publish the folder first") from None
-    obeyed, shown = _activate(out, sync.settings, state, bundle, state.settings, reason, operator, (None, False))
-    if not obeyed.refused:
+    result, fields = _activate(out, sync.settings, state, bundle, state.settings, reason, operator, (None, False))
+    if not result.refused:
         sync.record_edit(edit, bundle.snapshot_digest)
-    if files := sync.unpublished_files(edit):
+    if files := sync.list_unpublished_files(edit):
         out.note(f"your other edits are not published: {escape_line(', '.join(files))}")
-    return bundle, obeyed, shown
+    return bundle, result, fields
 
 
 def _activate(
     out: Output,
-    found: Settings,
+    settings: Settings,
     state: ControlState,
     bundle: Bundle,
     step_settings: StepSettings,
     reason: str,
     operator: str,
     git: tuple[str | None, bool] | None,
-) -> tuple[Obeyed, dict[str, Any]]:
+) -> tuple[CommandResult, dict[str, Any]]:
     """The gates' answer and the fields for --json. ``git`` is None for a snapshot that is in the log already."""
-    from sluicegate.admin.active_policy import compared, snapshot_of
+    from sluicegate.admin.active_policy import compare_with_active, to_snapshot
 
-    new = snapshot_of(bundle)
-    check_signers(found, state, new, operator)
-    told = compared(state, bundle, step_settings)
+    new_snapshot = to_snapshot(bundle)
+    check_signers(settings, state, new_snapshot, operator)
+    comparison = compare_with_active(state, bundle, step_settings)
 
-    def write(speaking: Operator) -> str:
+    def write(client: Operator) -> str:
         if git is not None:
-            speaking.publish_snapshot(new, *git)
-        return speaking.activate(new, reason or None, step_settings, **told)
+            client.publish_snapshot(new_snapshot, *git)
+        return client.activate(new_snapshot, reason or None, step_settings, **comparison)
 
-    return send(out, found, write, operator=operator), {"snapshot": new.name, "digest": new.digest, **told}
+    return send_and_wait(out, settings, write, operator=operator), {
+        "snapshot": new_snapshot.name,
+        "digest": new_snapshot.digest,
+        **comparison,
+    }
 
 
-def _warn(out: Output, bundle: Bundle, place: Path) -> None:
+def _print_warnings(out: Output, bundle: Bundle, source_folder: Path) -> None:
     from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 
-    written = parse_bundle(read_folder(place)).snapshot_name
-    if written != bundle.snapshot_name:
-        out.note(f"the folder itself is {written}; the public keys of people were added from the run folder")
+    folder_snapshot = parse_bundle(read_folder(source_folder)).snapshot_name
+    if folder_snapshot != bundle.snapshot_name:
+        out.note(f"the folder itself is {folder_snapshot}; the public keys of people were added from the run folder")
     for fault in bundle.warnings:
         out.note(f"warning: {escape_line(str(fault))}")
 
 
-def check_kafka(out: Output, found: Settings, state: ControlState, bundle: Bundle) -> dict[str, list[str]]:
-    """Warn of what Kafka lacks for a policy; the same as fields for --json."""
-    from sluicegate.admin.prepare import topicless_pools, warn_of_new_gaps
-    from sluicegate.infra.plan.check import administered
+def check_kafka(out: Output, settings: Settings, state: ControlState, bundle: Bundle) -> dict[str, list[str]]:
+    """Warn of what Kafka lacks for a policy, and return the same as fields for --json."""
+    from sluicegate.admin.prepare import find_pools_without_topic, warn_of_new_gaps
+    from sluicegate.infra.plan.check import is_self_managed
 
-    pools, ours = topicless_pools(found, bundle), administered(found)
-    for pool in pools if ours else ():
+    pools, self_managed = find_pools_without_topic(settings, bundle), is_self_managed(settings)
+    for pool in pools if self_managed else ():
         why = "has no topic, so no job can run there; start `sluicegate up` again to create it"
         out.note(f"warning: pool `{escape_line(pool)}` {why}")
-    return {"pools_without_topic": pools, "kafka": [] if ours else warn_of_new_gaps(out, found, state, bundle)}
+    return {
+        "pools_without_topic": pools,
+        "kafka": [] if self_managed else warn_of_new_gaps(out, settings, state, bundle),
+    }
 
 
-def earlier(state: ControlState, named: str) -> SnapshotEntry:
+def find_rollback_target(state: ControlState, name_or_digest: str) -> SnapshotEntry:
     """The snapshot to go back to: the named one, or else the previous one. Raises BadInput when there is none."""
     from sluicegate.streams.control.fold import ACTIVATED_MAX
 
     if state.active is None:
         raise BadInput("no policy is active yet; run `sluicegate policy publish`")
     former = [state.snapshots[digest] for digest in dict.fromkeys(reversed(state.activated[:-1]))]
-    former = [each for each in former if each.digest != state.active.digest]
-    known = ", ".join([f"`{escape_line(each.name)}`" for each in former]) or "none"
-    wanted = [each for each in former if named in (each.name, each.digest)] if named else former[:1]
-    if len(wanted) > 1:
+    former = [snapshot for snapshot in former if snapshot.digest != state.active.digest]
+    names = ", ".join([f"`{escape_line(snapshot.name)}`" for snapshot in former]) or "none"
+    matches = (
+        [snapshot for snapshot in former if name_or_digest in (snapshot.name, snapshot.digest)]
+        if name_or_digest
+        else former[:1]
+    )
+    if len(matches) > 1:
         raise BadInput(
-            f"`{named}` matches several snapshots; give a digest: {', '.join(each.digest for each in wanted)}"
+            f"`{name_or_digest}` matches several snapshots; give a digest: "
+            f"{', '.join(snapshot.digest for snapshot in matches)}"
         )
-    if not wanted:
-        what = f"`{named}` was never active" if named else "there is no earlier snapshot"
-        if named and len(state.activated) >= ACTIVATED_MAX:
-            what = f"`{named}` is not among the last {ACTIVATED_MAX} active policies, so publish its files again"
-        raise BadInput(f"{what}; earlier snapshots: {known}")
-    return wanted[0]
+    if not matches:
+        what = f"`{name_or_digest}` was never active" if name_or_digest else "there is no earlier snapshot"
+        if name_or_digest and len(state.activated) >= ACTIVATED_MAX:
+            what = (
+                f"`{name_or_digest}` is not among the last {ACTIVATED_MAX} active policies, so publish its files again"
+            )
+        raise BadInput(f"{what}; earlier snapshots: {names}")
+    return matches[0]
 
 
 def sign_off(
@@ -206,32 +225,32 @@ def sign_off(
     Prints who proposed it, why, and what it changes, then asks. Without a terminal, read `sluicegate control show` and
     give --yes. You sign as a person in the active `reviewers.yaml`; whoever proposed a policy cannot sign it off.
     """
-    from sluicegate.admin.active_policy import bundle_of, compared, control_state
+    from sluicegate.admin.active_policy import compare_with_active, load_control_state, to_bundle
 
     out = Output(as_json)
-    found = settings()
-    name = speaker(found, "person", person)
-    state = control_state(found)
-    proposed = open_proposal(state, snapshot)
-    told = compared(state, bundle_of(proposed.snapshot), proposed.settings)
-    say_proposal(out, state, proposed, told["difference"])
+    settings = load_settings()
+    name = resolve_actor(settings, "person", person)
+    state = load_control_state(settings)
+    proposed = require_proposal(state, snapshot)
+    comparison = compare_with_active(state, to_bundle(proposed.snapshot), proposed.settings)
+    print_proposal(out, state, proposed, comparison["difference"])
     if not yes:
-        _ask(out, proposed.snapshot)
+        _confirm_sign_off(out, proposed.snapshot)
     target: CommandFields = {"policy_snapshot": proposed.snapshot.name, "policy_digest": proposed.snapshot.digest}
     target["ref"] = proposed.command_id
 
-    def write(speaking: Operator) -> str:
-        return speaking.command("sign_off", "everything", reason or None, **target)
+    def write(client: Operator) -> str:
+        return client.command("sign_off", "everything", reason or None, **target)
 
-    obeyed = send(out, found, write, person=name)
-    active = bool(obeyed.acknowledged) and not obeyed.awaiting and not obeyed.refused
-    shown = {"snapshot": proposed.snapshot.name, "digest": proposed.snapshot.digest, "person": name, "active": active}
-    said = f"{escape_line(name)} signed off {proposed.snapshot.name}{', which is now active' if active else ''}"
-    finish(out, obeyed, {**shown, **told}, said)
-    out.next("sluicegate control show")
+    result = send_and_wait(out, settings, write, person=name)
+    active = bool(result.acknowledged) and not result.awaiting and not result.refused
+    fields = {"snapshot": proposed.snapshot.name, "digest": proposed.snapshot.digest, "person": name, "active": active}
+    message = f"{escape_line(name)} signed off {proposed.snapshot.name}{', which is now active' if active else ''}"
+    report_result(out, result, {**fields, **comparison}, message)
+    out.suggest("sluicegate control show")
 
 
-def _ask(out: Output, snapshot: Snapshot) -> None:
+def _confirm_sign_off(out: Output, snapshot: Snapshot) -> None:
     off_terminal = (
         "a sign-off needs confirmation; read the changes with `sluicegate control show`, then sign digest "
         f"`{snapshot.digest}` with --yes"

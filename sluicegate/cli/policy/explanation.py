@@ -5,67 +5,72 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from sluicegate.cli.output import Output, json_text
+from sluicegate.cli.output import Output, to_json
+from sluicegate.schemas.formatting import format_duration
 from sluicegate.schemas.safe_text import escape_line
-from sluicegate.schemas.wording import duration
 
 if TYPE_CHECKING:
-    from sluicegate.policies.authoring.explain import Explanation, LayerSteps, Reason
-    from sluicegate.policies.authoring.request import RequestShown
+    from sluicegate.policies.authoring.explain import DecidingRule, Explanation, LayerSteps
+    from sluicegate.policies.authoring.request import RequestPreview
     from sluicegate.policies.rules.intents import IntentDocument
 
 
-def say_explanation(out: Output, intent: IntentDocument, said: Explanation) -> None:
+def print_explanation(out: Output, intent: IntentDocument, explanation: Explanation) -> None:
     """The decision, what it is based on, and how each layer decided."""
-    from sluicegate.policies.authoring.explain import shown
+    from sluicegate.policies.authoring.explain import format_fact
 
-    out.say(f"{said.decision}: {escape_line(said.reason)}")
-    out.say(f"  by {_rules(said.rules)} of {said.policy_snapshot}")
-    if said.constraints:
-        what = "at most" if said.decision == "REQUIRE_APPROVAL" else "within"
-        out.say(f"  {what} {escape_line(json_text(said.constraints))}")
-    if said.missing:
-        out.say(f"  missing facts: {escape_line(', '.join(said.missing))}")
-    for error in said.errors:
+    out.say(f"{explanation.decision}: {escape_line(explanation.reason)}")
+    out.say(f"  by {_format_rules(explanation.rules)} of {explanation.policy_snapshot}")
+    if explanation.constraints:
+        what = "at most" if explanation.decision == "REQUIRE_APPROVAL" else "within"
+        out.say(f"  {what} {escape_line(to_json(explanation.constraints))}")
+    if explanation.missing:
+        out.say(f"  missing facts: {escape_line(', '.join(explanation.missing))}")
+    for error in explanation.errors:
         out.say(f"  error in {escape_line(f'{error.layer}/{error.id}: {error.error}')}")
-    if said.observed is not None:
-        seen = said.observed
-        out.say(f"  only observed: {seen.decision} by {_rules(seen.rules)}: {escape_line(seen.reason)}")
-    if said.request is not None:
-        _say_request(out, said.request)
-    tags = ", ".join(said.risk_tags) or "no tags"
-    agent = f"agent {intent.agent_id} of class {said.agent_class} at level {said.level}"
+    if explanation.observed is not None:
+        observed = explanation.observed
+        out.say(
+            f"  only observed: {observed.decision} by {_format_rules(observed.rules)}: {escape_line(observed.reason)}"
+        )
+    if explanation.request is not None:
+        _print_request(out, explanation.request)
+    tags = ", ".join(explanation.risk_tags) or "no tags"
+    agent = f"agent {intent.agent_id} of class {explanation.agent_class} at level {explanation.level}"
     out.say(f"{escape_line(intent.topic)}, {escape_line(tags)}, {escape_line(agent)}")
-    if said.title is not None:
-        out.say(f"title: {escape_line(said.title, 2_000)}")
-    facts = [f"{fact.name} {shown(fact.value)} ({fact.source})" for fact in said.facts]
+    if explanation.title is not None:
+        out.say(f"title: {escape_line(explanation.title, 2_000)}")
+    facts = [f"{fact.name} {format_fact(fact.value)} ({fact.source})" for fact in explanation.facts]
     out.say(f"facts: {escape_line(', '.join(facts), 2_000)}")
-    for layer in said.steps:
-        _say_layer(out, layer)
+    for layer in explanation.steps:
+        _print_layer(out, layer)
 
 
-def _say_request(out: Output, request: RequestShown) -> None:
+def _print_request(out: Output, request: RequestPreview) -> None:
     """Where the request goes, its deadline, who must approve, and what an approval may add."""
-    out.say(f"  asked in queue {escape_line(request.queue)}, tier {request.tier}, for {duration(request.timeout_sec)}")
-    out.say(f"  silence {escape_line(request.silence)}")
+    out.say(
+        f"  asked in queue {escape_line(request.queue)}, tier {request.tier}, for "
+        f"{format_duration(request.timeout_sec)}"
+    )
+    out.say(f"  silence {escape_line(request.timeout_text)}")
     for people in request.people:
         out.say(f"  it takes {escape_line(people)}")
     if request.extension_sec:
-        out.say(f"  the deadline can be extended by {duration(request.extension_sec)}")
+        out.say(f"  the deadline can be extended by {format_duration(request.extension_sec)}")
     if request.editable:
         out.say(f"  editable: {escape_line(', '.join(request.editable))}")
     if request.permit is not None:
-        most = request.permit
-        budget = "" if most.budget_usd is None else f" and for {most.budget_usd:g} USD"
-        again = f"{most.uses_max} more times within {duration(most.lasts_sec)}{budget}"
-        out.say(f"  an approval can also permit the same again, at most {again}")
+        permit = request.permit
+        budget = "" if permit.budget_usd is None else f" and for {permit.budget_usd:g} USD"
+        repeats = f"{permit.uses_max} more times within {format_duration(permit.lasts_sec)}{budget}"
+        out.say(f"  an approval can also permit the same again, at most {repeats}")
 
 
-def _rules(rules: tuple[Reason, ...]) -> str:
+def _format_rules(rules: tuple[DecidingRule, ...]) -> str:
     return escape_line(", ".join(f"{rule.layer}/{rule.id}" for rule in rules))
 
 
-def _say_layer(out: Output, layer: LayerSteps) -> None:
+def _print_layer(out: Output, layer: LayerSteps) -> None:
     mode = ", only observed" if layer.mode == "observe" else ""
     out.say(f"layer {escape_line(layer.layer)}{mode}: {layer.decision or 'no rule matches'}")
     for step in layer.rules:
@@ -75,9 +80,9 @@ def _say_layer(out: Output, layer: LayerSteps) -> None:
         out.say(f"  skipped: {layer.unasked} more rules")
 
 
-def say_case(out: Output, answer: Mapping[str, Any]) -> None:
+def print_case(out: Output, result: Mapping[str, Any]) -> None:
     """PASS or FAIL, the case, its time, and why it failed."""
-    word = "PASS" if answer["ok"] else "FAIL"
-    out.say(f"{word} {escape_line(answer['file'])}: {escape_line(answer['name'])} ({answer['duration_ms']:.2f} ms)")
-    if answer["reason"]:
-        out.say(f"     {escape_line(answer['reason'], 2_000)}")
+    label = "PASS" if result["ok"] else "FAIL"
+    out.say(f"{label} {escape_line(result['file'])}: {escape_line(result['name'])} ({result['duration_ms']:.2f} ms)")
+    if result["reason"]:
+        out.say(f"     {escape_line(result['reason'], 2_000)}")

@@ -11,22 +11,22 @@ from typer import Option
 
 from sluicegate.admin.policy_folder import quote_path
 from sluicegate.cli import output
-from sluicegate.cli.configuration import settings
-from sluicegate.cli.log.since import newest_of, read_back, since_ms
+from sluicegate.cli.configuration import load_settings
+from sluicegate.cli.log.since import find_newest_ms, parse_since_ms, read_topics
 from sluicegate.cli.options import JsonOption, LogOption, PoliciesOption, SinceOption
 from sluicegate.cli.output import Output
-from sluicegate.cli.policy.impact_words import say_report
-from sluicegate.cli.policy.loading import ready_bundle, text_of, whole_answer
+from sluicegate.cli.policy.impact_text import print_impact
+from sluicegate.cli.policy.loading import errors_as_json, load_policy, read_text_file
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.formatting import format_count
 from sluicegate.schemas.safe_text import escape_line
-from sluicegate.schemas.wording import counted
 
 if TYPE_CHECKING:
     from sluicegate.policies.snapshot.compile import CompiledPolicy
-    from sluicegate.processors.reports.baseline import Learned
-    from sluicegate.processors.reports.impact import Report
+    from sluicegate.processors.reports.baseline import LearnedBaseline
+    from sluicegate.processors.reports.impact import ImpactReport
 
-BASELINE: Final = Path("baseline.json")
+BASELINE_FILE: Final = Path("baseline.json")
 """The name of the baseline in a folder of policies."""
 
 
@@ -34,11 +34,13 @@ def impact(
     policies: PoliciesOption = None,
     since: SinceOption = "",
     intents: Annotated[Path | None, Option(metavar="FILE", help="Judge these intents instead of the log.")] = None,
-    against: Annotated[list[Path] | None, Option(metavar="OLD", help="With --intents: compare with these.")] = None,
+    against: Annotated[
+        list[Path] | None, Option(metavar="OLD", help="With --intents: the old policies to compare with.")
+    ] = None,
     baseline: Annotated[
-        bool, Option("--baseline", help="Instead learn from the log what is usual, and write it to a file.")
+        bool, Option("--baseline", help="Instead compute the baseline for anomaly scores from the log.")
     ] = False,
-    to: Annotated[Path, Option("--out", metavar="FILE", help="With --baseline: the file to write.")] = BASELINE,
+    to: Annotated[Path, Option("--out", metavar="FILE", help="With --baseline: the file to write.")] = BASELINE_FILE,
     handling_sec: Annotated[
         int | None, Option(min=1, metavar="SEC", help="How long a person needs for one request. Default: 240.")
     ] = None,
@@ -55,77 +57,77 @@ def impact(
 
     out = Output(as_json)
     if baseline:
-        _learn(out, since, to, log)
+        _run_baseline(out, since, to, log)
         return
-    with whole_answer(out):
+    with errors_as_json(out):
         if intents is not None and log is not None:
             raise BadInput("give either --intents or --log")
         if against and intents is None:
             raise BadInput("--against needs --intents; without it the log already holds the earlier decisions")
-        _, policy = ready_bundle(out, policies)
+        _, policy = load_policy(out, policies)
         if intents is None:
-            report = _of_log(out, log, policy, since)
+            report = _replay_log(out, log, policy, since)
         else:
-            report = _of_file(intents, policy, ready_bundle(out, against)[1] if against else None, since)
-    each_sec = handling_sec or ASSUMED_SEC
-    minutes = round(report.after.held * each_sec / 60, 1)
-    out.result({"ok": True, **msgspec.to_builtins(report), "handling_sec": each_sec, "people_minutes": minutes})
-    say_report(out, report, recorded=intents is not None)
+            report = _replay_file(intents, policy, load_policy(out, against)[1] if against else None, since)
+    request_sec = handling_sec or ASSUMED_SEC
+    minutes = round(report.after.held * request_sec / 60, 1)
+    out.print_json({"ok": True, **msgspec.to_builtins(report), "handling_sec": request_sec, "people_minutes": minutes})
+    print_impact(out, report, recorded=intents is not None)
     if report.after.held:
-        basis = f"one person and {each_sec:g} s each{'' if handling_sec else ' (assumed; see --handling-sec)'}"
-        out.say(f"minutes of people: {minutes:g}, for {counted(report.after.held, 'request')} with {basis}")
+        basis = f"one person and {request_sec:g} s each{'' if handling_sec else ' (assumed; see --handling-sec)'}"
+        out.say(f"minutes of people: {minutes:g}, for {format_count(report.after.held, 'request')} with {basis}")
     if report.only_observed:
-        out.next(f"sluicegate policy enforce{f' --policies {quote_path(policies[0])}' if policies else ''}")
+        out.suggest(f"sluicegate policy enforce{f' --policies {quote_path(policies[0])}' if policies else ''}")
 
 
-def _of_log(out: Output, log: Path | None, policy: CompiledPolicy, since: str) -> Report:
+def _replay_log(out: Output, log: Path | None, policy: CompiledPolicy, since: str) -> ImpactReport:
     from sluicegate.admin.verify_log import open_keyring
-    from sluicegate.processors.reports.replay import NEEDED, impact_of_log
+    from sluicegate.processors.reports.replay import REQUIRED_TOPICS, compute_log_impact
 
-    since_ms(since, 0)  # refuse a bad time before reading the log
-    keys = open_keyring(settings(), out)
-    codec, records = read_back(out, log, NEEDED)
-    with out.working("judging the log again"):
-        return impact_of_log(records, codec, policy, since_ms(since, newest_of(records)) or 0, keys)
+    parse_since_ms(since, 0)  # refuse a bad time before reading the log
+    keys = open_keyring(load_settings(), out)
+    codec, records = read_topics(out, log, REQUIRED_TOPICS)
+    with out.show_status("judging the log again"):
+        return compute_log_impact(records, codec, policy, parse_since_ms(since, find_newest_ms(records)) or 0, keys)
 
 
-def _of_file(file: Path, policy: CompiledPolicy, against: CompiledPolicy | None, since: str) -> Report:
+def _replay_file(file: Path, policy: CompiledPolicy, against: CompiledPolicy | None, since: str) -> ImpactReport:
     from sluicegate.policies.authoring.recorded import read_recorded
-    from sluicegate.processors.reports.replay import impact_of_intents
+    from sluicegate.processors.reports.replay import compute_intents_impact
 
-    recorded = read_recorded(str(file), text_of(file))
-    newest_ms = max((each.at_ms or 0 for each in recorded), default=0)
-    return impact_of_intents(recorded, policy, against, since_ms(since, newest_ms))
+    recorded = read_recorded(str(file), read_text_file(file))
+    newest_ms = max((intent.at_ms or 0 for intent in recorded), default=0)
+    return compute_intents_impact(recorded, policy, against, parse_since_ms(since, newest_ms))
 
 
-def _learn(out: Output, since: str, to: Path, log: Path | None) -> None:
-    with whole_answer(out):
-        learned = _learned(out, log, since)
-        written = _written(to, learned.document) if learned.topics else None
-    answer: dict[str, Any] = msgspec.structs.asdict(learned)
-    del answer["document"]
-    out.result({"ok": written is not None, "file": written, **answer})
-    _say_learned(out, learned, to)
-    if written is None:
+def _run_baseline(out: Output, since: str, file: Path, log: Path | None) -> None:
+    with errors_as_json(out):
+        baseline = _compute_baseline(out, log, since)
+        written_path = _write_baseline(file, baseline.document) if baseline.topics else None
+    fields: dict[str, Any] = msgspec.structs.asdict(baseline)
+    del fields["document"]
+    out.print_json({"ok": written_path is not None, "file": written_path, **fields})
+    _print_baseline(out, baseline, file)
+    if written_path is None:
         raise typer.Exit(output.NEGATIVE)
-    out.next(f"put {to} into the folder of policies, then run `sluicegate policy publish`")
+    out.suggest(f"put {file} into the folder of policies, then run `sluicegate policy publish`")
 
 
-def _learned(out: Output, log: Path | None, since: str) -> Learned:
-    from sluicegate.processors.reports.baseline import NEEDED, baseline_of
+def _compute_baseline(out: Output, log: Path | None, since: str) -> LearnedBaseline:
+    from sluicegate.processors.reports.baseline import REQUIRED_TOPICS, learn_baseline
 
-    since_ms(since, 0)
-    codec, records = read_back(out, log, NEEDED)
-    with out.working("learning what is usual"):
-        return baseline_of(records, codec, since_ms(since, newest_of(records)) or 0)
+    parse_since_ms(since, 0)
+    codec, records = read_topics(out, log, REQUIRED_TOPICS)
+    with out.show_status("learning what is usual"):
+        return learn_baseline(records, codec, parse_since_ms(since, find_newest_ms(records)) or 0)
 
 
-def _written(file: Path, document: dict[str, Any]) -> str:
+def _write_baseline(file: Path, document: dict[str, Any]) -> str:
     """Write canonical JSON (RFC 8785), so that the same log gives the same file. Raises BadInput."""
     import rfc8785
 
-    if file.name != BASELINE.name:
-        raise BadInput(f"--out `{file}`: the file must be named `{BASELINE}`")
+    if file.name != BASELINE_FILE.name:
+        raise BadInput(f"--out `{file}`: the file must be named `{BASELINE_FILE}`")
     try:
         file.write_bytes(rfc8785.dumps(document) + b"\n")
     except OSError as error:
@@ -134,15 +136,17 @@ def _written(file: Path, document: dict[str, Any]) -> str:
     return str(file)
 
 
-def _say_learned(out: Output, learned: Learned, file: Path) -> None:
+def _print_baseline(out: Output, baseline: LearnedBaseline, file: Path) -> None:
     from sluicegate.policies.rules.anomaly import COLD_START_EVENTS
 
-    for topic, count in learned.topics.items():
+    for topic, count in baseline.topics.items():
         out.say(f"{escape_line(topic)}: {count} results")
-    for topic, count in learned.too_few.items():
+    for topic, count in baseline.too_few.items():
         out.say(f"skipped {escape_line(topic)}: {count} results, at least {COLD_START_EVENTS} are needed")
-    if learned.featureless:
-        out.say(f"skipped {learned.featureless} results: no rule used anomaly_score when they were decided")
-    if learned.unfit:
-        out.say(f"skipped {learned.unfit} results: their features have another format")
-    out.say(f"wrote {escape_line(str(file))}" if learned.topics else "no topic has enough results; nothing was written")
+    if baseline.featureless:
+        out.say(f"skipped {baseline.featureless} results: no rule used anomaly_score when they were decided")
+    if baseline.unfit:
+        out.say(f"skipped {baseline.unfit} results: their features have another format")
+    out.say(
+        f"wrote {escape_line(str(file))}" if baseline.topics else "no topic has enough results; nothing was written"
+    )

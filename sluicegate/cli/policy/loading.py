@@ -1,4 +1,4 @@
-"""Reads policies and workflows for every command that needs them without Kafka."""
+"""Reads policies and workflows for the commands that work offline."""
 
 from __future__ import annotations
 
@@ -10,30 +10,30 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from typer import Argument
 
-from sluicegate.admin.policy_folder import policies_folder, quote_path
+from sluicegate.admin.policy_folder import quote_path, resolve_policy_folder
 from sluicegate.cli import output
-from sluicegate.cli.configuration import settings
+from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.schemas.formatting import format_count
 from sluicegate.schemas.safe_text import escape_line
-from sluicegate.schemas.wording import counted
 
 if TYPE_CHECKING:
     from sluicegate.policies.documents.definition import Definition
     from sluicegate.policies.snapshot.compile import CompiledPolicy
     from sluicegate.policies.snapshot.load import Bundle
-    from sluicegate.policies.snapshot.workflow_files import Workflows
+    from sluicegate.policies.snapshot.workflow_files import LoadedWorkflows
     from sluicegate.schemas.files.faults import Fault
 
 
-def places_of(given: Sequence[Path] | None) -> list[Path]:
+def resolve_paths(paths: Sequence[Path] | None) -> list[Path]:
     """The named files and folders, or else the policy folder."""
-    return list(given or ()) or [policies_folder(settings(offline=True))]
+    return list(paths or ()) or [resolve_policy_folder(load_settings(offline=True))]
 
 
-def read_places(places: Sequence[Path]) -> dict[str, str]:
-    """The texts of several files and folders by file name, together one bundle.
+def read_policy_files(paths: Sequence[Path]) -> dict[str, str]:
+    """Read several files and folders that together form one bundle; return their texts by file name.
 
     Raises PolicyUnreadable, and PolicyFaults for a file that is not UTF-8 or a name that occurs twice.
     """
@@ -44,66 +44,68 @@ def read_places(places: Sequence[Path]) -> dict[str, str]:
     texts: dict[str, str] = {}
     origins: dict[str, Path] = {}
     faults: list[Fault] = []
-    for place in places:
+    for path in paths:
         try:
-            found = read_folder(place)
-        except PolicyFaults as refused:
-            faults += refused.faults
+            files = read_folder(path)
+        except PolicyFaults as error:
+            faults += error.faults
             continue
-        for name, text in found.items():
+        for name, text in files.items():
             if name in texts:
-                message = f"`{name}` is given twice, by `{origins[name]}` and by `{place}`"
+                message = f"`{name}` is given twice, by `{origins[name]}` and by `{path}`"
                 faults.append(Fault(name, 1, 1, "", message, "rename one, or give it once"))
             else:
-                texts[name], origins[name] = text, place
+                texts[name], origins[name] = text, path
     if faults:
         raise PolicyFaults(faults)
     return texts
 
 
-def tried_bundle(places: Sequence[Path]) -> tuple[Bundle | None, tuple[Fault, ...]]:
+def try_load_bundle(paths: Sequence[Path]) -> tuple[Bundle | None, tuple[Fault, ...]]:
     """The bundle and its warnings, or None and every fault. Raises PolicyUnreadable."""
     from sluicegate.policies.parsing.faults import PolicyFaults
     from sluicegate.policies.snapshot.load import parse_bundle
 
     try:
-        bundle = parse_bundle(read_places(places))
-    except PolicyFaults as refused:
-        return None, refused.faults
+        bundle = parse_bundle(read_policy_files(paths))
+    except PolicyFaults as error:
+        return None, error.faults
     return bundle, bundle.warnings
 
 
-def ready_bundle(out: Output, given: Sequence[Path] | None) -> tuple[Bundle, CompiledPolicy]:
-    """A bundle ready to judge, by default that of the settings. Exits 1 for a fault; raises PolicyUnreadable."""
+def load_policy(out: Output, named_paths: Sequence[Path] | None) -> tuple[Bundle, CompiledPolicy]:
+    """Load and compile a bundle, by default the policy folder. Exits 1 for a fault; raises PolicyUnreadable."""
     from sluicegate.policies.snapshot.compile import compile_bundle
 
-    places = places_of(given)
-    bundle, faults = tried_bundle(places)
+    paths = resolve_paths(named_paths)
+    bundle, faults = try_load_bundle(paths)
     for fault in faults:
         out.note(escape_line(str(fault), 2_000))
     if bundle is None:
-        out.note(f"{counted(len(faults), 'fault')} in {named(places)}; run `sluicegate policy check` for details")
-        out.result({"ok": False, "faults": faults})
+        out.note(
+            f"{format_count(len(faults), 'fault')} in {format_paths(paths)}; run `sluicegate policy check` for details"
+        )
+        out.print_json({"ok": False, "faults": faults})
         raise typer.Exit(output.NEGATIVE)
     return bundle, compile_bundle(bundle)
 
 
-def named(places: Sequence[Path]) -> str:
-    """The places in one line."""
-    return ", ".join(escape_line(str(place)) for place in places)
+def format_paths(paths: Sequence[Path]) -> str:
+    """Join the paths with commas."""
+    return ", ".join(escape_line(str(path)) for path in paths)
 
 
 @contextmanager
-def whole_answer(out: Output) -> Iterator[None]:
-    """With --json, print one JSON object even when the input is unusable; the error itself is raised on."""
+def errors_as_json(out: Output) -> Iterator[None]:
+    """With --json, print one JSON object even if the block fails; the error is then re-raised."""
     try:
         yield
     except SluicegateError as error:
-        out.result({"ok": False, "faults": getattr(error, "faults", ()), "error": str(error)})
+        out.print_json({"ok": False, "faults": getattr(error, "faults", ()), "error": str(error)})
         raise
 
 
-def text_of(path: Path) -> str:
+def read_text_file(path: Path) -> str:
     """A file's text. Raises BadInput."""
     try:
         return path.read_bytes().decode("utf-8-sig")
@@ -129,51 +131,53 @@ def check_workflows(
 ) -> None:
     """Check workflows: the same as `sluicegate policy check FILE...`."""
     out = Output(as_json)
-    with whole_answer(out):
-        found = _read_workflows(files)
-    for fault in found.faults:
+    with errors_as_json(out):
+        workflows = _read_workflows(files)
+    for fault in workflows.faults:
         print_fault(out, fault)
-    sound = [
+    valid = [
         {"file": file, "name": definition.name, "trigger": definition.trigger, "steps": list(definition.steps)}
-        for file, definition in found.definitions.items()
+        for file, definition in workflows.definitions.items()
     ]
-    out.result({"ok": bool(sound), "faults": found.faults, "workflows": sound})
-    if not sound:
-        out.say(counted(len(found.faults), "fault"))
+    out.print_json({"ok": bool(valid), "faults": workflows.faults, "workflows": valid})
+    if not valid:
+        out.say(format_count(len(workflows.faults), "fault"))
         raise typer.Exit(output.NEGATIVE)
-    for definition in found.definitions.values():
-        out.say(f"ok: {definition.name}, {counted(len(definition.steps), 'step')}, started by {definition.trigger}")
+    for definition in workflows.definitions.values():
+        out.say(
+            f"ok: {definition.name}, {format_count(len(definition.steps), 'step')}, started by {definition.trigger}"
+        )
     if len(files) == 1:
-        out.next(f"sluicegate workflow simulate {quote_path(files[0])} --draw")
+        out.suggest(f"sluicegate workflow simulate {quote_path(files[0])} --draw")
 
 
-def are_workflows(places: Sequence[Path]) -> bool:
+def are_workflows(paths: Sequence[Path]) -> bool:
     """Whether these are files of workflows and nothing else. Raises PolicyUnreadable."""
-    from sluicegate.policies.documents.models import kind_of_source
+    from sluicegate.policies.documents.models import detect_source_kind
     from sluicegate.policies.documents.workflow import WorkflowDocument
     from sluicegate.policies.parsing.faults import PolicyFaults
     from sluicegate.schemas.files.reading import read_source
 
-    if any(place.is_dir() for place in places):
+    if any(path.is_dir() for path in paths):
         return False
     try:
-        sources = [read_source(file, text) for file, text in read_places(places).items()]
+        sources = [read_source(file, text) for file, text in read_policy_files(paths).items()]
     except PolicyFaults:
         return False
-    return all(kind_of_source(source) is WorkflowDocument for source in sources)
+    return all(detect_source_kind(source) is WorkflowDocument for source in sources)
 
 
-def definition_in(file: Path) -> Definition:
+def load_workflow(file: Path) -> Definition:
     """The workflow of a file, ready to run. Raises PolicyUnreadable, PolicyFaults."""
     from sluicegate.policies.parsing.faults import PolicyFaults
 
-    found = _read_workflows([file])
-    if not found.definitions:
-        raise PolicyFaults(found.faults)
-    return next(iter(found.definitions.values()))
+    workflows = _read_workflows([file])
+    if not workflows.definitions:
+        raise PolicyFaults(workflows.faults)
+    return next(iter(workflows.definitions.values()))
 
 
-def _read_workflows(files: Sequence[Path]) -> Workflows:
+def _read_workflows(files: Sequence[Path]) -> LoadedWorkflows:
     """Raises PolicyUnreadable for a folder or a missing file, PolicyFaults for a file that is not UTF-8."""
     from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
     from sluicegate.policies.snapshot.load import read_folder
@@ -182,11 +186,11 @@ def _read_workflows(files: Sequence[Path]) -> Workflows:
     for file in files:
         if file.is_dir():
             raise PolicyUnreadable(f"`{file}` is a folder; give a workflow's file, or use `sluicegate policy check`")
-    texts = read_places(files)
-    beside: dict[str, str] = {}
+    texts = read_policy_files(files)
+    sibling_texts: dict[str, str] = {}
     for folder in dict.fromkeys(file.parent for file in files):
         try:
-            beside = {**read_folder(folder), **beside}
+            sibling_texts = {**read_folder(folder), **sibling_texts}
         except (PolicyFaults, PolicyUnreadable):
             continue  # an unreadable file beside it matters only if the workflow includes it, which is reported then
-    return read_workflows(texts, beside)
+    return read_workflows(texts, sibling_texts)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from typer import Argument, Option
 
-from sluicegate.admin.policy_folder import quote_path, shipped_policies, write_texts
+from sluicegate.admin.policy_folder import get_built_in_folder, quote_path, write_texts
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
@@ -22,10 +22,10 @@ if TYPE_CHECKING:
 
 def new(
     to: Annotated[Path | None, Argument(metavar="[FOLDER]", help="The folder to write: new or empty.")] = None,
-    irreversible: Annotated[bool | None, Option(help="What it does cannot be undone.")] = None,
+    irreversible: Annotated[bool | None, Option(help="The agent's actions cannot be undone.")] = None,
     routine: Annotated[bool | None, Option(help="Most of its work is routine.")] = None,
     is_new: Annotated[bool | None, Option("--new/--no-new", help="The agent is new, or new to this work.")] = None,
-    high_volume: Annotated[bool | None, Option(help="It does more than people can check.")] = None,
+    high_volume: Annotated[bool | None, Option(help="The agent runs more jobs than people can review.")] = None,
     sensitive: Annotated[bool | None, Option(help="Its results may be confidential.")] = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -33,10 +33,10 @@ def new(
 
     On a terminal it asks what the options do not answer.
     """
-    from sluicegate.policies.authoring.advice import called_for, cautions
+    from sluicegate.policies.authoring.advice import list_cautions, select_affirmed_questions
 
     out = Output(as_json)
-    given = {
+    options = {
         "irreversible": irreversible,
         "routine": routine,
         "new": is_new,
@@ -44,72 +44,76 @@ def new(
         "sensitive": sensitive,
     }
     if to is not None:
-        _check_free(to)
-    answers, folder = _completed(given, to)
-    files = _written(folder, answers)
-    patterns, notes = called_for(answers), cautions(answers)
-    place = quote_path(folder)
-    following = {
-        f"sluicegate policy check {place}": "check the files and run their cases",
-        f"grep -rn yours: {place}": "find the lines to change: your topics, agents and people",
-        f"sluicegate up --policies {place}": "start everything with these policies",
+        _check_empty(to)
+    answers, folder = _complete_answers(options, to)
+    files = _write_policies(folder, answers)
+    patterns, notes = select_affirmed_questions(answers), list_cautions(answers)
+    quoted_folder = quote_path(folder)
+    next_steps = {
+        f"sluicegate policy check {quoted_folder}": "check the files and run their cases",
+        f"grep -rn yours: {quoted_folder}": "find the lines to change: your topics, agents and people",
+        f"sluicegate up --policies {quoted_folder}": "start everything with these policies",
     }
-    out.result(
+    out.print_json(
         {
             "answers": answers,
-            "patterns": [{"number": each.number, "name": each.pattern, "reason": each.reason} for each in patterns],
+            "patterns": [
+                {"number": pattern.number, "name": pattern.pattern, "reason": pattern.reason} for pattern in patterns
+            ],
             "notes": notes,
             "folder": str(folder),
             "files": list(files),
-            "next": list(following),
+            "next": list(next_steps),
         }
     )
     out.say(f"your answers call for {len(patterns) or 'none'} of the five patterns{':' if patterns else ''}")
-    for each in patterns:
-        out.say(f"  {each.number} {each.pattern}: {each.reason}")
+    for pattern in patterns:
+        out.say(f"  {pattern.number} {pattern.pattern}: {pattern.reason}")
     for note in notes:
         out.say(f"note: {note}")
     out.say(f"\nwrote to {escape_line(str(folder))}:")
-    _say_pairs(out, files)
+    _print_pairs(out, files)
     out.say("\nwhat to do next:")
-    _say_pairs(out, following)
+    _print_pairs(out, next_steps)
 
 
-def _completed(given: Mapping[str, bool | None], to: Path | None) -> tuple[dict[str, bool], Path]:
+def _complete_answers(options: Mapping[str, bool | None], folder: Path | None) -> tuple[dict[str, bool], Path]:
     """Every answer and the folder; asks for what is missing. Raises BadInput without a terminal."""
-    from sluicegate.policies.authoring.advice import QUESTIONS, option_of
+    from sluicegate.policies.authoring.advice import QUESTIONS, format_option
 
-    missing = [f"`{option_of(name, True)}` or `{option_of(name, False)}`" for name in given if given[name] is None]
-    missing += ["`FOLDER`"] if to is None else []
+    missing = [
+        f"`{format_option(name, True)}` or `{format_option(name, False)}`" for name in options if options[name] is None
+    ]
+    missing += ["`FOLDER`"] if folder is None else []
     if missing and not sys.stdin.isatty():
         raise BadInput(f"missing: {', '.join(missing)}; give each, or run this on a terminal")
-    if None in given.values():
+    if None in options.values():
         typer.echo("Five questions about your agent. Each yes adds one kind of oversight.", err=True)
     answers = {}
     for question in QUESTIONS:
-        answer = given[question.name]
-        answers[question.name] = _asked(question) if answer is None else answer
-    while to is None:
-        to = _free(Path(typer.prompt("\nFolder for the policies", default="my-policies", err=True)))
-    return answers, to
+        answer = options[question.name]
+        answers[question.name] = _ask(question) if answer is None else answer
+    while folder is None:
+        folder = _accept_if_empty(Path(typer.prompt("\nFolder for the policies", default="my-policies", err=True)))
+    return answers, folder
 
 
-def _asked(question: Question) -> bool:
+def _ask(question: Question) -> bool:
     typer.echo(f"\n{question.number}. {question.text}", err=True)
     return typer.confirm(f"   For example: {question.examples}", default=None, err=True)
 
 
-def _free(folder: Path) -> Path | None:
+def _accept_if_empty(folder: Path) -> Path | None:
     """The folder, or None after printing why it cannot be used."""
     try:
-        _check_free(folder)
-    except BadInput as problem:
-        typer.echo(escape_line(str(problem)), err=True)
+        _check_empty(folder)
+    except BadInput as error:
+        typer.echo(escape_line(str(error)), err=True)
         return None
     return folder
 
 
-def _check_free(folder: Path) -> None:
+def _check_empty(folder: Path) -> None:
     """Raises BadInput for anything but a new or an empty folder."""
     if folder.is_dir() and not any(folder.iterdir()):
         return
@@ -117,20 +121,20 @@ def _check_free(folder: Path) -> None:
         raise BadInput(f"`{folder}` already exists and is not overwritten; name a new folder")
 
 
-def _written(folder: Path, answers: Mapping[str, bool]) -> dict[str, str]:
+def _write_policies(folder: Path, answers: Mapping[str, bool]) -> dict[str, str]:
     """Write the policies; returns each file with its description. Raises BadInput when the folder is not writable."""
-    from sluicegate.policies.authoring.advice import documents, opening_words
+    from sluicegate.policies.authoring.advice import extract_summary, render_documents
     from sluicegate.policies.snapshot.load import OUTPUT_POLICY_FILE, read_folder
 
-    package = shipped_policies().parent.parent
+    package = get_built_in_folder().parent.parent
     templates = read_folder(package / "advice")
     templates |= {f"cases/{name}": text for name, text in read_folder(package / "advice" / "cases").items()}
-    texts = documents(answers, templates, read_folder(package / OUTPUT_POLICY_FILE)[OUTPUT_POLICY_FILE])
+    texts = render_documents(answers, templates, read_folder(package / OUTPUT_POLICY_FILE)[OUTPUT_POLICY_FILE])
     write_texts(folder, texts)
-    return {name: opening_words(text) for name, text in texts.items()}
+    return {name: extract_summary(text) for name, text in texts.items()}
 
 
-def _say_pairs(out: Output, pairs: Mapping[str, str]) -> None:
+def _print_pairs(out: Output, pairs: Mapping[str, str]) -> None:
     width = max(map(len, pairs))
     for left, right in pairs.items():
         out.say(f"  {escape_line(left):<{width}}  {right}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from sluicegate.admin.sign_off import needs_text
+from sluicegate.admin.sign_off import describe_sign_offs
 from sluicegate.cli.output import Output
 from sluicegate.schemas.safe_text import escape_line
 
@@ -13,22 +13,22 @@ if TYPE_CHECKING:
     from sluicegate.streams.control.state import ControlState, Proposal
 
 
-def say_difference(out: Output, lines: Sequence[str]) -> None:
+def print_difference(out: Output, lines: Sequence[str]) -> None:
     """What changes, a line each."""
     for line in lines:
         out.say(f"    {escape_line(line, 400)}")
 
 
-def say_proposal(out: Output, state: ControlState, proposed: Proposal, difference: Sequence[str]) -> None:
+def print_proposal(out: Output, state: ControlState, proposed: Proposal, difference: Sequence[str]) -> None:
     """Who proposed it and why, what it changes, and who has signed off.
 
     ``difference`` is computed here from the snapshots, not taken from the command, which only claims it.
     """
-    because = f": {escape_line(proposed.reason)}" if proposed.reason else ", without a reason"
+    reason = f": {escape_line(proposed.reason)}" if proposed.reason else ", without a reason"
     before = "nothing" if state.active is None else state.active.name
-    out.say(f"proposed: {proposed.snapshot.name} instead of {before}, by {escape_line(proposed.by)}{because}")
+    out.say(f"proposed: {proposed.snapshot.name} instead of {before}, by {escape_line(proposed.by)}{reason}")
     out.say(f"    digest {proposed.snapshot.digest}")
-    say_difference(out, difference or ["nothing changes"])
+    print_difference(out, difference or ["nothing changes"])
     signed = ", ".join(map(escape_line, proposed.signed)) or "nobody"
-    out.say(f"    must sign off: {needs_text(proposed.needs)}; signed off so far: {signed}")
+    out.say(f"    must sign off: {describe_sign_offs(proposed.needs)}; signed off so far: {signed}")
     out.say(f"    to sign off: sluicegate policy sign-off {proposed.snapshot.name}")

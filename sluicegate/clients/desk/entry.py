@@ -18,22 +18,24 @@ from sluicegate.streams.views.requests import RequestState
 FOR_EVER_MS: Final = 1 << 62
 
 
-class KeptTitle:
-    """The envelope of a title. If it is encrypted, `DeskTitles` sets ``title``, and clears it after an erasure."""
+class CachedTitle:
+    """A sealed title and its plain form. If it is encrypted, `DeskTitles` sets ``title`` and clears it on erasure."""
 
     def __init__(self, sealed: Sealed) -> None:
         self.sealed = sealed
         self.title = open_title(sealed, None)
 
 
-def _opened(kept: KeptTitle | None) -> Title | None:
-    return None if kept is None else kept.title
+def _get_title(cached: CachedTitle | None) -> Title | None:
+    return None if cached is None else cached.title
 
 
-def _keep(kept: KeptTitle | None, sealed: Sealed | None, decrypt: Callable[[KeptTitle], None]) -> KeptTitle | None:
+def _keep(
+    kept: CachedTitle | None, sealed: Sealed | None, decrypt: Callable[[CachedTitle], None]
+) -> CachedTitle | None:
     if sealed is None or (kept is not None and kept.sealed == sealed):
         return kept
-    kept = KeptTitle(sealed)
+    kept = CachedTitle(sealed)
     if kept.title is None:
         decrypt(kept)
     return kept
@@ -44,38 +46,41 @@ class Entry:
 
     def __init__(self, state: RequestState) -> None:
         self._state = state
-        self.title: KeptTitle | None = None
-        self.edited_title: KeptTitle | None = None
-        self._shown: Request | None = None
-        self._shown_until_ms = 0
+        self.title: CachedTitle | None = None
+        self.edited_title: CachedTitle | None = None
+        self._cached_view: Request | None = None
+        self._cache_expires_at_ms = 0
 
-    def update(self, state: RequestState, decrypt: Callable[[KeptTitle], None]) -> None:
+    def update(self, state: RequestState, decrypt: Callable[[CachedTitle], None]) -> None:
         """Take a changed state; ``decrypt`` is given each new encrypted title."""
-        self._state, self._shown = state, None
+        self._state, self._cached_view = state, None
         self.title = _keep(self.title, state.title, decrypt)
         self.edited_title = _keep(self.edited_title, state.edited_title, decrypt)
 
-    def view(self, now_ms: int, reader: str | None) -> Request | None:
-        """The request without encrypted texts, as ``reader`` may see it now; None if it is not known yet."""
+    def get_view(self, now_ms: int, reader: str | None) -> Request | None:
+        """Return the request as ``reader`` may see it now, without encrypted texts; None if it is not known yet."""
         state = self._state
-        if self._shown is None or now_ms >= self._shown_until_ms:
+        if self._cached_view is None or now_ms >= self._cache_expires_at_ms:
             if state.asked is None:
                 return None
             ends = [until_ms for until_ms in (*state.claims.values(), *state.snoozed.values()) if until_ms > now_ms]
-            self._shown, self._shown_until_ms = self._view(state.asked, now_ms), min(ends, default=FOR_EVER_MS)
+            self._cached_view, self._cache_expires_at_ms = (
+                self._build_view(state.asked, now_ms),
+                min(ends, default=FOR_EVER_MS),
+            )
         # "Approved" must never stand beside the title of a payload that was approved only with changes.
         edited = state.ended is not None and state.ended.outcome == "approved" and state.is_edited
-        title = _opened(self.edited_title if edited else self.title)
-        if self._shown.title is not title:
-            self._shown = msgspec.structs.replace(self._shown, title=title)
-        if state.drawn is not None and state.ended is None and reader not in (None, *self._shown.excluded):
-            return msgspec.structs.replace(self._shown, excluded=())  # it would name the first reviewer
+        title = _get_title(self.edited_title if edited else self.title)
+        if self._cached_view.title is not title:
+            self._cached_view = msgspec.structs.replace(self._cached_view, title=title)
+        if state.drawn is not None and state.ended is None and reader not in (None, *self._cached_view.excluded):
+            return msgspec.structs.replace(self._cached_view, excluded=())  # it would name the first reviewer
         if reader is None or not state.is_blind or reader in state.voters:
-            return self._shown
-        return self._blinded(self._shown)
+            return self._cached_view
+        return self._hide_verdicts(self._cached_view)
 
-    def texts(self) -> SealedTexts | None:
-        """The encrypted texts of the request; None if it is not known yet."""
+    def get_sealed_texts(self) -> SealedTexts | None:
+        """Return the encrypted texts of the request; None if it is not known yet."""
         state = self._state
         if state.asked is None:
             return None
@@ -87,73 +92,73 @@ class Entry:
             answers=dict(state.answers),
         )
 
-    def _blinded(self, view: Request) -> Request:
-        """The request for somebody who must not see earlier verdicts."""
-        heard = self._state.voters
-        moments = [each for each in view.history if each.by not in heard and each.what != "second_review"]
-        looks = tuple(look for look in view.looks if look.person not in heard)
+    def _hide_verdicts(self, view: Request) -> Request:
+        """Return the request without earlier verdicts and anything else that names their reviewers."""
+        voters = self._state.voters
+        history = [entry for entry in view.history if entry.by not in voters and entry.what != "second_review"]
+        looks = tuple(look for look in view.looks if look.person not in voters)
         return msgspec.structs.replace(
             view,
             votes=(),
             still_needed=(),
             by=None,
             choice=None,
-            history=tuple(moments),
+            history=tuple(history),
             looks=looks,
             blind=True,
-            title=_opened(self.title),
+            title=_get_title(self.title),
         )
 
-    def _view(self, asked: ApprovalRequest, now_ms: int) -> Request:
+    def _build_view(self, request: ApprovalRequest, now_ms: int) -> Request:
         state = self._state
         ended, opened = state.ended, state.opened
-        deadline_ms = state.expires_at_ms or asked.expires_at_ms
+        deadline_ms = state.expires_at_ms or request.expires_at_ms
         return Request(
-            request_id=asked.request_id,
-            kind=asked.kind,
-            queue=state.queues[-1] if state.queues else asked.queue,
-            job_id=asked.job_id,
-            agent_id=asked.agent_id,
-            agent_owner=asked.agent_owner,
-            agent_version=asked.agent_version,
-            on_behalf_of=asked.on_behalf_of,
-            topic=asked.topic,
-            risk_tags=tuple(asked.risk_tags),
-            reason=asked.reason,
+            request_id=request.request_id,
+            kind=request.kind,
+            queue=state.queues[-1] if state.queues else request.queue,
+            job_id=request.job_id,
+            agent_id=request.agent_id,
+            agent_owner=request.agent_owner,
+            agent_version=request.agent_version,
+            on_behalf_of=request.on_behalf_of,
+            topic=request.topic,
+            risk_tags=tuple(request.risk_tags),
+            reason=request.reason,
             more_reasons=tuple(
-                escape_text(each)
-                for each in dict.fromkeys(rule.reason for rule in asked.rules)
-                if each and each != asked.reason
+                escape_text(reason)
+                for reason in dict.fromkeys(rule.reason for rule in request.rules)
+                if reason and reason != request.reason
             ),
-            rules=tuple(f"{rule.layer}/{rule.id}" for rule in asked.rules),
-            facts={fact.name: (fact.value, fact.source) for fact in asked.facts if fact != RUN_BY_AGENT},
-            run_by_agent=RUN_BY_AGENT in asked.facts,
-            level=asked.level,
-            domain=asked.domain,
-            constraints=json.loads(asked.constraints),
-            policy_snapshot=asked.policy_snapshot,
-            job_hash=asked.job_hash,
-            attempt=asked.attempt,
-            created_at_ms=asked.created_at_ms,
+            rules=tuple(f"{rule.layer}/{rule.id}" for rule in request.rules),
+            facts={fact.name: (fact.value, fact.source) for fact in request.facts if fact != RUN_BY_AGENT},
+            run_by_agent=RUN_BY_AGENT in request.facts,
+            level=request.level,
+            domain=request.domain,
+            constraints=json.loads(request.constraints),
+            policy_snapshot=request.policy_snapshot,
+            job_hash=request.job_hash,
+            attempt=request.attempt,
+            created_at_ms=request.created_at_ms,
             expires_at_ms=deadline_ms,
-            choices=tuple(asked.choices),
-            editable=tuple(asked.editable),
-            details=tuple(asked.redaction_details),
-            output_hash=asked.output_hash,
-            ended=asked.ended,
-            approved_by=tuple(asked.approved_by),
-            excluded=tuple(asked.excluded),
-            category=asked.category,
-            tier=(None if opened is None else opened.tier) or asked.tier or "high",
-            on_timeout=asked.on_timeout or "deny",
-            thresholds=tuple(asked.thresholds),
-            permit=asked.permit,
-            latest_ms=max(deadline_ms, asked.expires_at_ms + asked.extension_sec * 1000),
+            choices=tuple(request.choices),
+            editable=tuple(request.editable),
+            details=tuple(request.redaction_details),
+            output_hash=request.output_hash,
+            ended=request.ended,
+            approved_by=tuple(request.approved_by),
+            excluded=tuple(request.excluded),
+            category=request.category,
+            tier=(None if opened is None else opened.tier) or request.tier or "high",
+            on_timeout=request.on_timeout or "deny",
+            thresholds=tuple(request.thresholds),
+            permit=request.permit,
+            latest_ms=max(deadline_ms, request.expires_at_ms + request.extension_sec * 1000),
             escalates_at_ms=state.escalates_at_ms,
             escalations=state.escalations,
             queues=tuple(state.queues),
-            claims=_lasting(state.claims, now_ms),
-            snoozed=_lasting(state.snoozed, now_ms),
+            claims=_list_active_claims(state.claims, now_ms),
+            snoozed=_list_active_claims(state.snoozed, now_ms),
             looks=tuple(
                 Look(person=person, at_ms=reading.looked_at_ms, shown_ms=reading.shown_ms, whole=reading.whole)
                 for person, reading in state.readings.items()
@@ -162,10 +167,10 @@ class Entry:
             votes=tuple(state.votes),
             still_needed=state.still_needed,
             inquiries=tuple(
-                msgspec.structs.replace(each, answered=question_id in state.answers)
-                for question_id, each in state.inquiries.items()
+                msgspec.structs.replace(inquiry, answered=question_id in state.answers)
+                for question_id, inquiry in state.inquiries.items()
             ),
-            history=tuple(sorted(state.history, key=lambda moment: moment.at_ms)),
+            history=tuple(sorted(state.history, key=lambda entry: entry.at_ms)),
             of_request_id=state.of_request_id,
             outcome=None if ended is None else ended.outcome,
             choice=None if ended is None else ended.choice,
@@ -174,5 +179,5 @@ class Entry:
         )
 
 
-def _lasting(found: dict[str, int], now_ms: int) -> tuple[Claim, ...]:
-    return tuple(Claim(person, until_ms) for person, until_ms in found.items() if until_ms > now_ms)
+def _list_active_claims(expiry_by_person: dict[str, int], now_ms: int) -> tuple[Claim, ...]:
+    return tuple(Claim(person, until_ms) for person, until_ms in expiry_by_person.items() if until_ms > now_ms)

@@ -10,7 +10,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from sluicegate.clients.desk.entry import Entry, KeptTitle
+from sluicegate.clients.desk.entry import CachedTitle, Entry
 from sluicegate.clients.desk.request import Request, SealedTexts, VerdictAnswer
 from sluicegate.schemas.events import (
     Alarmed,
@@ -37,7 +37,7 @@ class DeskFold(RequestsView):
     """The open and closed requests, people's status, and the desk's answers."""
 
     def __init__(
-        self, decrypt: Callable[[KeptTitle], None] = lambda _: None, closed_cached_max: int = CLOSED_CACHED_MAX
+        self, decrypt: Callable[[CachedTitle], None] = lambda _: None, closed_cached_max: int = CLOSED_CACHED_MAX
     ) -> None:
         """``decrypt`` is given each encrypted title, and must not wait."""
         super().__init__("texts", closed_cached_max)
@@ -80,7 +80,7 @@ class DeskFold(RequestsView):
 
     def open(self, *, queue: str | None = None, now_ms: int = 0, reader: str | None = None) -> list[Request]:
         """The open requests without encrypted texts, oldest first, as ``reader`` may see them (None: everything)."""
-        views = [self._entries[request_id].view(now_ms, reader) for request_id in self.open_requests]
+        views = [self._entries[request_id].get_view(now_ms, reader) for request_id in self.open_requests]
         return [view for view in views if view is not None and queue in (None, view.queue)]
 
     def closed(
@@ -92,17 +92,17 @@ class DeskFold(RequestsView):
             states = (state for state in states if voter in state.voters)
         if topic is not None:
             states = (state for state in states if state.asked is not None and state.asked.topic == topic)
-        return filter(None, (self._entries[state.request_id].view(now_ms, reader) for state in states))
+        return filter(None, (self._entries[state.request_id].get_view(now_ms, reader) for state in states))
 
     def find(self, request_id: str, *, now_ms: int = 0, reader: str | None = None) -> Request | None:
         """A request, open or closed; otherwise like `open`."""
         entry = self._entry(request_id)
-        return None if entry is None else entry.view(now_ms, reader)
+        return None if entry is None else entry.get_view(now_ms, reader)
 
     def texts(self, request_id: str) -> SealedTexts | None:
         """The encrypted texts of a request, for `with_texts`, which may take long."""
         entry = self._entry(request_id)
-        return None if entry is None else entry.texts()
+        return None if entry is None else entry.get_sealed_texts()
 
     def raw(self, request_id: str) -> Sealed | None:
         """The encrypted, unmasked output of a request, if it has one."""
@@ -125,11 +125,11 @@ class DeskFold(RequestsView):
 
     def record(self, person: str, now_ms: int = 0) -> ReviewerRecord:
         """The figures and status of one person."""
-        return self.people.record(person, now_ms)
+        return self.people.build_record(person, now_ms)
 
     def records(self, now_ms: int = 0) -> list[ReviewerRecord]:
         """The same for everybody, by name."""
-        return self.people.records(now_ms)
+        return self.people.build_records(now_ms)
 
 
 def _answer_of(event: Event) -> tuple[Cause, VerdictAnswer] | None:

@@ -8,14 +8,14 @@ from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
-from sluicegate.schemas.codec import converted
+from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import SealingError, Unavailable
 from sluicegate.schemas.events import Permit, RedactionDetail, Sealed, Threshold, TierWord, TimeoutWord
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.safe_text import escape_text
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import Title
-from sluicegate.streams.views.requests import Inquiry, Moment, Vote
+from sluicegate.streams.views.requests import HistoryEntry, Inquiry, Vote
 
 DEFAULT_DESK: Final = "desk"
 LINE_CHARS_MAX: Final = 100
@@ -40,28 +40,28 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
     """Whether they were given all its texts."""
 
 
-class Told(msgspec.Struct, frozen=True):
+class NamedValue(msgspec.Struct, frozen=True):
     """A named value as safe text. Strings are in quotes, so that none can look like another line."""
 
     name: str
     value: str
 
 
-class StepBefore(msgspec.Struct, frozen=True):
+class FinishedStep(msgspec.Struct, frozen=True):
     """A finished step of a workflow run, and its reviewed result."""
 
     step: str
-    result: tuple[Told, ...]
+    result: tuple[NamedValue, ...]
 
 
-class Chain(msgspec.Struct, frozen=True, kw_only=True):
+class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     """The workflow run so far, as safe text. ``began_with`` is its input, which is not verified."""
 
     workflow: str
     run: str
     began_by: str
-    began_with: tuple[Told, ...]
-    steps_before: tuple[StepBefore, ...]
+    began_with: tuple[NamedValue, ...]
+    steps_before: tuple[FinishedStep, ...]
     step: str
 
 
@@ -127,7 +127,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     payload: str = ""
     context: str | None = None
     """Lists without texts omit both, as well as ``output`` and the agent's answers."""
-    chain: Chain | None = None
+    chain: RunSummary | None = None
     """For requests from a workflow: the run so far."""
     reason: str
     more_reasons: tuple[str, ...] = ()
@@ -182,7 +182,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     still_needed: tuple[str, ...] = ()
     """Rules that need more approvals; empty before the first verdict."""
     inquiries: tuple[Inquiry, ...] = ()
-    history: tuple[Moment, ...] = ()
+    history: tuple[HistoryEntry, ...] = ()
     """Everything that happened to it, oldest first."""
     of_request_id: str | None = None
     """For a second review: the request that was approved."""
@@ -242,16 +242,16 @@ class VerdictAnswer(msgspec.Struct, frozen=True, kw_only=True):
     still_needed: tuple[str, ...] = ()
 
 
-def opened_text(sealed: Sealed, keys: Keyring) -> str:
-    """An encrypted JSON as safe text. Raises SealingError, Unavailable, and ValueError if it is not JSON."""
-    return _text(_opened(sealed, keys))
+def decrypt_text(sealed: Sealed, keys: Keyring) -> str:
+    """Decrypt JSON and format it as safe text. Raises SealingError, Unavailable, or ValueError if it is not JSON."""
+    return _format_json(_decrypt_json(sealed, keys))
 
 
-def _opened(sealed: Sealed, keys: Keyring) -> Any:
+def _decrypt_json(sealed: Sealed, keys: Keyring) -> Any:
     return json.loads(keys.open(sealed)[0])
 
 
-def _text(value: Any, indent: int | None = 2) -> str:
+def _format_json(value: Any, indent: int | None = 2) -> str:
     return escape_text(json.dumps(value, ensure_ascii=False, indent=indent))
 
 
@@ -265,26 +265,26 @@ class SealedTexts(msgspec.Struct, frozen=True, kw_only=True):
     answers: dict[str, Sealed]
 
 
-def with_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Request:
-    """The request with its decrypted texts, or why they cannot be decrypted."""
-    payload, context, output = (_read(each, keys) for each in (texts.payload, texts.context, texts.output))
-    told = [
-        msgspec.structs.replace(each, answer=_read(texts.answers.get(each.question_id), keys).text)
-        for each in view.inquiries
+def add_decrypted_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Request:
+    """Return the request with its texts decrypted. A text that cannot be decrypted is replaced by the reason."""
+    payload, context, output = (_try_decrypt(sealed, keys) for sealed in (texts.payload, texts.context, texts.output))
+    inquiries = [
+        msgspec.structs.replace(inquiry, answer=_try_decrypt(texts.answers.get(inquiry.question_id), keys).text)
+        for inquiry in view.inquiries
     ]
     by_workflow = view.agent_id.startswith(WORKFLOW)  # an agent could imitate this format in its context
     return msgspec.structs.replace(
         view,
         payload=payload.text or "",
         context=context.text,
-        chain=_chain(payload.value if view.kind == "step" else context.value) if by_workflow else None,
+        chain=_parse_run_summary(payload.value if view.kind == "step" else context.value) if by_workflow else None,
         output=output.text,
-        inquiries=tuple(told),
+        inquiries=tuple(inquiries),
         whole=payload.whole and context.whole and output.whole,
     )
 
 
-class _Read(NamedTuple):
+class _DecryptedText(NamedTuple):
     """A decrypted text, or why it cannot be shown; ``text`` is None if there is nothing to decrypt."""
 
     text: str | None
@@ -292,22 +292,22 @@ class _Read(NamedTuple):
     value: Any = None
 
 
-def _read(sealed: Sealed | None, keys: Keyring) -> _Read:
+def _try_decrypt(sealed: Sealed | None, keys: Keyring) -> _DecryptedText:
     if sealed is None:
-        return _Read(None)
+        return _DecryptedText(None)
     try:
-        value = _opened(sealed, keys)
-        return _Read(_text(value), value=value)
+        value = _decrypt_json(sealed, keys)
+        return _DecryptedText(_format_json(value), value=value)
     except (SealingError, Unavailable, ValueError) as error:
-        return _Read(f"(cannot be shown: {escape_text(str(error))})", whole=False)
+        return _DecryptedText(f"(cannot be shown: {escape_text(str(error))})", whole=False)
 
 
-class _Before(msgspec.Struct, forbid_unknown_fields=True):
+class _RawStep(msgspec.Struct, forbid_unknown_fields=True):
     step: str
     result: Any
 
 
-class _Chain(msgspec.Struct, forbid_unknown_fields=True):
+class _RawRunSummary(msgspec.Struct, forbid_unknown_fields=True):
     """What the workflow engine writes for reviewers."""
 
     workflow: str
@@ -315,39 +315,42 @@ class _Chain(msgspec.Struct, forbid_unknown_fields=True):
     step: str
     began_by: str
     began_with: Any
-    steps_before: list[_Before]
+    steps_before: list[_RawStep]
 
 
-def _chain(value: Any) -> Chain | None:
-    """None if the value has any other fields: then it is shown as it is, so that nothing is left out."""
+def _parse_run_summary(value: Any) -> RunSummary | None:
+    """Parse a run summary. Return None if the value has other fields, so that it is shown whole instead."""
     try:
-        found = converted(value, _Chain)
+        raw = from_builtins(value, _RawRunSummary)
     except msgspec.ValidationError:
         return None
-    return Chain(
-        workflow=_line(found.workflow),
-        run=_line(found.run),
-        began_by=_line(found.began_by),
-        began_with=_told(found.began_with),
-        steps_before=tuple(StepBefore(_line(each.step), _told(each.result)) for each in found.steps_before),
-        step=_line(found.step),
+    return RunSummary(
+        workflow=_escape_line(raw.workflow),
+        run=_escape_line(raw.run),
+        began_by=_escape_line(raw.began_by),
+        began_with=_to_named_values(raw.began_with),
+        steps_before=tuple(
+            FinishedStep(_escape_line(step.step), _to_named_values(step.result)) for step in raw.steps_before
+        ),
+        step=_escape_line(raw.step),
     )
 
 
-def _line(text: str) -> str:
+def _escape_line(text: str) -> str:
     return escape_text(text).replace("\n", "\\n")
 
 
-def _told(value: Any) -> tuple[Told, ...]:
-    """The fields of an object, or one value without a name."""
+def _to_named_values(value: Any) -> tuple[NamedValue, ...]:
+    """Convert an object to one named value per field, and anything else to one value without a name."""
     if not isinstance(value, dict) or not value:
-        return (Told("", _text(value)),)
+        return (NamedValue("", _format_json(value)),)
     return tuple(
-        Told(name if _PLAIN_NAME.fullmatch(name) else _text(name), _short(each)) for name, each in sorted(value.items())
+        NamedValue(name if _PLAIN_NAME.fullmatch(name) else _format_json(name), _format_compact(field_value))
+        for name, field_value in sorted(value.items())
     )
 
 
-def _short(value: Any) -> str:
-    """In one line if it is short."""
-    line = _text(value, None)
-    return line if len(line) <= LINE_CHARS_MAX else _text(value)
+def _format_compact(value: Any) -> str:
+    """Format a value as JSON, on one line if it is short."""
+    line = _format_json(value, None)
+    return line if len(line) <= LINE_CHARS_MAX else _format_json(value)

@@ -9,57 +9,57 @@ from collections.abc import Callable
 from typing import Final
 from weakref import WeakSet
 
-from sluicegate.clients.desk.entry import KeptTitle
+from sluicegate.clients.desk.entry import CachedTitle
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.titles import UNCONFIRMED_SEC_MAX, TitleReader
 
-EVERY_SEC: Final = 1.0
+REFRESH_SEC: Final = 1.0
 """How often the key service is asked whether something was erased."""
 WAIT_SEC_MAX: Final = 3.0
 _LOGGER: Final = logging.getLogger("sluicegate.clients")
 
 
 class DeskTitles:
-    """Fills and empties each `KeptTitle` for as long as its request is kept. Thread-safe.
+    """Decrypts each `CachedTitle`, and clears it after an erasure, for as long as its request exists. Thread-safe.
 
-    ``changed`` is called after titles have come or gone.
+    ``changed`` is called after titles were decrypted or cleared.
     """
 
     def __init__(
         self, reader: TitleReader, changed: Callable[[], None], clock: Callable[[], float] = time.monotonic
     ) -> None:
-        self._reader, self._changed, self._clock = reader, changed, clock
-        self._state = threading.Condition()
-        self._all: WeakSet[KeptTitle] = WeakSet()
-        self._new: WeakSet[KeptTitle] = WeakSet()
+        self._reader, self._on_change, self._clock = reader, changed, clock
+        self._condition = threading.Condition()
+        self._all: WeakSet[CachedTitle] = WeakSet()
+        self._new: WeakSet[CachedTitle] = WeakSet()
         self._generation: str | None = None
         self._confirmed_at = clock()
-        self._away = self._closed = False
+        self._unavailable = self._closed = False
 
-    def add(self, kept: KeptTitle) -> None:
-        """Decrypt this one soon."""
-        with self._state:
-            self._all.add(kept)
-            self._new.add(kept)
-            self._state.notify_all()
+    def add(self, cached_title: CachedTitle) -> None:
+        """Queue a title for decryption."""
+        with self._condition:
+            self._all.add(cached_title)
+            self._new.add(cached_title)
+            self._condition.notify_all()
 
     def wait(self) -> None:
-        """Wait until all are decrypted: at most `WAIT_SEC_MAX`, and not at all while the key service is away."""
-        with self._state:
-            self._state.wait_for(lambda: not self._new or self._away or self._closed, WAIT_SEC_MAX)
+        """Wait until all are decrypted: at most `WAIT_SEC_MAX`, and not at all while the key service is down."""
+        with self._condition:
+            self._condition.wait_for(lambda: not self._new or self._unavailable or self._closed, WAIT_SEC_MAX)
 
     def close(self) -> None:
         """Let `run` end."""
-        with self._state:
+        with self._condition:
             self._closed = True
-            self._state.notify_all()
+            self._condition.notify_all()
 
     def run(self) -> None:
-        """Call `update` when there is something new, and every `EVERY_SEC`, until closed."""
+        """Call `update` when there is something new, and every `REFRESH_SEC`, until closed."""
         while not self._closed:
             self.update()
-            with self._state:
-                self._state.wait_for(lambda: self._closed or (self._new and not self._away), EVERY_SEC)
+            with self._condition:
+                self._condition.wait_for(lambda: self._closed or (self._new and not self._unavailable), REFRESH_SEC)
 
     def update(self) -> None:
         """Decrypt the new titles; after an erasure, all of them again. For one thread at a time."""
@@ -67,30 +67,30 @@ class DeskTitles:
             return
         try:
             generation = self._reader.generation()  # first, so that an erasure in between is noticed next time
-            with self._state:
-                wanted = list(self._new if generation == self._generation else self._all)
-            titles = self._reader.open([each.sealed for each in wanted])
+            with self._condition:
+                to_decrypt = list(self._new if generation == self._generation else self._all)
+            titles = self._reader.open([cached.sealed for cached in to_decrypt])
         except Unavailable as error:
-            self._missed(error)
+            self._handle_unavailable(error)
             return
-        for kept, title in zip(wanted, titles, strict=True):
-            kept.title = title
-        if wanted:
-            self._changed()
-        with self._state:
-            self._new.difference_update(wanted)
-            self._generation, self._confirmed_at, self._away = generation, self._clock(), False
-            self._state.notify_all()
+        for cached_title, title in zip(to_decrypt, titles, strict=True):
+            cached_title.title = title
+        if to_decrypt:
+            self._on_change()
+        with self._condition:
+            self._new.difference_update(to_decrypt)
+            self._generation, self._confirmed_at, self._unavailable = generation, self._clock(), False
+            self._condition.notify_all()
 
-    def _missed(self, error: Unavailable) -> None:
-        with self._state:
-            if not self._away:
+    def _handle_unavailable(self, error: Unavailable) -> None:
+        with self._condition:
+            if not self._unavailable:
                 _LOGGER.warning("%s", error)
-            self._away = True
-            self._state.notify_all()
+            self._unavailable = True
+            self._condition.notify_all()
             if self._generation is None or self._clock() - self._confirmed_at <= UNCONFIRMED_SEC_MAX:
                 return
             self._generation = None
-            for kept in self._all:
-                kept.title = None
-        self._changed()
+            for cached_title in self._all:
+                cached_title.title = None
+        self._on_change()

@@ -8,17 +8,17 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, Self
 
 from sluicegate.clients.desk.fold import DeskFold
-from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, with_texts
+from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, add_decrypted_texts
 from sluicegate.clients.desk.titles import DeskTitles
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.events import Alarmed, Event, Sealed
 from sluicegate.schemas.sealing import Keyring, NoKeyring
-from sluicegate.schemas.titles import KeyringTitles, TitleReader
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.schemas.titles import KeyringTitleReader, TitleReader
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import VERDICTS
 from sluicegate.streams.contract.wall_clock import now_ms
-from sluicegate.streams.kafka.client import STALL_SEC_MAX, Published, Publisher
+from sluicegate.streams.kafka.client import STALL_SEC_MAX, Publisher, RecordMetadata
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.views.follower import Follower
 from sluicegate.streams.views.request_sink import RequestsSink
@@ -38,7 +38,7 @@ class DeskView:
     The constructor connects to Kafka and raises LoginRefused, NotPermitted or Unavailable. If Kafka fails later, the
     view keeps its last state and reconnects; `failure` has the error, and only `refresh` raises it.
 
-    Requests have their titles only with ``titles``, from `sluicegate.streams.keys.titles.title_reader`.
+    Requests have their titles only with ``titles``, from `sluicegate.streams.keys.titles.create_title_reader`.
 
     Closed requests are known for 30 days. Without ``history`` a new view starts at the oldest open request, and reads
     those days only when `recall` needs them; its figures of reviewers then leave them out.
@@ -55,9 +55,9 @@ class DeskView:
     ) -> None:
         self.desk = desk
         self._settings, self._user, self._title_reader, self._has_history = settings, user, titles, history
-        self._codec = Codec(registry_for(settings.registry_url))
+        self._codec = Codec(get_registry(settings.registry_url))
         self._publisher = Publisher(settings, user)
-        self._titles = DeskTitles(titles or KeyringTitles(NoKeyring()), self._titles_changed)
+        self._titles = DeskTitles(titles or KeyringTitleReader(NoKeyring()), self._titles_changed)
         self._fold = DeskFold(self._titles.add) if history else DeskFold(self._titles.add, CLOSED_SHOWN_MAX)
         self._follower = Follower(settings, user, RequestsSink(settings, user, self._fold, desk, history=history))
         self._changed = self._follower.changed
@@ -131,12 +131,12 @@ class DeskView:
             self._changed.wait_for(lambda: self._version > since or self._follower.closed, timeout_sec)
             return self._version
 
-    def say(self, signer: Signer, event: Event, event_id: str, issued_at_ms: int) -> Published:
+    def say(self, signer: Signer, event: Event, event_id: str, issued_at_ms: int) -> RecordMetadata:
         """Send a signed event to the desk; returns its offset. Raises like `Publisher.publish`."""
         key = self.desk.encode()
         return self._publisher.publish_signed(signer, self._codec, VERDICTS, key, event, event_id, issued_at_ms)
 
-    def await_answer(self, place: Published, timeout_sec: float) -> VerdictAnswer | None:
+    def await_answer(self, place: RecordMetadata, timeout_sec: float) -> VerdictAnswer | None:
         """The desk's answer to the record at this offset; None if there is none in time."""
 
         def answer() -> VerdictAnswer | None:
@@ -178,7 +178,7 @@ class DeskView:
             texts = self._fold.texts(request_id)
         if view is None or texts is None or keys is None:
             return view
-        return with_texts(
+        return add_decrypted_texts(
             view, texts, keys(texts.key_request_id)
         )  # outside the lock, because the key service may be slow
 

@@ -17,16 +17,16 @@ import msgspec
 from sluicegate.clients.handler.call import Call, Handler
 from sluicegate.clients.handler.capabilities import OUTPUT, RUNTIME
 from sluicegate.clients.handler.frames import ERROR_CHARS_MAX, OUTPUT_BYTES_MAX, Raised, Returned
-from sluicegate.clients.handler.judging import Terms
-from sluicegate.clients.handler.keeper import Ended as ProcessEnded
-from sluicegate.clients.handler.process import KILL_AFTER_SEC, PROCESSES_MAX, Breach, Ending, HandlerProcess
-from sluicegate.clients.handler.stopping import Answer, StopAnswers
-from sluicegate.clients.jobs.strict_json import json_bytes
+from sluicegate.clients.handler.judging import EnforcedLimits
+from sluicegate.clients.handler.monitor_process import Ended as ProcessEnded
+from sluicegate.clients.handler.process import KILL_AFTER_SEC, PROCESSES_MAX, Breach, ExitInfo, HandlerProcess
+from sluicegate.clients.handler.stopping import StopResponse, StopTracker
+from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError, Unavailable
 from sluicegate.schemas.events import (
+    ApiReview,
     Breached,
-    DoorReview,
     Ended,
     EndWord,
     Event,
@@ -38,22 +38,22 @@ from sluicegate.schemas.events import (
     Started,
     StopAnswered,
 )
-from sluicegate.schemas.ids import AGENT_POOL, derived_id
+from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.schemas.sealing import Keyring, NoKeyring
-from sluicegate.schemas.traceparent import log_fields, traceparent_in
+from sluicegate.schemas.traceparent import get_traceparent, log_fields
 from sluicegate.streams.contract.engine import Headers, Out, Record
-from sluicegate.streams.contract.topics import DEFAULT_TENANT, OUTPUTS, STARTS, physical
-from sluicegate.streams.kafka.client import event_headers, signed_headers
+from sluicegate.streams.contract.topics import DEFAULT_TENANT, OUTPUTS, STARTS, to_kafka_name
+from sluicegate.streams.kafka.client import build_event_headers, build_signed_headers
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.request import KeyRefused
 
 __all__ = ["Attempt", "Breach", "Call", "Finished", "Handler", "WorkerEvents", "finished"]
 
-_OPEN_KINDS: Final = {"Stopped", "BudgetExceeded", "BadInput"} | {
+_PLAINTEXT_ERROR_KINDS: Final = {"Stopped", "BudgetExceeded", "BadInput"} | {
     name for name, kind in vars(builtins).items() if isinstance(kind, type) and issubclass(kind, BaseException)
 }
-"""Errors whose names may stand in the log in clear. A handler chooses other names, and could write anything there."""
+"""Error names that may be logged unencrypted. Any other name is chosen by the handler and could leak data."""
 _LOGGER: Final = logging.getLogger("sluicegate.worker")
 
 
@@ -71,73 +71,77 @@ class Finished(msgspec.Struct, frozen=True, kw_only=True):
     interrupted: bool = False
     overran: bool = False
     breaches: tuple[Breach, ...] = ()
-    door_review: DoorReview | None = None
+    api_review: ApiReview | None = None
 
     @property
-    def word(self) -> EndWord:
+    def outcome(self) -> EndWord:
         """How the attempt ended, for the `Ended` event."""
         if self.overran:
             return "overran"
         return "finished" if self.succeeded else "stopped" if self.stopped else "failed"
 
 
-def _failure(grant: Grant, kind: str, message: str, detail: str | None = None, **more: Any) -> Finished:
-    content = json_bytes(
+def _build_failure(grant: Grant, kind: str, message: str, detail: str | None = None, **fields: Any) -> Finished:
+    content = to_json_bytes(
         {"error": {"type": kind, "message": message.encode(errors="replace").decode()[:ERROR_CHARS_MAX]}}
     )
-    return Finished(grant=grant, succeeded=False, content=content, detail=detail or kind, **more)
+    return Finished(grant=grant, succeeded=False, content=content, detail=detail or kind, **fields)
 
 
-def finished(grant: Grant, ending: Ending, terms: Terms, *, asked: bool) -> Finished:
-    """The outcome of a process that has ended; ``asked``: a stop command was sent to it."""
-    word = ending.said
-    if ending.overran:
-        return _overran(grant, ending, terms)
-    if ending.broken is not None:
-        return _failure(grant, "BadFrame", f"the handler's process sent an invalid message: {ending.broken}")
-    if isinstance(word, Raised):
+def finished(grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits, *, asked: bool) -> Finished:
+    """Build the outcome of a handler process that has ended; ``asked``: a stop command was sent to it."""
+    reply = exit_info.said
+    if exit_info.overran:
+        return _build_overrun(grant, exit_info, terms)
+    if exit_info.broken is not None:
+        return _build_failure(grant, "BadFrame", f"the handler's process sent an invalid message: {exit_info.broken}")
+    if isinstance(reply, Raised):
         # A `Stopped` without a stop command is a failure like any other. Any error after a stop command counts as
         # stopped, because the handler did not finish.
-        message = f"{word.message or 'asked to stop'}; its changes are not undone" if word.stopped else word.message
-        return _failure(grant, word.kind, message, word.kind if word.kind in _OPEN_KINDS else "Error", stopped=asked)
-    if isinstance(word, Returned):
-        return returned(grant, bytes(word.content), terms)
-    kind, message = _crash(ending.ended)
-    return _failure(grant, kind, message, stopped=asked and kind == "Crashed", interrupted=kind == "NoProcess")
+        message = f"{reply.message or 'asked to stop'}; its changes are not undone" if reply.stopped else reply.message
+        return _build_failure(
+            grant, reply.kind, message, reply.kind if reply.kind in _PLAINTEXT_ERROR_KINDS else "Error", stopped=asked
+        )
+    if isinstance(reply, Returned):
+        return check_output(grant, bytes(reply.content), terms)
+    kind, message = _describe_crash(exit_info.ended)
+    return _build_failure(grant, kind, message, stopped=asked and kind == "Crashed", interrupted=kind == "NoProcess")
 
 
-def _overran(grant: Grant, ending: Ending, terms: Terms) -> Finished:
+def _build_overrun(grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits) -> Finished:
     limit = f"`{RUNTIME}` of {terms.runtime_sec_max:g} s"
-    killed = ending.said is None and ending.ended.why != "itself"
-    how = f"it was killed {KILL_AFTER_SEC:g} s later" if killed else "it was asked to stop"
-    detail = f"the handler ran longer than {limit}; {how}"
+    killed = exit_info.said is None and exit_info.ended.why != "itself"
+    consequence = f"it was killed {KILL_AFTER_SEC:g} s later" if killed else "it was asked to stop"
+    detail = f"the handler ran longer than {limit}; {consequence}"
     breach = Breach(RUNTIME, detail, prevented=False)
     message = f"{detail}. Its changes are not undone, and its result does not count"
     # The detail contains no data of the job, so the event may include it.
-    return _failure(grant, "Overran", message, detail, overran=True, breaches=(breach,))
+    return _build_failure(grant, "Overran", message, detail, overran=True, breaches=(breach,))
 
 
-def returned(grant: Grant, content: bytes, terms: Terms, size_bytes: int = 0) -> Finished:
-    """The outcome of a job that returned this JSON: a failure if it is invalid or too large.
+def check_output(grant: Grant, content: bytes, terms: EnforcedLimits, size_bytes: int = 0) -> Finished:
+    """Build the outcome of a job that returned this JSON: a failure if it is invalid or too large.
 
     ``size_bytes`` is the size of the whole output, if the content has only a summary of a part of it.
     """
     try:
-        content = json_bytes(content)
+        content = to_json_bytes(content)
     except BadPayload as error:
-        return _failure(grant, "BadOutput", f"the handler returned {error}")
-    size, granted = max(len(content), size_bytes), terms.output_bytes_max
-    is_breach = granted is not None and size > granted
+        return _build_failure(grant, "BadOutput", f"the handler returned {error}")
+    size, granted_bytes = max(len(content), size_bytes), terms.output_bytes_max
+    is_breach = granted_bytes is not None and size > granted_bytes
     if is_breach or len(content) > OUTPUT_BYTES_MAX:
-        most = granted if is_breach else OUTPUT_BYTES_MAX
-        message = f"the handler returned {size} bytes, more than {most}; store the data elsewhere and return a link"
+        bytes_max = granted_bytes if is_breach else OUTPUT_BYTES_MAX
+        message = (
+            f"the handler returned {size} bytes, more than {bytes_max}; store the data elsewhere and return a link"
+        )
         breaches = (Breach(OUTPUT, message, prevented=True),) if is_breach else ()
-        return _failure(grant, "OutputTooLarge", message, breaches=breaches)
+        return _build_failure(grant, "OutputTooLarge", message, breaches=breaches)
     return Finished(grant=grant, succeeded=True, content=content)
 
 
-def _crash(ended: ProcessEnded) -> tuple[str, str]:
-    """The kind and message of an end without a result."""
+def _describe_crash(ended: ProcessEnded) -> tuple[str, str]:
+    """Return the error kind and message for a process that ended without a result."""
     if ended.why == "sandbox":
         return "NoProcess", f"the handler's sandbox failed: {ended.detail}"
     if ended.why == "processes":
@@ -155,105 +159,107 @@ class Attempt:
     ``control_offset`` is the control offset at its start: later stop commands apply to it.
     """
 
-    def __init__(self, grant: Grant, headers: Headers, first_beat_at: float, control_offset: int = -1) -> None:
+    def __init__(self, grant: Grant, headers: Headers, first_heartbeat_at: float, control_offset: int = -1) -> None:
         self.grant, self.headers, self.control_offset = grant, headers, control_offset
-        self.about = log_fields(grant.agent_id, grant.job_id, traceparent_in(headers))
+        self.log_extra = log_fields(grant.agent_id, grant.job_id, get_traceparent(headers))
         """The `extra` of log lines about it."""
-        self.stops = StopAnswers(self._ask, self._kill)
+        self.stops = StopTracker(self._request_stop, self._kill)
         self.process: HandlerProcess | None = None
-        self._asked: str | None = None
-        self._breached = 0
-        self.broken: dict[str, None] = {}
+        self._stop_reason: str | None = None
+        self._breach_count = 0
+        self.violated: dict[str, None] = {}
         """The constraints that the handler violated or tried to, so far."""
-        self._beat_at, self._beats = first_beat_at, 0
+        self._next_heartbeat_at, self._heartbeat_count = first_heartbeat_at, 0
         self._note: str | None = None
-        self._noted = False
+        self._has_new_note = False
 
-    def run(self, process: HandlerProcess, terms: Terms, done: Callable[[Finished], None]) -> None:
-        """Start the handler's process and wait for its end in a thread, which always calls ``done``."""
+    def run(self, process: HandlerProcess, terms: EnforcedLimits, on_done: Callable[[Finished], None]) -> None:
+        """Start the handler's process and wait for its end in a thread, which always calls ``on_done``."""
         self.process = process
-        if self._asked is not None:
-            process.ask(self._asked)
+        if self._stop_reason is not None:
+            process.request_stop(self._stop_reason)
         name = f"job {self.grant.job_id}"
-        threading.Thread(target=lambda: done(self._run(process, terms)), name=name, daemon=True).start()
+        threading.Thread(target=lambda: on_done(self._run(process, terms)), name=name, daemon=True).start()
 
-    def _run(self, process: HandlerProcess, terms: Terms) -> Finished:
-        _LOGGER.info("attempt %d starts", self.grant.attempt, extra=self.about)
+    def _run(self, process: HandlerProcess, terms: EnforcedLimits) -> Finished:
+        _LOGGER.info("attempt %d starts", self.grant.attempt, extra=self.log_extra)
         try:
             process.start()
-            done = finished(self.grant, process.wait(), terms, asked=self._asked is not None)
-            for breach in done.breaches:
+            result = finished(self.grant, process.wait(), terms, asked=self._stop_reason is not None)
+            for breach in result.breaches:
                 process.breaches.put(breach)
-            return done
-        except Exception as error:  # without an answer, the slot would stay taken for ever
-            _LOGGER.exception("job %s: lost control of the handler's process", self.grant.job_id, extra=self.about)
+            return result
+        except Exception as error:  # without a result, the slot would stay taken for ever
+            _LOGGER.exception("job %s: lost control of the handler's process", self.grant.job_id, extra=self.log_extra)
             process.kill()
-            return _failure(
+            return _build_failure(
                 self.grant, "NoProcess", f"the worker lost control of the handler's process: {error}", interrupted=True
             )
 
-    def _ask(self, reason: str) -> None:
-        self._asked = self._asked or reason
+    def _request_stop(self, reason: str) -> None:
+        self._stop_reason = self._stop_reason or reason
         if self.process is not None:
-            self.process.ask(reason)
+            self.process.request_stop(reason)
 
     def _kill(self) -> None:
         if self.process is not None:
             self.process.kill()
 
-    def breaches(self) -> list[tuple[int, Breach]]:
-        """New violations since the last call, numbered."""
-        found: list[tuple[int, Breach]] = []
+    def take_breaches(self) -> list[tuple[int, Breach]]:
+        """Return the constraint violations since the last call, each with its sequence number."""
+        numbered: list[tuple[int, Breach]] = []
         while self.process is not None and not self.process.breaches.empty():
-            self._breached += 1
+            self._breach_count += 1
             breach = self.process.breaches.get()
-            self.broken[breach.constraint] = None
-            found.append((self._breached, breach))
-        return found
+            self.violated[breach.constraint] = None
+            numbered.append((self._breach_count, breach))
+        return numbered
 
     def progress(self, note: str) -> None:
         """Called by the handler: send a heartbeat with this note at once."""
-        self._note, self._noted = note[:ERROR_CHARS_MAX], True
+        self._note, self._has_new_note = note[:ERROR_CHARS_MAX], True
 
-    def beat_due(self, now: float) -> bool:
+    def is_heartbeat_due(self, now: float) -> bool:
         """Whether a heartbeat is due; times are from the monotonic clock."""
-        return self._noted or now >= self._beat_at
+        return self._has_new_note or now >= self._next_heartbeat_at
 
-    def beat_by(self, at: float) -> None:
+    def schedule_heartbeat_by(self, at: float) -> None:
         """Send the next heartbeat by then at the latest, because the lease may have become shorter."""
-        self._beat_at = min(self._beat_at, at)
+        self._next_heartbeat_at = min(self._next_heartbeat_at, at)
 
-    def beat(self, next_at: float) -> tuple[int, str | None]:
-        """The number and note of the heartbeat that is sent now."""
-        self._beat_at, self._beats, self._noted = next_at, self._beats + 1, False
-        return self._beats, self._note
+    def record_heartbeat(self, next_at: float) -> tuple[int, str | None]:
+        """Count a heartbeat as sent and schedule the next. Return its number and note."""
+        self._next_heartbeat_at, self._heartbeat_count, self._has_new_note = next_at, self._heartbeat_count + 1, False
+        return self._heartbeat_count, self._note
 
 
 class WorkerEvents:
-    """Builds the records that a worker writes, with the agent's id as key. `signed_by` gives them a signature."""
+    """Builds the records that a worker writes, keyed by agent id. They are signed after `set_signer`."""
 
     def __init__(self, codec: Codec, worker_id: str, keys: Keyring | None = None, tenant: str = DEFAULT_TENANT) -> None:
         self._codec, self._worker_id, self._tenant = codec, worker_id, tenant
-        self._signed_by: tuple[Signer, Callable[[], int]] | None = None
+        self._signing: tuple[Signer, Callable[[], int]] | None = None
         self._keys: Keyring = NoKeyring() if keys is None else keys
 
-    def signed_by(self, signer: Signer, clock_ms: Callable[[], int]) -> None:
-        """Sign everything from now on. The steps believe no other report of a worker."""
-        self._signed_by = signer, clock_ms
+    def set_signer(self, signer: Signer, clock_ms: Callable[[], int]) -> None:
+        """Sign all records from now on. The steps ignore unsigned reports from workers."""
+        self._signing = signer, clock_ms
 
-    def _built(self, topic: str, key: str, event: Event, record_id: str, extra: Headers = ()) -> Out:
-        source, value, name = f"worker/{self._worker_id}", self._codec.encode(event), key.encode()
-        if self._signed_by is None:
-            return Out(topic, name, value, event_headers(event, source, record_id, extra))
-        signer, clock_ms = self._signed_by
-        where = physical(self._tenant, topic)
-        headers = signed_headers(signer, where, event, record_id, clock_ms(), name, value, extra, source)
-        return Out(topic, name, value, headers)
+    def _build_record(self, topic: str, key: str, event: Event, record_id: str, extra: Headers = ()) -> Out:
+        source, value, key_bytes = f"worker/{self._worker_id}", self._codec.encode(event), key.encode()
+        if self._signing is None:
+            return Out(topic, key_bytes, value, build_event_headers(event, source, record_id, extra))
+        signer, clock_ms = self._signing
+        kafka_topic = to_kafka_name(self._tenant, topic)
+        headers = build_signed_headers(
+            signer, kafka_topic, event, record_id, clock_ms(), key_bytes, value, extra, source
+        )
+        return Out(topic, key_bytes, value, headers)
 
-    def _out(
+    def _build_attempt_record(
         self, topic: str, grant: Grant, kind: Callable[..., Event], record_id: str, headers: Headers, **fields: Any
     ) -> Out:
-        """A record with an event of this kind about the attempt."""
+        """Build a record with an event of type ``kind`` about the attempt."""
         event = kind(
             job_id=grant.job_id,
             agent_id=grant.agent_id,
@@ -262,16 +268,16 @@ class WorkerEvents:
             worker_id=self._worker_id,
             **fields,
         )
-        traced = tuple(pair for pair in headers if pair[0] == "traceparent")
-        return self._built(topic, grant.agent_id, event, record_id, traced)
+        trace_headers = tuple(pair for pair in headers if pair[0] == "traceparent")
+        return self._build_record(topic, grant.agent_id, event, record_id, trace_headers)
 
-    def started(self, grant: Grant, headers: Headers) -> Out:
-        """The worker takes the grant. `judge_grant` has checked that the job's hash is correct."""
-        return self._out(
+    def build_started(self, grant: Grant, headers: Headers) -> Out:
+        """Build the record by which the worker takes a grant. `judge_grant` has verified the job's hash."""
+        return self._build_attempt_record(
             STARTS,
             grant,
             Started,
-            derived_id("started", grant.grant_id),
+            derive_id("started", grant.grant_id),
             headers,
             pool=grant.pool,
             job_hash=grant.job_hash,
@@ -279,22 +285,22 @@ class WorkerEvents:
             plan_hash=grant.plan_hash,
         )
 
-    def lapsed(self, grant: Grant, headers: Headers) -> Out:
-        """The worker saw the grant after its start-by time."""
-        more = {"granted_seq": grant.granted_seq, "start_by_ms": grant.start_by_ms}
-        return self._out(STARTS, grant, Lapsed, derived_id("lapsed", grant.grant_id), headers, **more)
+    def build_lapsed(self, grant: Grant, headers: Headers) -> Out:
+        """Build the record for a grant that the worker saw after its start-by time."""
+        fields = {"granted_seq": grant.granted_seq, "start_by_ms": grant.start_by_ms}
+        return self._build_attempt_record(STARTS, grant, Lapsed, derive_id("lapsed", grant.grant_id), headers, **fields)
 
-    def refused(self, grant: Grant, code: str, message: str, record: Record) -> Out:
-        """The worker refuses the grant in this record."""
+    def build_refused(self, grant: Grant, code: str, message: str, record: Record) -> Out:
+        """Build the record that refuses the grant in ``record``."""
         # The same grant may be refused in two records, so the id includes the offset.
-        record_id = derived_id("grant_refused", grant.grant_id, record.topic, record.partition, record.offset)
-        more = {"granted_seq": grant.granted_seq, "code": code, "message": message}
-        return self._out(STARTS, grant, GrantRefused, record_id, record.headers, **more)
+        record_id = derive_id("grant_refused", grant.grant_id, record.topic, record.partition, record.offset)
+        fields = {"granted_seq": grant.granted_seq, "code": code, "message": message}
+        return self._build_attempt_record(STARTS, grant, GrantRefused, record_id, record.headers, **fields)
 
-    def unreadable(self, record: Record) -> Out:
-        """The worker refuses a record that is not a grant. The agent is unknown, so the worker's id is the key."""
+    def build_unreadable(self, record: Record) -> Out:
+        """Build the refusal of a record that is not a grant. The agent is unknown, so the worker id is the key."""
         source = f"worker/{self._worker_id}"
-        where = f"{record.topic}/{record.partition}/{record.offset}"
+        position = f"{record.topic}/{record.partition}/{record.offset}"
         event = GrantRefused(
             job_id=record.key.decode("utf-8", errors="replace"),
             agent_id=source,
@@ -303,79 +309,79 @@ class WorkerEvents:
             worker_id=self._worker_id,
             granted_seq=0,
             code="grant_unreadable",
-            message=f"the record at {where} is not a grant that this version can read; it was skipped",
+            message=f"the record at {position} is not a grant that this version can read; it was skipped",
         )
-        record_id = derived_id("grant_refused", "", record.topic, record.partition, record.offset)
-        return self._built(STARTS, source, event, record_id)
+        record_id = derive_id("grant_refused", "", record.topic, record.partition, record.offset)
+        return self._build_record(STARTS, source, event, record_id)
 
-    def beats(self, running: Iterable[Attempt], now: float, lease_sec: float) -> list[Out]:
-        """The heartbeats that are due at the monotonic time ``now``: three in each lease."""
-        beats: list[Out] = []
+    def build_heartbeats(self, running: Iterable[Attempt], now: float, lease_sec: float) -> list[Out]:
+        """Build the heartbeats that are due at the monotonic time ``now``: three per lease."""
+        heartbeats: list[Out] = []
         for attempt in running:
-            attempt.beat_by(now + lease_sec / 3)
-            if attempt.beat_due(now):
-                number, note = attempt.beat(now + lease_sec / 3)
-                beats.append(self.progressed(attempt.grant, number, note, attempt.headers))
-        return beats
+            attempt.schedule_heartbeat_by(now + lease_sec / 3)
+            if attempt.is_heartbeat_due(now):
+                number, note = attempt.record_heartbeat(now + lease_sec / 3)
+                heartbeats.append(self.build_progressed(attempt.grant, number, note, attempt.headers))
+        return heartbeats
 
-    def progressed(self, grant: Grant, number: int, note: str | None, headers: Headers) -> Out:
-        """A heartbeat, perhaps with an encrypted note from the handler. Without the job's key there is no note."""
-        record_id, sealed = derived_id("progressed", grant.grant_id, number), None
+    def build_progressed(self, grant: Grant, number: int, note: str | None, headers: Headers) -> Out:
+        """Build a heartbeat. The handler's note is encrypted, or left out if the job's key is unavailable."""
+        record_id, sealed = derive_id("progressed", grant.grant_id, number), None
         if note is not None:
             with suppress(SealingError, Unavailable):
                 sealed = self._keys.seal(note.encode(errors="replace"), os.urandom(SALT_BYTES), grant.payload.key_id)
-        return self._out(STARTS, grant, Progressed, record_id, headers, note=sealed)
+        return self._build_attempt_record(STARTS, grant, Progressed, record_id, headers, note=sealed)
 
-    def ended(self, grant: Grant, outcome: EndWord, detail: str | None, headers: Headers) -> Out:
-        """The attempt is over."""
-        more = {"outcome": outcome, "detail": detail}
-        return self._out(STARTS, grant, Ended, derived_id("ended", grant.grant_id), headers, **more)
+    def build_ended(self, grant: Grant, outcome: EndWord, detail: str | None, headers: Headers) -> Out:
+        """Build the record that ends the attempt."""
+        fields = {"outcome": outcome, "detail": detail}
+        return self._build_attempt_record(STARTS, grant, Ended, derive_id("ended", grant.grant_id), headers, **fields)
 
-    def breached(self, grant: Grant, number: int, breach: Breach, headers: Headers) -> Out:
-        """The handler violated, or tried to violate, a constraint."""
-        detail, record_id = breach.detail[:ERROR_CHARS_MAX], derived_id("breached", grant.grant_id, number)
-        more = {"constraint": breach.constraint, "detail": detail, "prevented": breach.prevented}
-        return self._out(STARTS, grant, Breached, record_id, headers, **more)
+    def build_breached(self, grant: Grant, number: int, breach: Breach, headers: Headers) -> Out:
+        """Build the record for a constraint that the handler violated or tried to."""
+        detail, record_id = breach.detail[:ERROR_CHARS_MAX], derive_id("breached", grant.grant_id, number)
+        fields = {"constraint": breach.constraint, "detail": detail, "prevented": breach.prevented}
+        return self._build_attempt_record(STARTS, grant, Breached, record_id, headers, **fields)
 
-    def output(self, done: Finished, headers: Headers, broken: Iterable[str] = ()) -> list[Out]:
-        """The encrypted output, which ends the attempt. Raises Unavailable while there is no encryption key.
+    def build_output(self, result: Finished, headers: Headers, broken: Iterable[str] = ()) -> list[Out]:
+        """Build the encrypted output, which ends the attempt. Raises Unavailable while there is no key.
 
         A second record says why an attempt failed or was stopped. There is no output if the handler overran, or if a
         worker's key was erased meanwhile. ``broken`` names the constraints that the handler violated or tried to: the
         review may read the output before the `Breached` events.
         """
-        if done.overran:
-            return [self.ended(done.grant, done.word, done.detail, headers)]
-        grant, salt = done.grant, os.urandom(SALT_BYTES)
+        if result.overran:
+            return [self.build_ended(result.grant, result.outcome, result.detail, headers)]
+        grant, salt = result.grant, os.urandom(SALT_BYTES)
         try:
-            sealed = self._keys.seal(done.content, salt, grant.payload.key_id, f"output/{grant.grant_id}")
+            sealed = self._keys.seal(result.content, salt, grant.payload.key_id, f"output/{grant.grant_id}")
         except KeyRefused as error:  # about this worker, not about the output
             raise Unavailable(str(error)) from None
         except SealingError as error:
             if grant.pool != AGENT_POOL or not isinstance(error, KeyErased):
-                lost = f"the output is lost because it cannot be encrypted: {error}"
-                return [self.ended(grant, "failed", lost, headers)]
-            # A missing report counts against the agent. Review finds that the key of this empty one is erased.
+                detail = f"the output is lost because it cannot be encrypted: {error}"
+                return [self.build_ended(grant, "failed", detail, headers)]
+            # A missing report counts against the agent. So send an empty one; review sees its key is erased.
             sealed = msgspec.structs.replace(grant.payload, content=b"")
-            done = msgspec.structs.replace(done, content=b"")
-        out = self._out(
+            result = msgspec.structs.replace(result, content=b"")
+        out = self._build_attempt_record(
             OUTPUTS,
             grant,
             Output,
-            derived_id("output", grant.grant_id),
+            derive_id("output", grant.grant_id),
             headers,
-            succeeded=done.succeeded,
-            interrupted=done.interrupted or done.stopped,
+            succeeded=result.succeeded,
+            interrupted=result.interrupted or result.stopped,
             output=sealed,
-            output_hash=hashlib.sha256(done.content).hexdigest(),
-            output_size_bytes=len(done.content),
+            output_hash=hashlib.sha256(result.content).hexdigest(),
+            output_size_bytes=len(result.content),
             breached=list(broken),
-            door_review=done.door_review,
+            api_review=result.api_review,
         )
-        return [out] if done.succeeded else [out, self.ended(grant, done.word, done.detail, headers)]
+        return [out] if result.succeeded else [out, self.build_ended(grant, result.outcome, result.detail, headers)]
 
-    def stop_answered(self, grant: Grant, answer: Answer, headers: Headers) -> Out:
-        """What happened to the attempt after a stop command."""
-        record_id = derived_id("stop", grant.grant_id, answer.command_id)
-        more = {"command_id": answer.command_id, "answer": answer.word, "detail": answer.detail}
-        return self._out(STARTS, grant, StopAnswered, record_id, headers, **more)
+    def build_stop_answered(self, grant: Grant, response: StopResponse, headers: Headers) -> Out:
+        """Build the record that says what happened to the attempt after a stop command."""
+        record_id = derive_id("stop", grant.grant_id, response.command_id)
+        fields = {"command_id": response.command_id, "answer": response.word, "detail": response.detail}
+        return self._build_attempt_record(STARTS, grant, StopAnswered, record_id, headers, **fields)

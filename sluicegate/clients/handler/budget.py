@@ -10,7 +10,7 @@ from decimal import Decimal
 from typing import Final
 
 from sluicegate.clients.handler.call import BudgetExceeded
-from sluicegate.clients.proxy.allowlist import printable
+from sluicegate.clients.proxy.allowlist import to_printable
 from sluicegate.schemas.errors import BadInput
 
 AMOUNT_BITS_MAX: Final = 1_024
@@ -24,25 +24,30 @@ _EXACT: Final = decimal.Context(
 )
 
 
-def exact(amount: object) -> Decimal:
-    """An amount as an exact decimal, so that 0.1 is a tenth. Raises BadInput unless it is finite and not negative."""
+def to_exact_decimal(amount: object) -> Decimal:
+    """Convert an amount to an exact decimal, so 0.1 is a tenth. Raises BadInput unless finite and not negative."""
     if isinstance(amount, bool) or not isinstance(amount, int | float | Decimal):
         raise BadInput(f"an amount must be a number, not `{type(amount).__name__}`")
     if isinstance(amount, int):
         value = Decimal(amount if amount.bit_length() <= AMOUNT_BITS_MAX else math.inf)
     else:
         value = amount if isinstance(amount, Decimal) else Decimal(repr(amount))
-    if not value.is_finite() or value < 0 or abs(value.adjusted()) > EXPONENT_MAX or _digits(value) > EXPONENT_MAX:
-        raise BadInput(f"`{printable(str(value), 40)}` is not a valid amount; use a finite number, 0 or more")
+    if (
+        not value.is_finite()
+        or value < 0
+        or abs(value.adjusted()) > EXPONENT_MAX
+        or _count_digits(value) > EXPONENT_MAX
+    ):
+        raise BadInput(f"`{to_printable(str(value), 40)}` is not a valid amount; use a finite number, 0 or more")
     return value
 
 
-def number(amount: Decimal) -> int | float:
-    """The nearest JSON number, for display only."""
+def to_json_number(amount: Decimal) -> int | float:
+    """Convert an amount to the nearest JSON number, for display only."""
     return int(amount) if amount == amount.to_integral_value() else float(amount)
 
 
-def _digits(value: Decimal) -> int:
+def _count_digits(value: Decimal) -> int:
     return len(value.as_tuple().digits)
 
 
@@ -53,7 +58,7 @@ class Ledger:
     """
 
     def __init__(self, limits: Mapping[str, float | Decimal | None]) -> None:
-        self._left = {name: None if limit is None else exact(limit) for name, limit in limits.items()}
+        self._remaining = {name: None if limit is None else to_exact_decimal(limit) for name, limit in limits.items()}
         self._lock = threading.Lock()
         self._breaches: list[str] = []
 
@@ -63,32 +68,32 @@ class Ledger:
         with self._lock:
             return tuple(self._breaches)
 
-    def left(self, name: str) -> Decimal | None:
-        """What is left; None without a limit. Raises BadInput for an unknown budget."""
+    def get_remaining(self, name: str) -> Decimal | None:
+        """Return what is left of a budget; None without a limit. Raises BadInput for an unknown budget."""
         with self._lock:
-            return self._left[self._known(name)]
+            return self._remaining[self._require_budget(name)]
 
     def spend(self, name: str, amount: float | Decimal) -> Decimal | None:
         """Deduct an amount and return what is left; None without a limit.
 
         Raises BudgetExceeded, and then deducts nothing, or BadInput for an unknown budget or an invalid amount.
         """
-        value = exact(amount)
+        value = to_exact_decimal(amount)
         with self._lock:
-            left = self._left[self._known(name)]
+            left = self._remaining[self._require_budget(name)]
             if left is None:
                 return None
             if value > left:
                 if name not in self._breaches:
                     self._breaches.append(name)
-                amounts = [printable(f"{each:f}", 40) for each in (value, left)]
+                amounts = [to_printable(f"{quantity:f}", 40) for quantity in (value, left)]
                 raise BudgetExceeded(f"`{name}` allows {amounts[1]} more, not {amounts[0]}")
-            rest = self._left[name] = _EXACT.subtract(left, value)
-            return rest
+            remainder = self._remaining[name] = _EXACT.subtract(left, value)
+            return remainder
 
-    def _known(self, name: str) -> str:
-        if name not in self._left:
-            known = ", ".join(f"`{each}`" for each in sorted(self._left)) or "none"
-            unknown = f"unknown budget `{printable(str(name), 64)}`, this handler has {known}"
-            raise BadInput(f"{unknown}; register the handler with it in `spends` or `limits`")
+    def _require_budget(self, name: str) -> str:
+        if name not in self._remaining:
+            budget_names = ", ".join(f"`{budget}`" for budget in sorted(self._remaining)) or "none"
+            message = f"unknown budget `{to_printable(str(name), 64)}`, this handler has {budget_names}"
+            raise BadInput(f"{message}; register the handler with it in `spends` or `limits`")
         return name

@@ -25,28 +25,28 @@ import msgspec
 from sluicegate.clients.handler.frames import (
     AMOUNT_CHARS_MAX,
     ERROR_CHARS_MAX,
-    KIND,
+    ERROR_KIND_PATTERN,
     LENGTH_BYTES,
     NAME_CHARS_MAX,
     OUTPUT_BYTES_MAX,
     BadFrame,
+    HandlerMessage,
     Note,
     Raised,
     Returned,
-    Said,
     Spend,
-    Spent,
-    frame_of,
-    spent,
+    SpendResponse,
+    decode_spend_response,
+    encode_frame,
 )
 from sluicegate.clients.handler.stopping import Stopped, Stopping
-from sluicegate.clients.jobs.strict_json import json_bytes
+from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
 
 READ_BYTES: Final = 65_536
 REASON_BYTES_MAX: Final = 2_000
-REHEARSALS: Final = 20
-"""Python adapts a function to its use within the first calls."""
+WARM_UP_CALLS: Final = 20
+"""The interpreter specializes a function's bytecode during its first calls."""
 
 
 class BudgetExceeded(SluicegateError):
@@ -65,7 +65,7 @@ class BudgetExceeded(SluicegateError):
 class Spender(Protocol):
     """Keeps the budgets. The amount is in decimal digits."""
 
-    def spend(self, budget: str, amount: str) -> Spent: ...
+    def spend(self, budget: str, amount: str) -> SpendResponse: ...
 
 
 class Budget:
@@ -81,16 +81,16 @@ class Budget:
     def __init__(self, name: str, spender: Spender | None) -> None:
         self.name, self._spender = name, spender
 
-    def _ask(self, amount: str) -> str | None:
-        answer = Spent() if self._spender is None else self._spender.spend(self.name, amount)
-        if answer.refused is not None:
-            raise (BudgetExceeded if answer.exceeded else BadInput)(answer.refused)
-        return answer.left
+    def _request_spend(self, amount: str) -> str | None:
+        response = SpendResponse() if self._spender is None else self._spender.spend(self.name, amount)
+        if response.refused is not None:
+            raise (BudgetExceeded if response.exceeded else BadInput)(response.refused)
+        return response.left
 
     @property
     def left(self) -> float:
         """What is left, in the constraint's unit; infinity if the grant has no such limit."""
-        left = self._ask("0")
+        left = self._request_spend("0")
         return math.inf if left is None else int(left) if left.isdigit() else float(left)
 
     def spend(self, amount: float | Decimal) -> None:
@@ -109,7 +109,7 @@ class Budget:
         digits = str(amount) if not isinstance(amount, int) or amount.bit_length() <= AMOUNT_CHARS_MAX else ""
         if not 0 < len(digits) <= AMOUNT_CHARS_MAX:
             raise BadInput(f"an amount can have at most {AMOUNT_CHARS_MAX} digits")
-        self._ask(digits)  # the shortest form, so that 0.1 is a tenth
+        self._request_spend(digits)  # the shortest form, so that 0.1 is a tenth
 
 
 class Call(msgspec.Struct, frozen=True, kw_only=True):
@@ -165,7 +165,7 @@ Handler = Callable[[Call], Any]
 """A function, sync or async, that returns JSON. An exception makes the job fail."""
 
 
-class Bell(Stopping):
+class PipeStopping(Stopping):
     """`Stopping` over a pipe: set in every process of the handler when the worker writes to it or ends."""
 
     def __init__(self, descriptor: int) -> None:
@@ -178,9 +178,9 @@ class Bell(Stopping):
     def wait(self, timeout_sec: float | None = None) -> bool:
         if super().is_set():
             return True
-        looking = select.poll()
-        looking.register(self._descriptor, select.POLLIN)
-        if not looking.poll(None if timeout_sec is None else max(timeout_sec, 0.0) * 1_000):
+        poller = select.poll()
+        poller.register(self._descriptor, select.POLLIN)
+        if not poller.poll(None if timeout_sec is None else max(timeout_sec, 0.0) * 1_000):
             return False
         reason = ""
         with suppress(OSError):  # another process of this handler may have read it
@@ -197,67 +197,67 @@ def _open_nameless_file() -> int:
 
 
 class Channel:
-    """The pipes to the worker: ``up`` for messages to it, ``down`` for the call and for answers."""
+    """The pipes to the worker: ``up`` for messages to it, ``down`` for the call and for its responses."""
 
     def __init__(self, up: int, down: int) -> None:
-        self._up, self._down = up, down
+        self._write_fd, self._read_fd = up, down
         self._thread_lock = threading.Lock()
-        self._file = _open_nameless_file()
+        self._lock_fd = _open_nameless_file()
 
     def close(self) -> None:
-        """Give up the lock; the pipes stay open."""
-        os.close(self._file)
+        """Close the lock file; the pipes stay open."""
+        os.close(self._lock_fd)
 
-    def forked(self) -> None:
-        """To be called in each process that the handler forks."""
+    def reset_after_fork(self) -> None:
+        """Replace the thread lock. Call this in each process that the handler forks."""
         self._thread_lock = threading.Lock()  # a thread of the parent process may hold the old one
 
     @contextmanager
-    def _alone(self) -> Iterator[None]:
-        """A lock between threads and forked processes. The kernel releases it if its holder dies."""
+    def _locked(self) -> Iterator[None]:
+        """Hold a lock across threads and forked processes. The kernel releases it if its holder dies."""
         with self._thread_lock:
-            fcntl.lockf(self._file, fcntl.LOCK_EX)
+            fcntl.lockf(self._lock_fd, fcntl.LOCK_EX)
             try:
                 yield
             finally:
-                fcntl.lockf(self._file, fcntl.LOCK_UN)
+                fcntl.lockf(self._lock_fd, fcntl.LOCK_UN)
 
     def _write(self, frame: bytes) -> None:
         view = memoryview(frame)
         while view:
-            view = view[os.write(self._up, view) :]
+            view = view[os.write(self._write_fd, view) :]
 
-    def hear(self) -> bytes:
-        """The next frame from the worker. Raises BadFrame if the worker has ended."""
+    def receive(self) -> bytes:
+        """Read the next frame from the worker. Raises BadFrame if the worker has ended."""
         # Read exactly one frame: any more would be lost for the other processes of the handler.
-        return self._exactly(int.from_bytes(self._exactly(LENGTH_BYTES), "big"))
+        return self._read_exactly(int.from_bytes(self._read_exactly(LENGTH_BYTES), "big"))
 
-    def _exactly(self, size: int) -> bytes:
+    def _read_exactly(self, size: int) -> bytes:
         data = bytearray()
         while len(data) < size:
-            more = os.read(self._down, min(size - len(data), READ_BYTES))
-            if not more:
+            chunk = os.read(self._read_fd, min(size - len(data), READ_BYTES))
+            if not chunk:
                 raise BadFrame("the worker has ended")
-            data += more
+            data += chunk
         return bytes(data)
 
-    def say(self, word: Said) -> None:
+    def send(self, message: HandlerMessage) -> None:
         """Send a message to the worker. Raises BrokenPipeError if it has ended."""
-        frame = frame_of(word)
-        with self._alone():
+        frame = encode_frame(message)
+        with self._locked():
             self._write(frame)
 
-    def spend(self, budget: str, amount: str) -> Spent:
+    def spend(self, budget: str, amount: str) -> SpendResponse:
         """Ask the worker to deduct from a budget."""
-        frame = frame_of(Spend(budget[:NAME_CHARS_MAX], amount))
-        with self._alone():
+        frame = encode_frame(Spend(budget[:NAME_CHARS_MAX], amount))
+        with self._locked():
             self._write(frame)
-            return spent(self.hear())
+            return decode_spend_response(self.receive())
 
 
-def _raised(error: BaseException) -> Raised:
+def _to_raised(error: BaseException) -> Raised:
     name = type(error).__name__[:NAME_CHARS_MAX]
-    kind = name if re.fullmatch(KIND, name) else "Exception"
+    kind = name if re.fullmatch(ERROR_KIND_PATTERN, name) else "Exception"
     try:
         message = str(error)
     except Exception:  # noqa: BLE001  # the handler's exception may fail here, too
@@ -266,8 +266,8 @@ def _raised(error: BaseException) -> Raised:
     return Raised(kind, printable, isinstance(error, Stopped))
 
 
-def run_call(handler: Handler, call: Call) -> Said:
-    """Run a handler. There is always an answer, whatever it does."""
+def run_call(handler: Handler, call: Call) -> HandlerMessage:
+    """Run a handler and return the message for the worker: `Returned` or `Raised`, whatever the handler does."""
     try:
         value = handler(call)
         if inspect.iscoroutine(value):
@@ -275,9 +275,9 @@ def run_call(handler: Handler, call: Call) -> Said:
 
             value = asyncio.run(value)
     except BaseException as error:  # noqa: BLE001  # SystemExit is a failure, too
-        return _raised(error)
+        return _to_raised(error)
     try:
-        content = json_bytes(value)
+        content = to_json_bytes(value)
     except BadPayload as error:
         return Raised("BadOutput", f"the handler returned {error}"[:ERROR_CHARS_MAX], stopped=False)
     if len(content) > OUTPUT_BYTES_MAX:
@@ -286,7 +286,7 @@ def run_call(handler: Handler, call: Call) -> Said:
     return Returned(msgspec.Raw(content))
 
 
-class Given(msgspec.Struct, frozen=True, kw_only=True):
+class CallMessage(msgspec.Struct, frozen=True, kw_only=True):
     """A call as it is sent over the pipe."""
 
     job_id: str
@@ -299,34 +299,34 @@ class Given(msgspec.Struct, frozen=True, kw_only=True):
     credentials: dict[str, str]
 
 
-def serve_call(handler: Handler, up: int, down: int, bell: int) -> None:
+def serve_call(handler: Handler, up: int, down: int, stop_fd: int) -> None:
     """The main function of a handler's process: read the call, run the handler, send the result."""
     channel = Channel(up, down)
-    os.register_at_fork(after_in_child=channel.forked)
-    _serve(handler, channel, bell)
+    os.register_at_fork(after_in_child=channel.reset_after_fork)
+    _serve(handler, channel, stop_fd)
 
 
-def rehearse() -> None:
+def warm_up() -> None:
     """Serve calls of a handler that does nothing, so that a process that is forked later has little left to set up."""
-    for _ in range(REHEARSALS):
-        (heard, up), (down, said), (bell, rung) = os.pipe(), os.pipe(), os.pipe()
-        given = Given(
+    for _ in range(WARM_UP_CALLS):
+        (up_read, up), (down, down_write), (stop_fd, stop_write) = os.pipe(), os.pipe(), os.pipe()
+        message = CallMessage(
             job_id="", topic="", payload={}, constraints={}, attempt=1, agent_id="", on_behalf_of=None, credentials={}
         )
-        os.write(said, frame_of(given))
+        os.write(down_write, encode_frame(message))
         with closing(Channel(up, down)) as channel:
-            _serve(lambda _: {}, channel, bell)
-        for descriptor in (heard, up, down, said, bell, rung):
+            _serve(lambda _: {}, channel, stop_fd)
+        for descriptor in (up_read, up, down, down_write, stop_fd, stop_write):
             os.close(descriptor)
 
 
-def _serve(handler: Handler, channel: Channel, bell: int) -> None:
+def _serve(handler: Handler, channel: Channel, stop_fd: int) -> None:
     # The same JSON parser as in the worker, so that numbers are the same.
-    given = msgspec.convert(json.loads(channel.hear()), Given)
+    message = msgspec.convert(json.loads(channel.receive()), CallMessage)
     call = Call(
-        **{name: getattr(given, name) for name in given.__struct_fields__},
-        progress=lambda note: channel.say(Note(str(note)[:ERROR_CHARS_MAX])),
-        stopping=Bell(bell),
+        **{name: getattr(message, name) for name in message.__struct_fields__},
+        progress=lambda note: channel.send(Note(str(note)[:ERROR_CHARS_MAX])),
+        stopping=PipeStopping(stop_fd),
         spender=channel,
     )
-    channel.say(run_call(handler, call))
+    channel.send(run_call(handler, call))

@@ -22,7 +22,7 @@ ERROR_CHARS_MAX: Final = 2_000
 NAME_CHARS_MAX: Final = 200
 AMOUNT_CHARS_MAX: Final = 1_000
 LENGTH_BYTES: Final = 4
-KIND: Final = "[A-Za-z_][A-Za-z0-9_]*"
+ERROR_KIND_PATTERN: Final = "[A-Za-z_][A-Za-z0-9_]*"
 """The form of an error's kind. Everybody who reads the log sees it, so it cannot be free text."""
 _LENGTH: Final = struct.Struct(">I")
 
@@ -53,16 +53,16 @@ class Returned(msgspec.Struct, frozen=True, tag="returned", forbid_unknown_field
 class Raised(msgspec.Struct, frozen=True, tag="raised", forbid_unknown_fields=True):
     """The handler raised an exception; ``stopped`` if it was `Stopped`."""
 
-    kind: Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX, pattern=rf"\A{KIND}\Z")]
+    kind: Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX, pattern=rf"\A{ERROR_KIND_PATTERN}\Z")]
     message: Annotated[str, msgspec.Meta(max_length=ERROR_CHARS_MAX)]
     stopped: bool
 
 
-Said = Note | Spend | Returned | Raised
+HandlerMessage = Note | Spend | Returned | Raised
 """The messages of a handler's process."""
 
 
-class Spent(msgspec.Struct, frozen=True):
+class SpendResponse(msgspec.Struct, frozen=True):
     """The answer to `Spend`: what is left (None: no limit), or why it was refused.
 
     ``exceeded``: too little is left. Otherwise the budget or the amount was invalid.
@@ -73,54 +73,54 @@ class Spent(msgspec.Struct, frozen=True):
     exceeded: bool = False
 
 
-_SAID: Final = msgspec.json.Decoder(Said)
-_SPENT: Final = msgspec.json.Decoder(Spent)
+_MESSAGE_DECODER: Final = msgspec.json.Decoder(HandlerMessage)
+_RESPONSE_DECODER: Final = msgspec.json.Decoder(SpendResponse)
 
 
-def frame_of(value: msgspec.Struct, bytes_max: int = FRAME_BYTES_MAX) -> bytes:
-    """A message as a frame. Raises BadFrame if it is longer than ``bytes_max``."""
+def encode_frame(value: msgspec.Struct, bytes_max: int = FRAME_BYTES_MAX) -> bytes:
+    """Encode a message as a frame. Raises BadFrame if it is longer than ``bytes_max``."""
     content = msgspec.json.encode(value)
     if len(content) > bytes_max:
         raise BadFrame(f"{len(content)} bytes, more than {bytes_max}")
     return _LENGTH.pack(len(content)) + content
 
 
-class Frames:
+class FrameSplitter:
     """Splits a stream of bytes into frames."""
 
     def __init__(self) -> None:
-        self._held = bytearray()
+        self._buffer = bytearray()
 
-    def take(self, data: bytes) -> list[bytes]:
-        """The frames that are complete now. Raises BadFrame as soon as a length is too large."""
-        self._held += data
-        found: list[bytes] = []
-        at = 0
-        while len(self._held) - at >= LENGTH_BYTES:
-            (size,) = _LENGTH.unpack_from(self._held, at)
+    def feed(self, data: bytes) -> list[bytes]:
+        """Add bytes and return the frames that are now complete. Raises BadFrame as soon as a length is too large."""
+        self._buffer += data
+        frames: list[bytes] = []
+        start = 0
+        while len(self._buffer) - start >= LENGTH_BYTES:
+            (size,) = _LENGTH.unpack_from(self._buffer, start)
             if size > FRAME_BYTES_MAX:
                 raise BadFrame(f"a frame of {size} bytes, more than {FRAME_BYTES_MAX}")
-            end = at + LENGTH_BYTES + size
-            if len(self._held) < end:
+            end = start + LENGTH_BYTES + size
+            if len(self._buffer) < end:
                 break
-            found.append(bytes(self._held[at + LENGTH_BYTES : end]))
-            at = end
-        del self._held[:at]
-        return found
+            frames.append(bytes(self._buffer[start + LENGTH_BYTES : end]))
+            start = end
+        del self._buffer[:start]
+        return frames
 
 
-def said(frame: bytes) -> Said:
-    """A message of a handler's process. Raises BadFrame."""
+def decode_message(frame: bytes) -> HandlerMessage:
+    """Decode a message from a handler's process. Raises BadFrame."""
     try:
-        word: Said = _SAID.decode(frame)
-        return word
+        message: HandlerMessage = _MESSAGE_DECODER.decode(frame)
+        return message
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
         raise BadFrame(f"not a valid message: {type(error).__name__}") from None
 
 
-def spent(frame: bytes) -> Spent:
-    """The worker's answer. Raises BadFrame."""
+def decode_spend_response(frame: bytes) -> SpendResponse:
+    """Decode the worker's response to `Spend`. Raises BadFrame."""
     try:
-        return _SPENT.decode(frame)
+        return _RESPONSE_DECODER.decode(frame)
     except msgspec.MsgspecError:
         raise BadFrame("the worker's answer cannot be read") from None

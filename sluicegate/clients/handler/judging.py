@@ -32,18 +32,18 @@ class WorkerControl(Protocol):
     @property
     def members(self) -> Mapping[str, Member]: ...
 
-    def paused(self, agent_id: str, topic: str, tags: Collection[str], job_id: str) -> str | None: ...
+    def find_pause(self, agent_id: str, topic: str, tags: Collection[str], job_id: str) -> str | None: ...
 
-    def revoked(
+    def find_revocation(
         self, control_offset: int, agent_id: str, topic: str, tags: Collection[str], job_id: str
     ) -> Revocation | None: ...
 
-    def stops_after(
+    def find_stops_after(
         self, control_offset: int, agent_id: str, topic: str, tags: Collection[str], job_id: str
     ) -> tuple[Stop, ...]: ...
 
 
-class Terms(msgspec.Struct, frozen=True):
+class EnforcedLimits(msgspec.Struct, frozen=True):
     """What the worker enforces for a job; None where the grant sets no limit.
 
     ``budget`` has the amounts that the handler may spend, ``credential_set`` the name of its credentials (empty for the
@@ -63,11 +63,11 @@ class Start(msgspec.Struct, frozen=True):
 
     payload: Any
     constraints: dict[str, Any]
-    terms: Terms = Terms()
+    terms: EnforcedLimits = EnforcedLimits()
 
 
 class Wait(msgspec.Struct, frozen=True):
-    """The scope is paused, the encryption key is not available, or all places are taken: try again until it lapses."""
+    """The scope is paused, the encryption key is unavailable, or all slots are taken: retry until the grant lapses."""
 
     why: str
 
@@ -97,41 +97,43 @@ def judge_grant(
     keys: Keyring | None = None,
     revoked: str | None = None,
 ) -> Judgement:
-    """What to do with a grant at ``now_ms``.
+    """Decide what to do with a grant at ``now_ms``.
 
     ``seen`` has the ids of the grants that this worker has taken, ``paused`` is the paused scope that contains the job,
     ``revoked`` says who revoked the grant. An invalid or revoked grant is refused even if it would also lapse or wait,
     so that this is recorded.
     """
     if grant.tenant != tenant or grant.pool != pool:
-        where = f"tenant `{grant.tenant}`, pool `{grant.pool}`"
-        return Refuse("grant_misrouted", f"the grant is for {where}, not for tenant `{tenant}`, pool `{pool}`")
+        destination = f"tenant `{grant.tenant}`, pool `{grant.pool}`"
+        return Refuse("grant_misrouted", f"the grant is for {destination}, not for tenant `{tenant}`, pool `{pool}`")
     try:
         content, salt = (keys or NoKeyring()).open(grant.payload)
     except KeyErased as error:
-        return _repeated(grant) if grant.grant_id in seen else Refuse(REVOKED, f"payload erased: {error}")
+        return _refuse_repeat(grant) if grant.grant_id in seen else Refuse(REVOKED, f"payload erased: {error}")
     except (Unavailable, KeyRefused) as error:  # a refusal is about this worker, not about the grant
-        return _unopened(grant, now_ms, seen, revoked, str(error))
+        return _judge_without_key(grant, now_ms, seen, revoked, str(error))
     except SealingError as error:
         return Refuse("grant_unreadable", f"cannot decrypt the payload: {error}")
-    found = _terms(grant, content, salt, seen)
-    if isinstance(found, Refuse):
-        return found
+    parsed = _verify_and_parse(grant, content, salt, seen)
+    if isinstance(parsed, Refuse):
+        return parsed
     if revoked is not None:
         return Refuse(REVOKED, revoked)
     if now_ms > grant.start_by_ms:
         return Lapse()
     if paused is not None:
         return Wait(paused)
-    return Start(*found)
+    return Start(*parsed)
 
 
-def _terms(grant: Grant, content: bytes, salt: bytes, seen: Container[str]) -> tuple[Any, dict[str, Any]] | Refuse:
-    """The payload and constraints of a grant, or why it is refused."""
+def _verify_and_parse(
+    grant: Grant, content: bytes, salt: bytes, seen: Container[str]
+) -> tuple[Any, dict[str, Any]] | Refuse:
+    """Verify a grant's hash and return its parsed payload and constraints, or why it is refused."""
     if job_hash(content, grant.topic, grant.agent_id, grant.risk_tags, salt) != grant.job_hash:
         return Refuse("grant_altered", "payload, topic, agent or tags have changed since the decision")
     if grant.grant_id in seen:
-        return _repeated(grant)
+        return _refuse_repeat(grant)
     try:
         payload, constraints = parse_strict(content), json.loads(grant.constraints)
     except (BadPayload, ValueError) as error:
@@ -141,14 +143,14 @@ def _terms(grant: Grant, content: bytes, salt: bytes, seen: Container[str]) -> t
     return payload, constraints
 
 
-def _repeated(grant: Grant) -> Refuse:
+def _refuse_repeat(grant: Grant) -> Refuse:
     return Refuse("grant_repeated", f"this worker has already run grant `{grant.grant_id}`")
 
 
-def _unopened(grant: Grant, now_ms: int, seen: Container[str], revoked: str | None, why: str) -> Judgement:
-    """What to do with a grant while its encryption key is not available: wait until it lapses."""
+def _judge_without_key(grant: Grant, now_ms: int, seen: Container[str], revoked: str | None, reason: str) -> Judgement:
+    """Decide about a grant whose encryption key is unavailable: normally it waits until it lapses."""
     if grant.grant_id in seen:
-        return _repeated(grant)
+        return _refuse_repeat(grant)
     if revoked is not None:
         return Refuse(REVOKED, revoked)
-    return Lapse() if now_ms > grant.start_by_ms else Wait(why)
+    return Lapse() if now_ms > grant.start_by_ms else Wait(reason)

@@ -27,17 +27,17 @@ class HandlerLog:
     def _open(self) -> int:
         """Open the file. A handler may have put something else there, such as a pipe, which would block the worker."""
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
-        found = os.open(self._path, flags, 0o600)
-        if not stat.S_ISREG(os.fstat(found).st_mode):
-            os.close(found)
+        descriptor = os.open(self._path, flags, 0o600)
+        if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+            os.close(descriptor)
             raise OSError(errno.EINVAL, "not a regular file")
-        return found
+        return descriptor
 
     def write(self, data: bytes) -> None:
         """Append; start a new file if this one is full."""
         with self._lock:
             if os.fstat(self._file).st_size + len(data) > self._bytes_max:
                 self._path.replace(self._path.with_name(f"{self._path.name}.1"))
-                full, self._file = self._file, self._open()
-                os.close(full)  # not before: another file could get its descriptor
+                old_descriptor, self._file = self._file, self._open()
+                os.close(old_descriptor)  # not before: another file could get its descriptor
             os.write(self._file, data[: self._bytes_max])

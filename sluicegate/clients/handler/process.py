@@ -1,7 +1,7 @@
 """One attempt's process, as the worker sees it: its messages, its spending, its run time and its end.
 
 `wait` returns only when every process of the attempt has ended, so nothing runs on after the log says that it ended.
-The run time is enforced twice: here, the handler is asked to stop at its `max_runtime_sec`; the keeper, which the
+The run time is enforced twice: here, the handler is asked to stop at its `max_runtime_sec`; the monitor, which the
 handler cannot influence, kills it ``KILL_AFTER_SEC`` later.
 """
 
@@ -21,44 +21,44 @@ from typing import Final
 import msgspec
 
 from sluicegate.clients.handler.budget import Ledger
-from sluicegate.clients.handler.call import REASON_BYTES_MAX, BudgetExceeded, Given
+from sluicegate.clients.handler.call import REASON_BYTES_MAX, BudgetExceeded, CallMessage
 from sluicegate.clients.handler.capabilities import NETWORK, RUNTIME
 from sluicegate.clients.handler.frames import (
     CALL_BYTES_MAX,
     BadFrame,
-    Frames,
+    FrameSplitter,
     Note,
     Raised,
     Returned,
     Spend,
-    Spent,
-    frame_of,
-    said,
+    SpendResponse,
+    decode_message,
+    encode_frame,
 )
-from sluicegate.clients.handler.judging import Terms
-from sluicegate.clients.handler.keeper import (
-    PROXIES,
+from sluicegate.clients.handler.judging import EnforcedLimits
+from sluicegate.clients.handler.messages import receive_message
+from sluicegate.clients.handler.monitor_process import (
+    PROXY_VARIABLES,
     REPORT_BYTES_MAX,
     WAIT_SEC_MAX,
+    AttemptRequest,
     Ended,
     Listening,
-    Request,
-    report_of,
+    decode_report,
 )
-from sluicegate.clients.handler.messages import receive_message
-from sluicegate.clients.handler.sandbox import Place
+from sluicegate.clients.handler.sandbox import HiddenPath
 from sluicegate.clients.handler.zygote_process import Zygote
 from sluicegate.clients.proxy.proxy import ForwardProxy
 from sluicegate.schemas.errors import BadInput
 
 KILL_AFTER_SEC: Final = 2.0
 """How long a handler has to end after its `max_runtime_sec` before it is killed."""
-LEAVING_SEC_MAX: Final = 0.2
+EXIT_TIMEOUT_SEC: Final = 0.2
 """How long a handler's process has to end after its result before it is killed."""
 PROCESSES_MAX: Final = 512
 """The most processes and threads of one attempt."""
 CHUNK_BYTES: Final = 65_536
-REST_BYTES_MAX: Final = 1 << 21
+DRAIN_BYTES_MAX: Final = 1 << 21
 """How much is read after the process has ended: more than a pipe can hold."""
 
 
@@ -70,7 +70,7 @@ class Breach(msgspec.Struct, frozen=True):
     prevented: bool
 
 
-class Ending(msgspec.Struct, frozen=True, kw_only=True):
+class ExitInfo(msgspec.Struct, frozen=True, kw_only=True):
     """How a handler's process ended. ``broken`` describes an invalid message."""
 
     said: Returned | Raised | None
@@ -79,16 +79,16 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     broken: str | None = None
 
 
-def spend_from(ledger: Ledger, budget: str, amount: str) -> Spent:
-    """Take an amount, in decimal digits, from a budget; the answer to the handler. An amount of 0 asks what is left."""
+def spend_from(ledger: Ledger, budget: str, amount: str) -> SpendResponse:
+    """Deduct an amount, in decimal digits, from a budget; return the response. An amount of 0 only reads it."""
     try:
-        wanted = Decimal(amount)
-        left = ledger.spend(budget, wanted) if wanted else ledger.left(budget)
+        value = Decimal(amount)
+        left = ledger.spend(budget, value) if value else ledger.get_remaining(budget)
     except BudgetExceeded as error:
-        return Spent(refused=str(error), exceeded=True)
+        return SpendResponse(refused=str(error), exceeded=True)
     except (BadInput, InvalidOperation) as error:
-        return Spent(refused=str(error))
-    return Spent(left=None if left is None else f"{left:f}")
+        return SpendResponse(refused=str(error))
+    return SpendResponse(left=None if left is None else f"{left:f}")
 
 
 class HandlerProcess:
@@ -101,46 +101,48 @@ class HandlerProcess:
         self,
         zygote: Zygote,
         handler: int,
-        given: Given,
-        terms: Terms,
+        call_message: CallMessage,
+        terms: EnforcedLimits,
         *,
-        hidden: Sequence[Place] = (),
+        hidden: Sequence[HiddenPath] = (),
         note: Callable[[str], None] = lambda _: None,
         log: Callable[[bytes], None] | None = None,
         processes_max: int = PROCESSES_MAX,
     ) -> None:
-        self._zygote, self._handler, self._given, self._terms = zygote, handler, given, terms
-        self._hidden, self._note, self._log = hidden, note, log
+        self._zygote, self._handler, self._call_message, self._terms = zygote, handler, call_message, terms
+        self._hidden, self._on_note, self._log = hidden, note, log
         self._processes_max = processes_max
         self.breaches: queue.SimpleQueue[Breach] = queue.SimpleQueue()
         self._ledger = Ledger(terms.budget)
-        self._told: set[str] = set()
+        self._reported_budgets: set[str] = set()
         self._lock = threading.Lock()
         self._proxy: ForwardProxy | None = None
-        self._frames = Frames()
+        self._frames = FrameSplitter()
         self._outgoing = bytearray()
-        self._said: Returned | Raised | None = None
-        self._broken: str | None = None
-        self._overran = self._killing = False
-        self._asked: str | None = None
-        self._leave_by: float | None = None
-        self._bell: int | None = None
-        self._printed: int | None = None
+        self._result: Returned | Raised | None = None
+        self._frame_error: str | None = None
+        self._overran = self._kill_requested = False
+        self._stop_reason: str | None = None
+        self._exit_deadline: float | None = None
+        self._stop_fd: int | None = None
+        self._log_fd: int | None = None
         self._status: socket.socket | None = None
 
     def start(self) -> None:
         """Fork the process. Raises Unavailable or BadInput if it cannot start."""
-        isolation = self._zygote.ready().isolation
+        isolation = self._zygote.wait_until_ready().isolation
         environment: dict[str, str] = {}
-        self._outgoing += frame_of(self._given, CALL_BYTES_MAX)  # first, so that an error leaves nothing open
+        self._outgoing += encode_frame(
+            self._call_message, CALL_BYTES_MAX
+        )  # first, so that an error leaves nothing open
         self._outgoing_max = len(self._outgoing) + CHUNK_BYTES
         if self._terms.network is not None:
-            self._proxy = ForwardProxy(self._terms.network, self._refused)
+            self._proxy = ForwardProxy(self._terms.network, self._on_proxy_refusal)
             if not isolation.namespaces:
                 self._proxy.start()
-                environment |= dict.fromkeys(PROXIES, str(self._proxy.url))
+                environment |= dict.fromkeys(PROXY_VARIABLES, str(self._proxy.url))
         runtime = self._terms.runtime_sec_max
-        request = Request(
+        request = AttemptRequest(
             handler=self._handler,
             namespaces=isolation.namespaces,
             network=self._terms.network is not None,
@@ -149,61 +151,61 @@ class HandlerProcess:
             processes_max=self._processes_max,
             kill_after_sec=None if runtime is None else runtime + KILL_AFTER_SEC,
         )
-        self._open(request)
+        self._spawn(request)
 
-    def _open(self, request: Request) -> None:
-        self._up, up = os.pipe()
-        down, self._down = os.pipe()
-        bell, ringing = os.pipe()
+    def _spawn(self, request: AttemptRequest) -> None:
+        self._read_fd, up = os.pipe()
+        down, self._write_fd = os.pipe()
+        stop_read, stop_write = os.pipe()
         if self._log is None:
-            printed = os.open(os.devnull, os.O_WRONLY)
+            log_write = os.open(os.devnull, os.O_WRONLY)
         else:
-            self._printed, printed = os.pipe()
+            self._log_fd, log_write = os.pipe()
         with self._lock:
-            self._bell = ringing
-        theirs = [up, down, bell, printed]
+            self._stop_fd = stop_write
+        child_fds = [up, down, stop_read, log_write]
         self.started_at = time.monotonic()
         try:
-            status = self._zygote.fork(request, theirs)
+            status = self._zygote.fork(request, child_fds)
         except BaseException:
             self._close()
             raise
         finally:
-            for descriptor in theirs:
+            for descriptor in child_fds:
                 os.close(descriptor)
-        for ours_to_use in (self._up, self._down, self._printed):
-            if ours_to_use is not None:
-                os.set_blocking(ours_to_use, False)
+        for worker_fd in (self._read_fd, self._write_fd, self._log_fd):
+            if worker_fd is not None:
+                os.set_blocking(worker_fd, False)
         with self._lock:
             self._status = status
-            self._pass_on()
+            self._forward_stop_and_kill()
 
-    def ask(self, reason: str) -> None:
+    def request_stop(self, reason: str) -> None:
         """Ask the handler to stop, also if it has not started yet. Only the first reason is kept."""
         with self._lock:
-            self._asked = self._asked or reason
-            self._pass_on()
+            self._stop_reason = self._stop_reason or reason
+            self._forward_stop_and_kill()
 
     def kill(self) -> None:
         """Kill all its processes now, or as soon as it has started."""
         with self._lock:
-            self._killing = True
-            self._pass_on()
+            self._kill_requested = True
+            self._forward_stop_and_kill()
 
-    def _pass_on(self) -> None:
-        if self._bell is not None and self._asked is not None:
+    def _forward_stop_and_kill(self) -> None:
+        if self._stop_fd is not None and self._stop_reason is not None:
             with suppress(OSError):
-                os.write(self._bell, self._asked.encode(errors="replace")[:REASON_BYTES_MAX])
-            os.close(self._bell)  # every process of the handler notices that it is closed
-            self._bell = None
-        if self._status is not None and self._killing:
+                os.write(self._stop_fd, self._stop_reason.encode(errors="replace")[:REASON_BYTES_MAX])
+            os.close(self._stop_fd)  # every process of the handler notices that it is closed
+            self._stop_fd = None
+        if self._status is not None and self._kill_requested:
             with suppress(OSError):
                 self._status.send(b"kill")
 
-    def _refused(self, detail: str) -> None:
+    def _on_proxy_refusal(self, detail: str) -> None:
         self.breaches.put(Breach(NETWORK, detail, prevented=True))
 
-    def wait(self) -> Ending:
+    def wait(self) -> ExitInfo:
         """Serve the process until it has ended. On any error it is killed, and everything is closed."""
         try:
             return self._serve()
@@ -212,61 +214,63 @@ class HandlerProcess:
             self._close()
             raise
 
-    def _serve(self) -> Ending:
+    def _serve(self) -> ExitInfo:
         ended: Ended | None = None
         runtime = self._terms.runtime_sec_max
         deadline = None if runtime is None else self.started_at + runtime
         status = self._status
         assert status is not None
-        with selectors.DefaultSelector() as looking:
-            looking.register(status, selectors.EVENT_READ)
-            looking.register(self._up, selectors.EVENT_READ)
-            if self._printed is not None:
-                looking.register(self._printed, selectors.EVENT_READ)
+        with selectors.DefaultSelector() as selector:
+            selector.register(status, selectors.EVENT_READ)
+            selector.register(self._read_fd, selectors.EVENT_READ)
+            if self._log_fd is not None:
+                selector.register(self._log_fd, selectors.EVENT_READ)
             while ended is None:
-                self._send(looking)
-                until = min((at for at in (deadline, self._leave_by) if at is not None), default=float("inf"))
-                ready = {key.fd for key, _ in looking.select(min(max(until - time.monotonic(), 0), WAIT_SEC_MAX))}
-                if self._leave_by is not None and time.monotonic() >= self._leave_by:
-                    self._leave_by = None
+                self._flush_outgoing(selector)
+                wake_at = min((at for at in (deadline, self._exit_deadline) if at is not None), default=float("inf"))
+                ready = {key.fd for key, _ in selector.select(min(max(wake_at - time.monotonic(), 0), WAIT_SEC_MAX))}
+                if self._exit_deadline is not None and time.monotonic() >= self._exit_deadline:
+                    self._exit_deadline = None
                     self.kill()
                 if deadline is not None and time.monotonic() >= deadline:
                     deadline = None
-                    self._overrun(runtime)
-                if self._up in ready and not self._hear():
-                    looking.unregister(self._up)
-                if self._printed in ready and not self._copy():
-                    looking.unregister(self._printed)
+                    self._on_deadline(runtime)
+                if self._read_fd in ready and not self._read_messages():
+                    selector.unregister(self._read_fd)
+                if self._log_fd in ready and not self._copy_log():
+                    selector.unregister(self._log_fd)
                 if status.fileno() in ready:
-                    ended = self._report(status)
+                    ended = self._receive_report(status)
         # Read what is left, but not for ever: another process may still hold the pipes.
-        self._rest(self._hear)
-        if self._printed is not None:
-            self._rest(self._copy)
-        self._close(again=ended.again)
-        # The keeper started its clock later, so what it killed for its run time has overrun here, too.
+        self._drain(self._read_messages)
+        if self._log_fd is not None:
+            self._drain(self._copy_log)
+        self._close(reuse_sandbox=ended.again)
+        # The monitor process started its clock later, so if it killed at its deadline, the limit was exceeded.
         overran = self._overran or ended.why == "deadline"
-        return Ending(said=self._said, ended=ended, overran=overran, broken=self._broken)
+        return ExitInfo(said=self._result, ended=ended, overran=overran, broken=self._frame_error)
 
-    def _rest(self, take: Callable[[], bool]) -> None:
-        for _ in range(REST_BYTES_MAX // CHUNK_BYTES):
-            if not take():
+    def _drain(self, read_chunk: Callable[[], bool]) -> None:
+        for _ in range(DRAIN_BYTES_MAX // CHUNK_BYTES):
+            if not read_chunk():
                 return
 
-    def _overrun(self, runtime: float | None) -> None:
-        if self._said is None:
+    def _on_deadline(self, runtime: float | None) -> None:
+        if self._result is None:
             self._overran = True
-            self.ask(f"`{RUNTIME}` of {runtime:g} s is over")
+            self.request_stop(f"`{RUNTIME}` of {runtime:g} s is over")
 
-    def _report(self, status: socket.socket) -> Ended | None:
-        """The keeper's report; None if the process still runs."""
+    def _receive_report(self, status: socket.socket) -> Ended | None:
+        """Receive a report from the monitor process. Return None if the handler still runs."""
         try:
             try:
-                words, descriptors = receive_message(status, REPORT_BYTES_MAX, 1)
+                data, descriptors = receive_message(status, REPORT_BYTES_MAX, 1)
             except ConnectionResetError:  # it ended before it read our last message; its report still comes
-                words, descriptors = receive_message(status, REPORT_BYTES_MAX, 1)
+                data, descriptors = receive_message(status, REPORT_BYTES_MAX, 1)
             report = (
-                report_of(words) if words else Ended(why="sandbox", detail="the process that supervises it was killed")
+                decode_report(data)
+                if data
+                else Ended(why="sandbox", detail="the process that supervises it was killed")
             )
         except (OSError, msgspec.MsgspecError) as error:
             return Ended(why="sandbox", detail=f"the process that supervises it sent an invalid message: {error}")
@@ -279,61 +283,61 @@ class HandlerProcess:
             self._proxy.start(listener)
         return None
 
-    def _hear(self) -> bool:
+    def _read_messages(self) -> bool:
         """Read messages of the process; returns False if there are none at the moment, or none any more."""
         try:
-            data = os.read(self._up, CHUNK_BYTES)
+            data = os.read(self._read_fd, CHUNK_BYTES)
         except BlockingIOError:
             return False
-        if not data or self._broken is not None:
+        if not data or self._frame_error is not None:
             return False
         try:
-            for frame in self._frames.take(data):
-                self._take(frame)
+            for frame in self._frames.feed(data):
+                self._handle_frame(frame)
         except BadFrame as error:
-            self._broken = str(error)
+            self._frame_error = str(error)
             self.kill()
         return True
 
-    def _take(self, frame: bytes) -> None:
-        if self._said is not None:  # only the first result counts; the rest is being killed
+    def _handle_frame(self, frame: bytes) -> None:
+        if self._result is not None:  # only the first result counts; the rest is being killed
             return
-        word = said(frame)
-        if isinstance(word, Note):
-            self._note(word.text)
-        elif isinstance(word, Spend):
-            self._outgoing += frame_of(self._spend(word))
+        message = decode_message(frame)
+        if isinstance(message, Note):
+            self._on_note(message.text)
+        elif isinstance(message, Spend):
+            self._outgoing += encode_frame(self._spend(message))
             if len(self._outgoing) > self._outgoing_max:
                 raise BadFrame("it sends requests but does not read the answers")
         else:
-            self._said = word
-            self._leave_by = time.monotonic() + LEAVING_SEC_MAX
+            self._result = message
+            self._exit_deadline = time.monotonic() + EXIT_TIMEOUT_SEC
 
-    def _spend(self, asked: Spend) -> Spent:
-        answer = spend_from(self._ledger, asked.budget, asked.amount)
-        if answer.exceeded and asked.budget not in self._told:
-            self._told.add(asked.budget)
-            self.breaches.put(Breach(asked.budget, str(answer.refused), prevented=True))
-        return answer
+    def _spend(self, request: Spend) -> SpendResponse:
+        response = spend_from(self._ledger, request.budget, request.amount)
+        if response.exceeded and request.budget not in self._reported_budgets:
+            self._reported_budgets.add(request.budget)
+            self.breaches.put(Breach(request.budget, str(response.refused), prevented=True))
+        return response
 
-    def _send(self, looking: selectors.BaseSelector) -> None:
+    def _flush_outgoing(self, selector: selectors.BaseSelector) -> None:
         try:
             while self._outgoing:
-                del self._outgoing[: os.write(self._down, self._outgoing[:CHUNK_BYTES])]
+                del self._outgoing[: os.write(self._write_fd, self._outgoing[:CHUNK_BYTES])]
         except BlockingIOError:
-            if self._down not in looking.get_map():
-                looking.register(self._down, selectors.EVENT_WRITE)
+            if self._write_fd not in selector.get_map():
+                selector.register(self._write_fd, selectors.EVENT_WRITE)
             return
         except BrokenPipeError:  # it has ended, or does not read any more
             self._outgoing.clear()
-        if self._down in looking.get_map():
-            looking.unregister(self._down)
+        if self._write_fd in selector.get_map():
+            selector.unregister(self._write_fd)
 
-    def _copy(self) -> bool:
-        assert self._printed is not None
+    def _copy_log(self) -> bool:
+        assert self._log_fd is not None
         assert self._log is not None
         try:
-            data = os.read(self._printed, CHUNK_BYTES)
+            data = os.read(self._log_fd, CHUNK_BYTES)
         except BlockingIOError:
             return False
         if data:
@@ -341,17 +345,17 @@ class HandlerProcess:
                 self._log(data)
         return bool(data)
 
-    def _close(self, *, again: bool = False) -> None:
+    def _close(self, *, reuse_sandbox: bool = False) -> None:
         with self._lock:
-            if again and self._status is not None and not self._killing:
-                self._zygote.take_back(self._status, network=self._terms.network is not None)
+            if reuse_sandbox and self._status is not None and not self._kill_requested:
+                self._zygote.release_sandbox(self._status, network=self._terms.network is not None)
                 self._status = None
             proxy, self._proxy = self._proxy, None
-            for descriptor in (self._up, self._down, self._bell, self._printed):
+            for descriptor in (self._read_fd, self._write_fd, self._stop_fd, self._log_fd):
                 if descriptor is not None:
                     os.close(descriptor)
             if self._status is not None:
                 self._status.close()
-            self._bell = self._status = None
+            self._stop_fd = self._status = None
         if proxy is not None:
             proxy.stop()

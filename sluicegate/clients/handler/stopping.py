@@ -85,7 +85,7 @@ class Stopping:
             self._event.set()
 
 
-class Answer(msgspec.Struct, frozen=True):
+class StopResponse(msgspec.Struct, frozen=True):
     """The answer to one stop command for one attempt."""
 
     command_id: str
@@ -93,43 +93,45 @@ class Answer(msgspec.Struct, frozen=True):
     detail: str
 
 
-class StopAnswers:
+class StopTracker:
     """The stop commands for one attempt, and which of them need an answer. Times are monotonic seconds.
 
     ``ask`` tells the handler to stop, with a reason; ``kill`` kills it.
     """
 
     def __init__(self, ask: Callable[[str], None], kill: Callable[[], None]) -> None:
-        self._ask, self._kill = ask, kill
-        self._due: dict[str, float] = {}
-        self._asked: set[str] = set()
+        self._request_stop, self._kill = ask, kill
+        self._deadlines: dict[str, float] = {}
+        self._seen_command_ids: set[str] = set()
         self.killed = False
 
-    def ask(self, stop: Stop, now: float) -> None:
+    def add_command(self, stop: Stop, now: float) -> None:
         """Ask the handler to stop, once per command."""
-        if stop.command_id in self._asked:
+        if stop.command_id in self._seen_command_ids:
             return
-        self._asked.add(stop.command_id)
-        self._due[stop.command_id] = now + STOP_WITHIN_SEC
-        because = f": {stop.reason}" if stop.reason else ""
-        self._ask(f"`{stop.by}` stopped `{stop.scope}`{because}")
+        self._seen_command_ids.add(stop.command_id)
+        self._deadlines[stop.command_id] = now + STOP_WITHIN_SEC
+        reason_suffix = f": {stop.reason}" if stop.reason else ""
+        self._request_stop(f"`{stop.by}` stopped `{stop.scope}`{reason_suffix}")
 
-    def ended(self, *, stopped: bool) -> list[Answer]:
-        """The answers after the handler has ended; ``stopped`` means that it did not return."""
-        word: StopWord = "stopped" if stopped else "already_finished"
-        how = "the handler stopped" if stopped else "the handler had already finished, and its result counts"
+    def on_handler_ended(self, *, stopped: bool) -> list[StopResponse]:
+        """Return the responses after the handler has ended; ``stopped`` means that it did not return."""
+        outcome: StopWord = "stopped" if stopped else "already_finished"
+        detail = "the handler stopped" if stopped else "the handler had already finished, and its result counts"
         if stopped and self.killed:
-            how = f"the handler did not stop within {STOP_WITHIN_SEC:g} s and was killed"
-        due, self._due = self._due, {}
-        return [Answer(command_id, word, how) for command_id in due]
+            detail = f"the handler did not stop within {STOP_WITHIN_SEC:g} s and was killed"
+        deadlines, self._deadlines = self._deadlines, {}
+        return [StopResponse(command_id, outcome, detail) for command_id in deadlines]
 
-    def overdue(self, now: float) -> list[Answer]:
+    def enforce_deadlines(self, now: float) -> list[StopResponse]:
         """Kill a handler that did not stop in time; answer `unknown` if it still does not end."""
-        if not self.killed and any(now >= due for due in self._due.values()):
+        if not self.killed and any(now >= deadline for deadline in self._deadlines.values()):
             self.killed = True
             self._kill()
-        late = [command_id for command_id, due in self._due.items() if now >= due + KILLED_WITHIN_SEC]
-        for command_id in late:
-            del self._due[command_id]
-        how = f"the handler did not stop within {STOP_WITHIN_SEC:g} s, and killing it had no effect"
-        return [Answer(command_id, "unknown", how) for command_id in late]
+        overdue_ids = [
+            command_id for command_id, deadline in self._deadlines.items() if now >= deadline + KILLED_WITHIN_SEC
+        ]
+        for command_id in overdue_ids:
+            del self._deadlines[command_id]
+        detail = f"the handler did not stop within {STOP_WITHIN_SEC:g} s, and killing it had no effect"
+        return [StopResponse(command_id, "unknown", detail) for command_id in overdue_ids]

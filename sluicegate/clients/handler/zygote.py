@@ -2,7 +2,7 @@
 
 A handler's process must not inherit the worker's threads, files, logins and keys, and a new Python for every job would
 be slow. So the worker first starts this clean process with one thread. It reads the handlers once from standard input
-and forks a keeper for each attempt (`keeper`) or for many (`cell`). It ends with the worker.
+and forks a monitor for one attempt (`monitor_process`) or for many (`namespace_sandbox`). It ends with the worker.
 """
 
 from __future__ import annotations
@@ -21,20 +21,20 @@ from typing import Final, NoReturn
 import msgspec
 
 from sluicegate.clients.handler import sandbox
-from sluicegate.clients.handler.call import Handler, rehearse
-from sluicegate.clients.handler.cell import keep_cell, probe
-from sluicegate.clients.handler.keeper import (
-    DESCRIPTORS,
+from sluicegate.clients.handler.call import Handler, warm_up
+from sluicegate.clients.handler.messages import receive_message, send_message
+from sluicegate.clients.handler.monitor_process import (
     REPORT_BYTES_MAX,
     REQUEST_BYTES_MAX,
+    REQUEST_FDS_MAX,
+    AttemptRequest,
     Ended,
-    Request,
-    keep_process,
-    threads,
+    count_threads,
+    supervise_process,
 )
-from sluicegate.clients.handler.messages import receive_message, send_message
+from sluicegate.clients.handler.namespace_sandbox import probe_namespaces, supervise_sandbox
 
-LOOK_SEC: Final = 1.0
+PARENT_CHECK_SEC: Final = 1.0
 """How often it checks that its worker still runs, besides noticing a closed socket."""
 
 
@@ -46,7 +46,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     threads: int = 1
 
 
-class Brought(msgspec.Struct, frozen=True):
+class ZygoteInput(msgspec.Struct, frozen=True):
     """The input of the zygote: the import path, the pickled handlers with their names, and their environment."""
 
     path: list[str]
@@ -55,10 +55,10 @@ class Brought(msgspec.Struct, frozen=True):
     namespaces: bool = True
 
 
-def _load(brought: Brought) -> tuple[list[Handler], str | None]:
-    sys.path[:] = brought.path
+def _load_handlers(zygote_input: ZygoteInput) -> tuple[list[Handler], str | None]:
+    sys.path[:] = zygote_input.path
     handlers: list[Handler] = []
-    for name, pickled in brought.handlers:
+    for name, pickled in zygote_input.handlers:
         try:
             handlers.append(pickle.loads(pickled))  # noqa: S301  # from the worker that started this process
         except BaseException as error:  # noqa: BLE001  # importing the user's module may raise anything
@@ -66,12 +66,14 @@ def _load(brought: Brought) -> tuple[list[Handler], str | None]:
     return handlers, None
 
 
-def _keep(request: Request, handlers: list[Handler], descriptors: list[int]) -> NoReturn:
+def _run_monitor(request: AttemptRequest, handlers: list[Handler], descriptors: list[int]) -> NoReturn:
     """Run attempts in this forked process, and report to the worker how the last one ended."""
     status = socket.socket(fileno=descriptors[0])
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     try:
-        ended = (keep_cell if request.namespaces else keep_process)(request, handlers, status, descriptors[1:])
+        ended = (supervise_sandbox if request.namespaces else supervise_process)(
+            request, handlers, status, descriptors[1:]
+        )
     except Exception as error:  # noqa: BLE001  # on any error, the handler must not run without its limits
         ended = Ended(why="sandbox", detail=f"{type(error).__name__}: {error}"[: REPORT_BYTES_MAX // 2])
     with suppress(OSError):
@@ -80,18 +82,18 @@ def _keep(request: Request, handlers: list[Handler], descriptors: list[int]) -> 
 
 
 def _serve(control: socket.socket, handlers: list[Handler], parent: int) -> None:
-    control.settimeout(LOOK_SEC)
+    control.settimeout(PARENT_CHECK_SEC)
     while os.getppid() == parent:
         try:
-            words, descriptors = receive_message(control, REQUEST_BYTES_MAX, DESCRIPTORS)
+            data, descriptors = receive_message(control, REQUEST_BYTES_MAX, REQUEST_FDS_MAX)
         except TimeoutError:
             continue
-        if not words:
+        if not data:
             return
-        request = msgspec.json.decode(words, type=Request)
+        request = msgspec.json.decode(data, type=AttemptRequest)
         if os.fork() == 0:
             control.close()
-            _keep(request, handlers, descriptors)
+            _run_monitor(request, handlers, descriptors)
         for descriptor in descriptors:
             os.close(descriptor)
 
@@ -100,30 +102,30 @@ def main() -> int:
     """Serve one worker."""
     parent = os.getppid()
     control = socket.socket(fileno=int(sys.argv[1]))
-    brought = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Brought)
-    nothing = os.open(os.devnull, os.O_RDONLY)
-    os.dup2(nothing, 0)
-    os.close(nothing)
+    zygote_input = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=ZygoteInput)
+    null_fd = os.open(os.devnull, os.O_RDONLY)
+    os.dup2(null_fd, 0)
+    os.close(null_fd)
     isolation = sandbox.Isolation(namespaces=False, why="switched off")
-    if brought.namespaces:
-        isolation = probe(Path("/var/empty") if Path("/var/empty").is_dir() else Path("/tmp"))  # noqa: S108  # covered
-    handlers, failed = _load(brought)
+    if zygote_input.namespaces:
+        isolation = probe_namespaces(Path("/var/empty") if Path("/var/empty").is_dir() else Path("/tmp"))  # noqa: S108  # covered
+    handlers, load_error = _load_handlers(zygote_input)
     os.environ.clear()  # what an import has put there, such as the secrets of a `.env` file, is not for handlers
-    os.environ.update(brought.environment)
+    os.environ.update(zygote_input.environment)
     if any(inspect.iscoroutinefunction(handler) for handler in handlers):
         __import__("asyncio")  # import once here instead of in every attempt
     if not isolation.namespaces:
         with suppress(ImportError):
-            __import__("psutil")  # import once here instead of in every keeper
-    thread_count = max(threads([os.getpid()]), 1)
-    send_message(control, msgspec.json.encode(Hello(isolation=isolation, failed=failed, threads=thread_count)))
-    if failed is not None:
+            __import__("psutil")  # import once here instead of in every monitor process
+    thread_count = max(count_threads([os.getpid()]), 1)
+    send_message(control, msgspec.json.encode(Hello(isolation=isolation, failed=load_error, threads=thread_count)))
+    if load_error is not None:
         return 1
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the keepers
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the monitor processes
     with suppress(OSError):
-        sandbox.let_be_inspected(False)
+        sandbox.set_dumpable(False)
     sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]  # handlers inherit it
-    rehearse()
+    warm_up()
     gc.collect()
     gc.freeze()  # the garbage collector no longer touches this memory, so forks can share it
     _serve(control, handlers, parent)

@@ -1,4 +1,4 @@
-"""What an agent writes to `job.intents`: intents, answers and reasons, checked and encrypted."""
+"""Build the events that an agent writes to `job.intents`, with their contents validated and encrypted."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from typing import Any, Final, Protocol, TypedDict
 import msgspec
 
 from sluicegate.clients.jobs.outcomes import OpenQuestion
-from sluicegate.clients.jobs.strict_json import json_bytes
+from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.schemas.errors import BadInput, RecordTooLarge
 from sluicegate.schemas.events import Answer, Ask, Intent, Sealed
-from sluicegate.schemas.files.names import misspelt_ids, misspelt_names
+from sluicegate.schemas.files.names import check_ids, check_topic_and_tags
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, job_hash, seal
 from sluicegate.schemas.sealing import Keyring, NoKeyring
@@ -32,7 +32,7 @@ class AgentSigner(Signer, Protocol):
 
 
 def new_job_id() -> str:
-    """A new, random job id."""
+    """Return a new, random job id."""
     return f"job-{uuid.uuid4().hex}"
 
 
@@ -73,30 +73,24 @@ def build_intent(
     plan_hash: str | None = None,
     tool_hash: str | None = None,
 ) -> Intent:
-    """The intent for a job. The same arguments give the same bytes and hash. Raises BadInput, BadPayload."""
-    if isinstance(risk_tags, str) or isinstance(parents, str):
-        raise BadInput("`risk_tags` and `parents` must be lists of strings, not one string")
-    if not (0 < len(topic) <= CHARS_MAX and 0 < len(job_id) <= CHARS_MAX):
-        what = f"topic `{topic[:40]}` and job id `{job_id[:40]}`"
-        raise BadInput(f"{what} must each have 1 to {CHARS_MAX} characters")
-    if confidence is not None and not (math.isfinite(confidence) and 0 <= confidence <= 1):
-        raise BadInput(f"confidence must be between 0 and 1, not `{confidence}`")
+    """Build the intent for a job. Equal arguments give equal bytes and hash. Raises BadInput, BadPayload."""
+    _check_arguments(topic, job_id, risk_tags, parents, confidence)
     ask = Ask(reason=ask) if isinstance(ask, str) else ask
     if ask is not None and ask.reason:
-        # The agent's words are encrypted, and shown as its own. The reason of a request is written by policy.
+        # The agent's reason goes into the encrypted context. The `reason` of a request comes only from policy.
         context = {"asks": ask.reason} if context is None else {"asks": ask.reason, "context": context}
         ask = msgspec.structs.replace(ask, reason="")
-    content = json_bytes(payload)
+    content = to_json_bytes(payload)
     if len(content) + SALT_BYTES > payload_bytes_max:
         text = f"the payload has {len(content) + SALT_BYTES} bytes, more than `payload_bytes_max` ({payload_bytes_max})"
         raise RecordTooLarge(f"{text}; send it in several smaller calls, or store it elsewhere and submit a link")
-    case = None if context is None else json_bytes(context)
-    if case is not None and len(case) > CONTEXT_BYTES_MAX:
+    context_json = None if context is None else to_json_bytes(context)
+    if context_json is not None and len(context_json) > CONTEXT_BYTES_MAX:
         raise RecordTooLarge(
-            f"the context has {len(case)} bytes, more than {CONTEXT_BYTES_MAX}; give reviewers a shorter one"
+            f"the context has {len(context_json)} bytes, more than {CONTEXT_BYTES_MAX}; give reviewers a shorter one"
         )
-    salt, own_case = signer.salt(job_id), f"{job_id}#context"
-    ring = NoKeyring() if keys is None else keys
+    salt, context_id = signer.salt(job_id), f"{job_id}#context"
+    keyring = NoKeyring() if keys is None else keys
     key_id = job_key(tenant, agent_id, now_ms, job_id).text
     intent = Intent(
         job_id=job_id,
@@ -116,43 +110,59 @@ def build_intent(
         tenant=tenant,
         tool_hash=tool_hash,
     )
-    _check_spelling(intent)  # before a key is asked for
-    sealed = ring.seal(content, salt, key_id, job_id)
-    claims = None if case is None else ring.seal(case, signer.salt(own_case), key_id, own_case)
-    return msgspec.structs.replace(intent, payload=sealed, context=claims)
+    _check_spelling(intent)  # before a key is requested
+    sealed_payload = keyring.seal(content, salt, key_id, job_id)
+    sealed_context = (
+        None if context_json is None else keyring.seal(context_json, signer.salt(context_id), key_id, context_id)
+    )
+    return msgspec.structs.replace(intent, payload=sealed_payload, context=sealed_context)
+
+
+def _check_arguments(
+    topic: str, job_id: str, risk_tags: Sequence[str], parents: Sequence[str], confidence: float | None
+) -> None:
+    if isinstance(risk_tags, str) or isinstance(parents, str):
+        raise BadInput("`risk_tags` and `parents` must be lists of strings, not one string")
+    if not (0 < len(topic) <= CHARS_MAX and 0 < len(job_id) <= CHARS_MAX):
+        subject = f"topic `{topic[:40]}` and job id `{job_id[:40]}`"
+        raise BadInput(f"{subject} must each have 1 to {CHARS_MAX} characters")
+    if confidence is not None and not (math.isfinite(confidence) and 0 <= confidence <= 1):
+        raise BadInput(f"confidence must be between 0 and 1, not `{confidence}`")
 
 
 def _check_spelling(intent: Intent) -> None:
-    """Raises BadInput for a name or id that the gate would refuse."""
-    misspelt = misspelt_names(intent.topic, intent.risk_tags) or misspelt_ids(intent)
+    """Raise BadInput for a name or id that the gate would refuse."""
+    misspelt = check_topic_and_tags(intent.topic, intent.risk_tags) or check_ids(intent)
     if misspelt is not None:
         raise BadInput(misspelt)
 
 
-def sealed_words(
+def seal_agent_text(
     signer: AgentSigner,
     tenant: str,
     agent_id: str,
     job_id: str,
-    about: str,
-    words: Any,
+    subject: str,
+    value: Any,
     *,
     keys: Keyring | None = None,
     now_ms: int = 0,
 ) -> Sealed:
-    """What an agent says of its job or run, as any JSON value, encrypted. Raises BadPayload, RecordTooLarge.
+    """Encrypt an agent's answer or reason (any JSON value) for a job or run. Raises BadPayload, RecordTooLarge.
 
-    ``about`` names what it answers, such as a question's id. The same arguments give the same bytes.
+    ``subject`` names what it answers, such as a question's id. The same arguments give the same bytes.
     """
-    ring: Keyring = NoKeyring() if keys is None else keys
-    own = f"{job_id}#{about}"
-    sealed = ring.seal(json_bytes(words), signer.salt(own), job_key(tenant, agent_id, now_ms, job_id).text, own)
+    keyring: Keyring = NoKeyring() if keys is None else keys
+    text_id = f"{job_id}#{subject}"
+    sealed = keyring.seal(
+        to_json_bytes(value), signer.salt(text_id), job_key(tenant, agent_id, now_ms, job_id).text, text_id
+    )
     if len(sealed.content) > ANSWER_BYTES_MAX:
         raise RecordTooLarge(f"this text has {len(sealed.content)} bytes, more than {ANSWER_BYTES_MAX}; shorten it")
     return sealed
 
 
-def why_cancelled(
+def seal_cancel_reason(
     signer: AgentSigner,
     tenant: str,
     agent_id: str,
@@ -162,10 +172,10 @@ def why_cancelled(
     keys: Keyring | None = None,
     now_ms: int = 0,
 ) -> Sealed | None:
-    """The reason for which an agent cancels its job or run, encrypted; None if it gives none."""
+    """Encrypt an agent's reason for cancelling its job or run. Return None if there is no reason."""
     if not reason:
         return None
-    return sealed_words(signer, tenant, agent_id, job_id, "cancel", reason, keys=keys, now_ms=now_ms)
+    return seal_agent_text(signer, tenant, agent_id, job_id, "cancel", reason, keys=keys, now_ms=now_ms)
 
 
 def build_answer(
@@ -178,9 +188,9 @@ def build_answer(
     keys: Keyring | None = None,
     now_ms: int = 0,
 ) -> Answer:
-    """The event that answers a reviewer's question with any JSON value. Raises BadPayload, RecordTooLarge."""
-    job_id, about = question.job_id, question.question_id
-    sealed = sealed_words(signer, tenant, agent_id, job_id, about, answer, keys=keys, now_ms=now_ms)
+    """Build the event that answers a reviewer's question with any JSON value. Raises BadPayload, RecordTooLarge."""
+    job_id, question_id = question.job_id, question.question_id
+    sealed = seal_agent_text(signer, tenant, agent_id, job_id, question_id, answer, keys=keys, now_ms=now_ms)
     return Answer(
         job_id=question.job_id,
         agent_id=agent_id,

@@ -30,15 +30,15 @@ DEFAULT_PORTS: Final = frozenset({443, 80})
 ENTRIES_MAX: Final = 1_000
 NAME_CHARS_MAX: Final = 253
 SHOWN_CHARS_MAX: Final = 200
-"""How many characters of foreign text a message shows."""
+"""How many characters of untrusted text a message shows."""
 
 _LABEL: Final = re.compile(r"[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?")
 _PORT: Final = re.compile(r"[1-9][0-9]{0,4}")
 _LIKE_A_NUMBER: Final = re.compile(r"[0-9]+|0x[0-9a-f]*")
 _UNICAST: Final = ipaddress.IPv6Network("2000::/3")
-_SPECIAL: Final[tuple[Network, ...]] = tuple(
-    ipaddress.ip_network(each)
-    for each in (
+_SPECIAL_NETWORKS: Final[tuple[Network, ...]] = tuple(
+    ipaddress.ip_network(cidr)
+    for cidr in (
         "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.0.0.0/24 192.0.2.0/24 "
         "192.31.196.0/24 192.52.193.0/24 192.88.99.0/24 192.168.0.0/16 192.175.48.0/24 198.18.0.0/15 198.51.100.0/24 "
         "203.0.113.0/24 224.0.0.0/4 240.0.0.0/4 "
@@ -61,55 +61,55 @@ class Target(msgspec.Struct, frozen=True):
         return f"{host}:{self.port}"
 
 
-class Unspeakable(BadInput):
+class InvalidTarget(BadInput):
     """An invalid or ambiguous host or port."""
 
 
-def printable(text: str, chars_max: int = SHOWN_CHARS_MAX) -> str:
-    """Foreign text for a log line: shortened, and everything but printable ASCII is escaped."""
+def to_printable(text: str, chars_max: int = SHOWN_CHARS_MAX) -> str:
+    """Shorten untrusted text for a log line, and escape everything but printable ASCII."""
     cut = text[:chars_max]
-    shown = "".join(sign if " " <= sign <= "~" else f"\\u{{{ord(sign):x}}}" for sign in cut)
-    return (shown if len(shown) <= chars_max else shown[:chars_max]) + ("..." if len(text) > chars_max else "")
+    escaped = "".join(char if " " <= char <= "~" else f"\\u{{{ord(char):x}}}" for char in cut)
+    return (escaped if len(escaped) <= chars_max else escaped[:chars_max]) + ("..." if len(text) > chars_max else "")
 
 
 def parse_port(text: str) -> int:
-    """A port in plain decimal. Raises Unspeakable."""
+    """Parse a port in plain decimal. Raises `InvalidTarget`."""
     port = int(text) if _PORT.fullmatch(text) else 0
     if not 0 < port < 65_536:
-        raise Unspeakable(f"`{printable(text)}` is not a port; use a number from 1 to 65535")
+        raise InvalidTarget(f"`{to_printable(text)}` is not a port; use a number from 1 to 65535")
     return port
 
 
 def parse_host(text: str) -> str | Address:
-    """A host as an address, or as a name in lower case without a final dot. Raises Unspeakable.
+    """Parse a host as an address, or as a name in lower case without a final dot. Raises `InvalidTarget`.
 
     IPv4 addresses must be in dotted decimal, because programs read other forms differently. IPv6 addresses need
     brackets and no zone. Names must be ASCII (`xn--` for others).
     """
     if text.startswith("[") and text.endswith("]"):
-        return _ipv6(text[1:-1])
+        return _parse_ipv6(text[1:-1])
     host = text.lower() if text.isascii() else text
     host = host.removesuffix(".")
     labels = host.split(".")
     if not host or len(host) > NAME_CHARS_MAX or not all(_LABEL.fullmatch(label) for label in labels):
-        raise Unspeakable(f"`{printable(text)}` is not a host name; use ASCII, with `xn--` for other letters")
+        raise InvalidTarget(f"`{to_printable(text)}` is not a host name; use ASCII, with `xn--` for other letters")
     if not _LIKE_A_NUMBER.fullmatch(labels[-1]):
         return host
     try:
         return ipaddress.IPv4Address(host)
     except ValueError:
-        raise Unspeakable(f"`{printable(text)}` is not an IPv4 address; write it like `192.0.2.1`") from None
+        raise InvalidTarget(f"`{to_printable(text)}` is not an IPv4 address; write it like `192.0.2.1`") from None
 
 
-def _ipv6(text: str) -> Address:
+def _parse_ipv6(text: str) -> Address:
     try:
         return ipaddress.IPv6Address(text.replace("%", "no zone"))
     except ValueError:
-        raise Unspeakable(f"`[{printable(text)}]` is not an IPv6 address; write it without a zone") from None
+        raise InvalidTarget(f"`[{to_printable(text)}]` is not an IPv6 address; write it without a zone") from None
 
 
 def parse_target(text: str, default_port: int | None = None) -> Target:
-    """`host:port`, or `host` where there is a default port. Raises Unspeakable."""
+    """Parse `host:port`, or `host` if there is a default port. Raises `InvalidTarget`."""
     host, colon, port = text.rpartition(":")
     if not colon or text.endswith("]"):
         host, port = text, "" if default_port is None else str(default_port)
@@ -119,7 +119,7 @@ def parse_target(text: str, default_port: int | None = None) -> Target:
 
 def is_special(address: Address) -> bool:
     """Whether an address is not a normal address of the public internet."""
-    if any(address in network for network in _SPECIAL if network.version == address.version):
+    if any(address in network for network in _SPECIAL_NETWORKS if network.version == address.version):
         return True
     outside = isinstance(address, ipaddress.IPv6Address) and address not in _UNICAST
     return outside or address.is_multicast or not address.is_global
@@ -131,19 +131,19 @@ class _Entry(msgspec.Struct, frozen=True):
     below: str | None = None
     network: Network | None = None
 
-    def opens(self, address: Address) -> bool:
+    def allows(self, address: Address) -> bool:
         """Whether the entry allows the address; a special address must be listed explicitly."""
         network = self.network
         if network is None or network.version != address.version or address not in network:
             return False
-        return not is_special(address) or network.num_addresses == 1 or _inside_special(network)
+        return not is_special(address) or network.num_addresses == 1 or _is_inside_special(network)
 
 
-def _inside_special(network: Network) -> bool:
+def _is_inside_special(network: Network) -> bool:
     return any(
-        network.subnet_of(each)  # type: ignore[arg-type]  # the versions are equal
-        for each in _SPECIAL
-        if each.version == network.version
+        network.subnet_of(special)  # type: ignore[arg-type]  # the versions are equal
+        for special in _SPECIAL_NETWORKS
+        if special.version == network.version
     )
 
 
@@ -151,27 +151,27 @@ class Allowlist:
     """A parsed allowlist. Raises BadInput for an invalid entry."""
 
     def __init__(self, entries: Iterable[str]) -> None:
-        given = list(entries)
-        if len(given) > ENTRIES_MAX:
+        texts = list(entries)
+        if len(texts) > ENTRIES_MAX:
             raise BadInput(
-                f"the allowlist has {len(given)} entries, more than {ENTRIES_MAX}; use `*.` and address blocks"
+                f"the allowlist has {len(texts)} entries, more than {ENTRIES_MAX}; use `*.` and address blocks"
             )
-        self._entries = tuple(_entry(each) for each in given)
+        self._entries = tuple(_parse_entry(text) for text in texts)
 
-    def refuses(self, target: Target) -> str | None:
-        """Why a target is not allowed, before its name is resolved; None if it is."""
+    def check_target(self, target: Target) -> str | None:
+        """Return why a target is not allowed, before its name is resolved; None if it is allowed."""
         if target.address is not None:
-            return self.refuses_address(target.address, target.port, named=False)
+            return self.check_address(target.address, target.port, named=False)
         name = target.name or ""
-        if any(target.port in each.ports and _names(each, name) for each in self._entries):
+        if any(target.port in entry.ports and _matches_name(entry, name) for entry in self._entries):
             return None
-        if any(_names(each, name) for each in self._entries):
+        if any(_matches_name(entry, name) for entry in self._entries):
             return f"port {target.port} is not in the allowlist for this host"
         return "not in the allowlist"
 
-    def refuses_address(self, address: Address, port: int, *, named: bool) -> str | None:
-        """Why an address is not allowed; None if it is. ``named``: an allowed name resolved to it."""
-        listed = any(port in each.ports and each.opens(address) for each in self._entries)
+    def check_address(self, address: Address, port: int, *, named: bool) -> str | None:
+        """Return why an address is not allowed, or None. ``named``: an allowed name resolved to it."""
+        listed = any(port in entry.ports and entry.allows(address) for entry in self._entries)
         if listed or (named and not is_special(address)):
             return None
         if is_special(address):
@@ -179,8 +179,8 @@ class Allowlist:
         return "not in the allowlist"
 
 
-def allowlist_problem(entries: Iterable[str]) -> str | None:
-    """What is wrong with an allowlist; None if it is valid."""
+def find_allowlist_problem(entries: Iterable[str]) -> str | None:
+    """Return what is wrong with an allowlist; None if it is valid."""
     try:
         Allowlist(entries)
     except BadInput as error:
@@ -188,28 +188,28 @@ def allowlist_problem(entries: Iterable[str]) -> str | None:
     return None
 
 
-def _names(entry: _Entry, name: str) -> bool:
+def _matches_name(entry: _Entry, name: str) -> bool:
     return entry.name == name or (entry.below is not None and name.endswith(entry.below) and name != entry.below)
 
 
-def _entry(text: str) -> _Entry:
+def _parse_entry(text: str) -> _Entry:
     try:
-        return _parsed(text)
-    except (Unspeakable, ValueError) as error:  # the message of ipaddress says what is wrong with a block
-        raise BadInput(f"`{printable(text)}` in the allowlist is not a host, address or block: {error}") from None
+        return _parse_host_and_ports(text)
+    except (InvalidTarget, ValueError) as error:  # the message of ipaddress says what is wrong with a block
+        raise BadInput(f"`{to_printable(text)}` in the allowlist is not a host, address or block: {error}") from None
 
 
-def _parsed(text: str) -> _Entry:
-    host, ports = _split(text)
+def _parse_host_and_ports(text: str) -> _Entry:
+    host, ports = _split_ports(text)
     if "/" in host:
         block = host.removeprefix("[").removesuffix("]")
         if not block.rpartition("/")[2].isdecimal():  # a mask could be read in two ways
-            raise Unspeakable("a block must end in a prefix length, like `/24`")
+            raise InvalidTarget("a block must end in a prefix length, like `/24`")
         return _Entry(ports, network=ipaddress.ip_network(block))
     if host.startswith("*."):
         parsed = parse_host(host[2:])
         if not isinstance(parsed, str):
-            raise Unspeakable("`*.` cannot be used with an address; use a block like `192.0.2.0/24`")
+            raise InvalidTarget("`*.` cannot be used with an address; use a block like `192.0.2.0/24`")
         return _Entry(ports, below=f".{parsed}")
     parsed = parse_host(host)
     if isinstance(parsed, str):
@@ -217,8 +217,8 @@ def _parsed(text: str) -> _Entry:
     return _Entry(ports, network=ipaddress.ip_network(parsed))
 
 
-def _split(text: str) -> tuple[str, frozenset[int]]:
-    """Host and ports of an entry; an IPv6 address needs no brackets if there is no port."""
+def _split_ports(text: str) -> tuple[str, frozenset[int]]:
+    """Split an entry into host and ports. An IPv6 address needs no brackets if there is no port."""
     if not text.startswith("[") and text.count(":") > 1:
         return f"[{text}]", DEFAULT_PORTS
     host, colon, port = text.rpartition(":")

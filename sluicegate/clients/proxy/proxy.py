@@ -32,14 +32,14 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.clients.proxy.allowlist import Allowlist, printable
-from sluicegate.clients.proxy.reach import Resolve, connected, judged_addresses, system_addresses
+from sluicegate.clients.proxy.allowlist import Allowlist, to_printable
 from sluicegate.clients.proxy.requests import Denied, Request, parse_request
+from sluicegate.clients.proxy.upstream import Resolve, connect_upstream, resolve_and_check, resolve_with_system
 from sluicegate.schemas.errors import BadInput, Unavailable
 
 CHUNK_BYTES: Final = 65_536
-STARTING_SEC_MAX: Final = 10.0
-ENDING_SEC_MAX: Final = 5.0
+START_TIMEOUT_SEC: Final = 10.0
+STOP_TIMEOUT_SEC: Final = 5.0
 LINGERING_SEC_MAX: Final = 1.0
 """How long a refused client has to read the answer."""
 REFUSAL_CHARS_MAX: Final = 400
@@ -86,9 +86,9 @@ class ForwardProxy:
         refused: Callable[[str], None],
         *,
         limits: ProxyLimits | None = None,
-        resolve: Resolve = system_addresses,
+        resolve: Resolve = resolve_with_system,
     ) -> None:
-        self._allowlist, self._told = Allowlist(allow), refused
+        self._allowlist, self._on_refusal = Allowlist(allow), refused
         self._limits, self._resolve = limits or ProxyLimits(), resolve
         self._token = secrets.token_urlsafe(32)
         self._authorization = b"Basic " + base64.b64encode(f"{USER}:{self._token}".encode())
@@ -96,10 +96,10 @@ class ForwardProxy:
         self.port: int | None = None
         self._thread: threading.Thread | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._ending = asyncio.Event()
-        self._open: set[asyncio.Task[None]] = set()
+        self._stopping = asyncio.Event()
+        self._connection_tasks: set[asyncio.Task[None]] = set()
         self._refusals = self._transferred_bytes = 0
-        self._spent = False
+        self._transfer_exhausted = False
 
     @property
     def url(self) -> str | None:
@@ -115,7 +115,7 @@ class ForwardProxy:
         self._thread = threading.Thread(target=self._run, args=(ready,), name="forward proxy", daemon=True)
         self._thread.start()
         try:
-            ready.result(STARTING_SEC_MAX)
+            ready.result(START_TIMEOUT_SEC)
         except (OSError, TimeoutError) as error:
             self.stop()
             raise Unavailable(f"cannot start the proxy for the job's network access: {error}") from None
@@ -125,10 +125,10 @@ class ForwardProxy:
         loop, thread = self._loop, self._thread
         if loop is not None and thread is not None and thread.is_alive():
             with suppress(RuntimeError):  # it has already ended
-                loop.call_soon_threadsafe(self._ending.set)
-            thread.join(ENDING_SEC_MAX)
+                loop.call_soon_threadsafe(self._stopping.set)
+            thread.join(STOP_TIMEOUT_SEC)
             if thread.is_alive():
-                _LOGGER.warning("a forward proxy did not end within %g s", ENDING_SEC_MAX)
+                _LOGGER.warning("a forward proxy did not end within %g s", STOP_TIMEOUT_SEC)
         if self._listener is not None:
             self._listener.close()
 
@@ -143,55 +143,55 @@ class ForwardProxy:
 
     async def _serve(self, ready: Future[None]) -> None:
         self._loop = asyncio.get_running_loop()
-        most = self._limits.header_bytes_max
+        header_bytes_max = self._limits.header_bytes_max
         if self._listener is not None:
-            server = await asyncio.start_server(self._accept, sock=self._listener, limit=most)
+            server = await asyncio.start_server(self._accept, sock=self._listener, limit=header_bytes_max)
         else:
-            server = await asyncio.start_server(self._accept, "127.0.0.1", 0, limit=most)
+            server = await asyncio.start_server(self._accept, "127.0.0.1", 0, limit=header_bytes_max)
             self.port = server.sockets[0].getsockname()[1]
         ready.set_result(None)
-        await self._ending.wait()
+        await self._stopping.wait()
         server.close()  # the end of the loop cancels open connections
 
-    def _tell(self, text: str) -> None:
+    def _report_refusal(self, text: str) -> None:
         self._refusals += 1
         if self._refusals > self._limits.refusals_max + 1:
             return
         if self._refusals > self._limits.refusals_max:
             text = f"more than {self._limits.refusals_max} refusals; the rest is not reported"
         try:
-            self._told(printable(text, REFUSAL_CHARS_MAX - 3))
+            self._on_refusal(to_printable(text, REFUSAL_CHARS_MAX - 3))
         except Exception:  # the callback may fail; the request is still refused
             _LOGGER.exception("could not report a refusal of the forward proxy")
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
-        if len(self._open) >= self._limits.connections_max:
-            if self._listener is not None:  # otherwise it may be anyone's
-                self._tell(f"connection: more than {self._limits.connections_max} at once")
+        if len(self._connection_tasks) >= self._limits.connections_max:
+            if self._listener is not None:  # otherwise the connection may be from any process
+                self._report_refusal(f"connection: more than {self._limits.connections_max} at once")
             writer.transport.abort()
             return
-        self._open.add(task)
+        self._connection_tasks.add(task)
         try:
-            await self._converse(reader, writer)
+            await self._handle_connection(reader, writer)
         except Denied as denied:
             if denied.reported:
-                self._tell(denied.told)
-            await _answer(reader, writer, denied)
+                self._report_refusal(denied.reason)
+            await _send_refusal(reader, writer, denied)
         except (OSError, TimeoutError, asyncio.IncompleteReadError) as error:
             _LOGGER.debug("a connection to the forward proxy ended: %s", error)
         finally:
-            self._open.discard(task)
+            self._connection_tasks.discard(task)
             writer.close()
 
-    async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        request = await self._read(reader)
-        self._check_open()
-        addresses = await judged_addresses(request, self._allowlist, self._resolve, self._limits.connect_sec_max)
+    async def _handle_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        request = await self._read_request(reader)
+        self._check_transfer_limit()
+        addresses = await resolve_and_check(request, self._allowlist, self._resolve, self._limits.connect_sec_max)
         to_server, from_server = None, None
         try:
-            from_server, to_server = await connected(request, addresses, self._limits.connect_sec_max)
+            from_server, to_server = await connect_upstream(request, addresses, self._limits.connect_sec_max)
             async with asyncio.timeout(self._limits.idle_sec_max) as idle:
                 if request.method == "CONNECT":
                     writer.write(b"HTTP/1.1 200 Connection established\r\n\r\n")
@@ -202,77 +202,81 @@ class ForwardProxy:
             if to_server is not None:
                 to_server.close()
 
-    async def _read(self, reader: asyncio.StreamReader) -> Request:
+    async def _read_request(self, reader: asyncio.StreamReader) -> Request:
         try:
             async with asyncio.timeout(self._limits.header_sec_max):
                 head = await reader.readuntil(b"\r\n\r\n")
         except asyncio.LimitOverrunError:
-            told = f"request: its headers have more than {self._limits.header_bytes_max} bytes"
-            raise Denied(told, 431, reported=self._listener is not None) from None  # else it may be anyone's
+            reason = f"request: its headers have more than {self._limits.header_bytes_max} bytes"
+            raise Denied(reason, 431, reported=self._listener is not None) from None  # else from any process
         if self._listener is None:
-            given = _AUTHORIZATION.findall(head)
-            if len(given) != 1 or not hmac.compare_digest(given[0], self._authorization):
+            credentials = _AUTHORIZATION.findall(head)
+            if len(credentials) != 1 or not hmac.compare_digest(credentials[0], self._authorization):
                 _LOGGER.warning("refused a request without a token to the forward proxy of an attempt")
                 raise Denied("no token", 407, reported=False)
         return parse_request(head)
 
-    def _check_open(self) -> None:
-        if self._spent:
+    def _check_transfer_limit(self) -> None:
+        if self._transfer_exhausted:
             raise Denied("transfer: the limit is used up", 403, reported=False)
 
-    def _count(self, size_bytes: int) -> None:
+    def _count_transfer(self, size_bytes: int) -> None:
         self._transferred_bytes += size_bytes
         if self._transferred_bytes > self._limits.transfer_bytes_max:
-            told, self._spent = not self._spent, True
-            raise Denied(f"transfer: more than {self._limits.transfer_bytes_max} bytes", None, reported=told)
+            is_first, self._transfer_exhausted = not self._transfer_exhausted, True
+            raise Denied(f"transfer: more than {self._limits.transfer_bytes_max} bytes", None, reported=is_first)
 
-    async def _pump(
-        self, idle: asyncio.Timeout, source: asyncio.StreamReader, sink: asyncio.StreamWriter, most: int | None = None
+    async def _copy(
+        self,
+        idle: asyncio.Timeout,
+        source: asyncio.StreamReader,
+        sink: asyncio.StreamWriter,
+        bytes_max: int | None = None,
     ) -> None:
-        """Copy bytes until the source ends, at most ``most`` of them."""
+        """Copy bytes until the source ends, at most ``bytes_max`` of them."""
         loop = asyncio.get_running_loop()
-        while most is None or most > 0:
-            data = await source.read(CHUNK_BYTES if most is None else min(CHUNK_BYTES, most))
+        while bytes_max is None or bytes_max > 0:
+            data = await source.read(CHUNK_BYTES if bytes_max is None else min(CHUNK_BYTES, bytes_max))
             if not data:
                 return
-            self._count(len(data))
+            self._count_transfer(len(data))
             sink.write(data)
             await sink.drain()
-            most = None if most is None else most - len(data)
+            bytes_max = None if bytes_max is None else bytes_max - len(data)
             idle.reschedule(loop.time() + self._limits.idle_sec_max)
 
-    async def _tunnel(self, idle: asyncio.Timeout, client: _Ends, server: _Ends) -> None:
-        async def one_way(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
-            await self._pump(idle, source, sink)
+    async def _tunnel(self, idle: asyncio.Timeout, client: _StreamPair, server: _StreamPair) -> None:
+        async def relay(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
+            await self._copy(idle, source, sink)
             sink.write_eof()
 
-        await _all_of(one_way(client[0], server[1]), one_way(server[0], client[1]))
+        await _await_all(relay(client[0], server[1]), relay(server[0], client[1]))
 
-    async def _forward(self, idle: asyncio.Timeout, request: Request, client: _Ends, server: _Ends) -> None:
+    async def _forward(self, idle: asyncio.Timeout, request: Request, client: _StreamPair, server: _StreamPair) -> None:
         """Forward one request and its answer; a second request on the connection is refused."""
 
-        async def onward() -> None:
-            self._count(len(request.head))
+        async def send_request() -> None:
+            self._count_transfer(len(request.head))
             server[1].write(request.head)
-            await self._pump(idle, client[0], server[1], request.body_bytes)
+            await self._copy(idle, client[0], server[1], request.body_bytes)
             if await client[0].read(1):
                 raise Denied(f"{request}: a second request on one connection", None)
             await asyncio.get_running_loop().create_future()  # the answer is still to come
 
-        going = asyncio.ensure_future(onward())
+        request_task = asyncio.ensure_future(send_request())
         try:
-            coming = asyncio.ensure_future(self._pump(idle, server[0], client[1]))
-            await _first_of(coming, going)
+            response_task = asyncio.ensure_future(self._copy(idle, server[0], client[1]))
+            await _await_first(response_task, request_task)
         finally:
-            going.cancel()
+            request_task.cancel()
 
 
-_Ends = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+_StreamPair = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-async def _all_of(*ways: Awaitable[None]) -> None:
+async def _await_all(*awaitables: Awaitable[None]) -> None:
     """Await all; if one fails, cancel the others and raise its error."""
-    tasks = [asyncio.ensure_future(way) for way in ways]
+    tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
     try:
         await asyncio.gather(*tasks)
     finally:
@@ -280,7 +284,7 @@ async def _all_of(*ways: Awaitable[None]) -> None:
             task.cancel()
 
 
-async def _first_of(*tasks: asyncio.Future[None]) -> None:
+async def _await_first(*tasks: asyncio.Future[None]) -> None:
     """Await the first to end, raise its error if any, and cancel the others."""
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -291,12 +295,12 @@ async def _first_of(*tasks: asyncio.Future[None]) -> None:
             task.cancel()
 
 
-async def _answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, denied: Denied) -> None:
+async def _send_refusal(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, denied: Denied) -> None:
     """Send the reason for a refusal, unless an answer has already started."""
     if denied.status is None:
         writer.transport.abort()
         return
-    body = printable(denied.told, REFUSAL_CHARS_MAX).encode() + b"\n"
+    body = to_printable(denied.reason, REFUSAL_CHARS_MAX).encode() + b"\n"
     challenge = f'Proxy-Authenticate: Basic realm="{USER}"\r\n' if denied.status == 407 else ""
     head = (
         f"HTTP/1.1 {denied.status} {_REASONS[denied.status]}\r\n{challenge}Content-Type: text/plain\r\n"

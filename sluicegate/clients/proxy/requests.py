@@ -12,15 +12,15 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.clients.proxy.allowlist import Target, Unspeakable, parse_target, printable
+from sluicegate.clients.proxy.allowlist import InvalidTarget, Target, parse_target, to_printable
 
 HEADERS_MAX: Final = 100
 """The most headers of a request."""
 HTTP_PORT: Final = 80
 LENGTH_DIGITS_MAX: Final = 15
 
-_LINE: Final = re.compile(r"([A-Z]{1,20}) ([\x21-\x7e]+) (HTTP/1\.[01])")
-_ABSOLUTE: Final = re.compile(r"(?i:http)://([^/?#\\]*)((?:[/?][^#]*)?)")
+_REQUEST_LINE: Final = re.compile(r"([A-Z]{1,20}) ([\x21-\x7e]+) (HTTP/1\.[01])")
+_ABSOLUTE_URL: Final = re.compile(r"(?i:http)://([^/?#\\]*)((?:[/?][^#]*)?)")
 _HEADER: Final = re.compile(r"([!#$%&'*+.^_`|~0-9A-Za-z-]+):[ \t]*([\t\x20-\x7e\x80-\xff]*?)[ \t]*")
 _HOP_BY_HOP: Final = frozenset(
     "connection host keep-alive proxy-authenticate proxy-authorization proxy-connection te trailer upgrade".split()
@@ -31,14 +31,14 @@ Headers = list[tuple[str, str]]
 
 
 class Denied(Exception):
-    """A refused request. ``status`` is None if an answer has already started; ``told`` is the reason, for the log.
+    """A refused request. ``status`` is None if a response has already started; ``reason`` is for the log.
 
     ``reported``: it tried to reach something forbidden, so it is recorded for the job. Otherwise it just failed.
     """
 
-    def __init__(self, told: str, status: int | None = 403, *, reported: bool = True) -> None:
-        super().__init__(told)
-        self.told, self.status, self.reported = told, status, reported
+    def __init__(self, reason: str, status: int | None = 403, *, reported: bool = True) -> None:
+        super().__init__(reason)
+        self.reason, self.status, self.reported = reason, status, reported
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -56,93 +56,93 @@ class Request(msgspec.Struct, frozen=True):
 def parse_request(head: bytes) -> Request:
     """Parse a header block that ends in an empty line. Raises Denied."""
     lines = head.removesuffix(b"\r\n\r\n").decode("latin-1").split("\r\n")
-    if any(sign in line for line in lines for sign in "\r\n\0"):
+    if any(char in line for line in lines for char in "\r\n\0"):
         raise Denied("request: a bare line end or a NUL in its headers", 400)
-    found = _LINE.fullmatch(lines[0])
-    if found is None:
+    match = _REQUEST_LINE.fullmatch(lines[0])
+    if match is None:
         raise Denied("request: not HTTP/1.0 or 1.1", 400)
-    method, asked, version = found.groups()
-    what = f"{method} {_shown(asked)}"
-    headers = _headers(what, lines[1:])
+    method, raw_target, version = match.groups()
+    label = f"{method} {_redact_target(raw_target)}"
+    headers = _parse_headers(label, lines[1:])
     try:
         if method == "CONNECT":
-            target, path = parse_target(asked), ""
+            target, path = parse_target(raw_target), ""
         else:
-            target, path = _absolute(what, asked)
-        _check_host(what, headers, target, version)
-    except Unspeakable as error:
-        raise Denied(f"{what}: {error}", 400) from None
-    length = _body_bytes(what, headers)
+            target, path = _parse_absolute_url(label, raw_target)
+        _check_host(label, headers, target, version)
+    except InvalidTarget as error:
+        raise Denied(f"{label}: {error}", 400) from None
+    length = _parse_content_length(label, headers)
     if method == "CONNECT":
         if length:
-            raise Denied(f"{what}: a CONNECT cannot have a body", 400)
+            raise Denied(f"{label}: a CONNECT cannot have a body", 400)
         return Request(method, target)
-    return Request(method, target, _written(method, path, version, target, headers), length)
+    return Request(method, target, _build_forwarded_head(method, path, version, target, headers), length)
 
 
-def _shown(asked: str) -> str:
-    """The target without path, query and user information, which may be secret."""
-    scheme, mark, rest = asked.rpartition("://") if asked.count("://") == 1 else ("", "", asked)
-    host = rest[: min((at for sign in "/?#" if (at := rest.find(sign)) >= 0), default=len(rest))]
-    return printable(f"{scheme}{mark}{host.rpartition('@')[2]}", 100)
+def _redact_target(raw_target: str) -> str:
+    """Strip path, query and user information from a target, because they may be secret."""
+    scheme, mark, rest = raw_target.rpartition("://") if raw_target.count("://") == 1 else ("", "", raw_target)
+    host = rest[: min((at for char in "/?#" if (at := rest.find(char)) >= 0), default=len(rest))]
+    return to_printable(f"{scheme}{mark}{host.rpartition('@')[2]}", 100)
 
 
-def _headers(what: str, lines: list[str]) -> Headers:
+def _parse_headers(label: str, lines: list[str]) -> Headers:
     if len(lines) > HEADERS_MAX:
-        raise Denied(f"{what}: more than {HEADERS_MAX} headers", 431)
+        raise Denied(f"{label}: more than {HEADERS_MAX} headers", 431)
     headers: Headers = []
     for line in lines:
-        found = _HEADER.fullmatch(line)
-        if found is None:
-            raise Denied(f"{what}: `{printable(line.partition(':')[0], 40)}` is not a valid header", 400)
-        headers.append((found[1], found[2]))
+        match = _HEADER.fullmatch(line)
+        if match is None:
+            raise Denied(f"{label}: `{to_printable(line.partition(':')[0], 40)}` is not a valid header", 400)
+        headers.append((match[1], match[2]))
     return headers
 
 
-def _absolute(what: str, asked: str) -> tuple[Target, str]:
-    """Target and path of an absolute address."""
-    found = _ABSOLUTE.fullmatch(asked)
-    if found is None:
-        raise Denied(f"{what}: use an absolute `http://` address, or CONNECT for anything else", 400)
-    if "@" in found[1]:
-        raise Denied(f"{what}: user information in the address is not allowed", 400)
-    path = found[2] if found[2].startswith("/") else f"/{found[2]}"
-    return parse_target(found[1], HTTP_PORT), path
+def _parse_absolute_url(label: str, raw_target: str) -> tuple[Target, str]:
+    """Split an absolute URL into target and path. Raises Denied."""
+    match = _ABSOLUTE_URL.fullmatch(raw_target)
+    if match is None:
+        raise Denied(f"{label}: use an absolute `http://` address, or CONNECT for anything else", 400)
+    if "@" in match[1]:
+        raise Denied(f"{label}: user information in the address is not allowed", 400)
+    path = match[2] if match[2].startswith("/") else f"/{match[2]}"
+    return parse_target(match[1], HTTP_PORT), path
 
 
-def _values(headers: Headers, name: str) -> list[str]:
-    return [value for each, value in headers if each.lower() == name]
+def _get_header_values(headers: Headers, name: str) -> list[str]:
+    return [value for header_name, value in headers if header_name.lower() == name]
 
 
-def _check_host(what: str, headers: Headers, target: Target, version: str) -> None:
-    """Check that the `Host` header is the host of the request line. Raises Denied and Unspeakable."""
-    hosts = _values(headers, "host")
+def _check_host(label: str, headers: Headers, target: Target, version: str) -> None:
+    """Check that the `Host` header is the host of the request line. Raises Denied and `InvalidTarget`."""
+    hosts = _get_header_values(headers, "host")
     if len(hosts) > 1:
-        raise Denied(f"{what}: more than one `Host`", 400)
+        raise Denied(f"{label}: more than one `Host`", 400)
     if not hosts and version != "HTTP/1.0":
-        raise Denied(f"{what}: no `Host`", 400)
+        raise Denied(f"{label}: no `Host`", 400)
     # In a CONNECT, `Host` may omit the port; otherwise a missing port is 80.
-    default_port = HTTP_PORT if not what.startswith("CONNECT ") else target.port
+    default_port = HTTP_PORT if not label.startswith("CONNECT ") else target.port
     if hosts and parse_target(hosts[0], default_port) != target:
-        raise Denied(f"{what}: `Host: {printable(hosts[0])}` is a different host", 400)
+        raise Denied(f"{label}: `Host: {to_printable(hosts[0])}` is a different host", 400)
 
 
-def _body_bytes(what: str, headers: Headers) -> int:
-    if _values(headers, "transfer-encoding"):
-        raise Denied(f"{what}: transfer codings are not supported; send `Content-Length`", 411)
-    lengths = _values(headers, "content-length")
+def _parse_content_length(label: str, headers: Headers) -> int:
+    if _get_header_values(headers, "transfer-encoding"):
+        raise Denied(f"{label}: transfer codings are not supported; send `Content-Length`", 411)
+    lengths = _get_header_values(headers, "content-length")
     if not lengths:
         return 0
     if len(lengths) > 1 or not (lengths[0].isascii() and lengths[0].isdecimal()):
-        raise Denied(f"{what}: `Content-Length` must be one decimal number", 400)
+        raise Denied(f"{label}: `Content-Length` must be one decimal number", 400)
     if len(lengths[0]) > LENGTH_DIGITS_MAX:
-        raise Denied(f"{what}: `Content-Length` is too large", 413)
+        raise Denied(f"{label}: `Content-Length` is too large", 413)
     return int(lengths[0])
 
 
-def _written(method: str, path: str, version: str, target: Target, headers: Headers) -> bytes:
-    """The header block for the server, without hop-by-hop headers and those that `Connection` names."""
-    named = {word.strip().lower() for value in _values(headers, "connection") for word in value.split(",")}
+def _build_forwarded_head(method: str, path: str, version: str, target: Target, headers: Headers) -> bytes:
+    """Build the header block for the server, without hop-by-hop headers and those that `Connection` names."""
+    named = {token.strip().lower() for value in _get_header_values(headers, "connection") for token in value.split(",")}
     dropped = (_HOP_BY_HOP | named) - {"content-length"}
     host = str(target).removesuffix(f":{HTTP_PORT}") if target.port == HTTP_PORT else str(target)
     lines = [f"{method} {path} {version}", f"Host: {host}"]

@@ -1,6 +1,6 @@
-"""Sessions that began at the OIDC provider. The page asks it again and again, and writes changes to the log.
+"""OIDC sessions. The web UI re-checks them with the provider periodically, and writes changes to the log.
 
-Refresh tokens stay in memory. After a restart of the page, people go through the provider once more.
+Refresh tokens stay in memory. After a restart of the web UI, people go through the provider once more.
 """
 
 from __future__ import annotations
@@ -21,99 +21,103 @@ from sluicegate.streams.control.logins import Names, seal_names
 from sluicegate.web.access.sessions import Session
 
 if TYPE_CHECKING:
-    from sluicegate.web.access.provider import Provider, Told
+    from sluicegate.web.access.provider import Identity, OidcClient
 
 log = logging.getLogger(__name__)
-AT_PROVIDER: Final = "oidc"
+OIDC_BINDING: Final = "oidc"
 """`Session.bound` of these sessions."""
 SESSIONS_MAX: Final = 10
 """Sessions of one person; a further one ends the oldest."""
-TURN_SEC_MAX: Final = 10.0
+LOCK_TIMEOUT_SEC: Final = 10.0
 """How long a request waits while another one of its session asks the provider."""
 
 
 @dataclass
-class _Kept:
+class _OidcSession:
     issuer: str
-    told: Told
+    told: Identity
     checked_at_ms: int
     until_ms: int
     asking: threading.Lock = field(default_factory=threading.Lock)
 
 
-class Accounts:
-    """``terms`` are those of now; ``write`` returns when the desk knows of a record. Safe to share between threads."""
+class OidcSessions:
+    """Tracks OIDC sessions, thread-safely. ``terms`` gives the current ones; ``write`` waits for the desk."""
 
     def __init__(
         self,
-        provider: Provider,
+        provider: OidcClient,
         terms: Callable[[], DeskTerms],
         write: Callable[[LoginChecked], None],
         names_key: bytes,
     ) -> None:
-        self.provider, self._terms, self._write = provider, terms, write
+        self.provider, self._get_terms, self._write = provider, terms, write
         self._names_key = names_key
-        self._kept: dict[str, _Kept] = {}
+        self._sessions: dict[str, _OidcSession] = {}
         self._lock = threading.Lock()
 
-    def report(self, oidc: OidcEntry, told: Told, now_ms: int) -> str | None:
-        """Bring the log up to date; returns the person's id, or None if the policy gives them nothing.
+    def record_login(self, oidc: OidcEntry, identity: Identity, now_ms: int) -> str | None:
+        """Record the login if needed; return the person's id, or None if the policy gives them no access.
 
         The log keeps these records for ever. So one is written only if the groups have changed, or if half of
         `valid_sec` is over. Raises Unavailable.
         """
-        terms = self._terms()
-        known = terms.accounts.get(terms.with_subject(told.subject) or "")
-        if known is None:
-            due = bool(terms.after([Account(subject=told.subject, groups=told.groups, page_key="")]).accounts)
+        terms = self._get_terms()
+        account = terms.accounts.get(terms.find_person_by_subject(identity.subject) or "")
+        if account is None:
+            is_due = bool(
+                terms.with_logins([Account(subject=identity.subject, groups=identity.groups, page_key="")]).accounts
+            )
         else:
-            due = known.groups != told.groups or now_ms - known.at_ms >= oidc.valid_sec * 1000 // 2
-        if due:
+            is_due = account.groups != identity.groups or now_ms - account.at_ms >= oidc.valid_sec * 1000 // 2
+        if is_due:
             login_id = f"login-{uuid.uuid4().hex}"
             login = LoginChecked(
                 login_id=login_id,
                 issuer=oidc.issuer,
-                subject=told.subject,
-                names=seal_names(self._names_key, Names(told.name, tuple(told.aliases)), login_id),
-                groups=told.groups,
+                subject=identity.subject,
+                names=seal_names(self._names_key, Names(identity.name, tuple(identity.aliases)), login_id),
+                groups=identity.groups,
                 checked_at_ms=now_ms,
             )
             self._write(login)
-        return self._terms().with_subject(told.subject)
+        return self._get_terms().find_person_by_subject(identity.subject)
 
-    def begin(self, session: Session, oidc: OidcEntry, told: Told, now_ms: int) -> None:
-        """Remember whose session this is."""
+    def begin(self, session: Session, oidc: OidcEntry, identity: Identity, now_ms: int) -> None:
+        """Store the identity behind a new session."""
         with self._lock:
-            kept = {nonce: each for nonce, each in self._kept.items() if each.until_ms > now_ms}
-            kept[session.nonce] = _Kept(oidc.issuer, told, now_ms, session.until_ms)
-            for nonce in [nonce for nonce, each in kept.items() if each.told.subject == told.subject][:-SESSIONS_MAX]:
-                del kept[nonce]
-            self._kept = kept
+            sessions = {nonce: entry for nonce, entry in self._sessions.items() if entry.until_ms > now_ms}
+            sessions[session.nonce] = _OidcSession(oidc.issuer, identity, now_ms, session.until_ms)
+            for nonce in [nonce for nonce, entry in sessions.items() if entry.told.subject == identity.subject][
+                :-SESSIONS_MAX
+            ]:
+                del sessions[nonce]
+            self._sessions = sessions
 
     def end(self, session: Session) -> None:
         """Forget a session and its refresh token."""
         with self._lock:
-            self._kept.pop(session.nonce, None)
+            self._sessions.pop(session.nonce, None)
 
-    def person(self, session: Session, oidc: OidcEntry, now_ms: int) -> str | None:
-        """Whose session this is, by an answer no older than `recheck_sec`; None if it is over.
+    def find_person(self, session: Session, oidc: OidcEntry, now_ms: int) -> str | None:
+        """Return the session's person, re-checking after `recheck_sec`; None if the session has ended.
 
         Raises Unavailable if the provider or Kafka does not answer. The session then goes on when they are back.
         """
-        kept = self._kept.get(session.nonce)
-        if kept is None or kept.issuer != oidc.issuer:
+        entry = self._sessions.get(session.nonce)
+        if entry is None or entry.issuer != oidc.issuer:
             return None
-        if not kept.asking.acquire(timeout=TURN_SEC_MAX):
+        if not entry.asking.acquire(timeout=LOCK_TIMEOUT_SEC):
             raise Unavailable("the login provider does not answer; try again later")
         try:
-            if abs(now_ms - kept.checked_at_ms) >= oidc.recheck_sec * 1000:  # the clock may have been set back
-                kept.told = self.provider.again(oidc, kept.told)
-                self.report(oidc, kept.told, now_ms)
-                kept.checked_at_ms = now_ms
+            if abs(now_ms - entry.checked_at_ms) >= oidc.recheck_sec * 1000:  # the clock may have been set back
+                entry.told = self.provider.refresh(oidc, entry.told)
+                self.record_login(oidc, entry.told, now_ms)
+                entry.checked_at_ms = now_ms
         except BadInput as error:
             log.info("the session of `%s` ends: %s", session.person, error)
             self.end(session)
             return None
         finally:
-            kept.asking.release()
-        return self._terms().with_subject(kept.told.subject)
+            entry.asking.release()
+        return self._get_terms().find_person_by_subject(entry.told.subject)

@@ -1,4 +1,4 @@
-"""The browsers that asked for push notifications, one file each, and the key with which the page signs a push."""
+"""The browsers that asked for push notifications, one file each, and the key with which the web UI signs a push."""
 
 from __future__ import annotations
 
@@ -19,27 +19,27 @@ from sluicegate.web.access.files import save_json
 from sluicegate.web.access.sessions import Session, Sessions
 
 PER_PERSON_MAX: Final = 5
-LASTS_MS: Final = 30 * 86_400_000
+SUBSCRIPTION_TTL_MS: Final = 30 * 86_400_000
 """A device gets notifications for so long after its last login: people on call are not logged in all night."""
 PUSH_SERVICES: Final = re.compile(
     r"https://(fcm\.googleapis\.com|[a-z0-9-]+\.(push\.services\.mozilla|push\.apple|notify\.windows)\.com)/[!-~]{1,2000}"
 )
-"""Those of Chrome, Firefox, Safari and Edge. With any address, a user could make the page call into its own network."""
+"""Those of Chrome, Firefox, Safari and Edge. With any address, a user could make the UI call into its own network."""
 
 
 class Device(msgspec.Struct, frozen=True):
-    """A browser's address at its push service, and the login in which it last asked."""
+    """A browser's push endpoint, and the session in which it last subscribed."""
 
     endpoint: str
     session: Session
 
 
 class Devices:
-    """Safe to share between threads. The key comes from that of the sessions, so renewing one renews both."""
+    """Stores push subscriptions, thread-safely. The key is derived from the session key, so both rotate together."""
 
     def __init__(self, folder: Path, sessions: Sessions) -> None:
         self._folder, self._lock = folder, threading.Lock()
-        secret = int(sessions.mark("push", b""), 16) >> 1  # 255 bits are always below the order of the curve
+        secret = int(sessions.compute_mac("push", b""), 16) >> 1  # 255 bits are always below the order of the curve
         self.key = ec.derive_private_key(secret, ec.SECP256R1())
         point = self.key.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
         self.public_key = base64.urlsafe_b64encode(point).decode().rstrip("=")
@@ -47,28 +47,30 @@ class Devices:
     def add(self, device: Device) -> None:
         """Remember a device, and forget this person's oldest ones beyond the limit."""
         with self._lock:
-            save_json(self._file(device), device)
-            others = [each for each in self.all() if each.session.person == device.session.person and each != device]
-            for each in sorted(others, key=lambda each: -each.session.until_ms)[PER_PERSON_MAX - 1 :]:
-                self.remove(each)
+            save_json(self._get_path(device), device)
+            others = [
+                other for other in self.list_all() if other.session.person == device.session.person and other != device
+            ]
+            for other in sorted(others, key=lambda other: -other.session.until_ms)[PER_PERSON_MAX - 1 :]:
+                self.remove(other)
 
     def remove(self, device: Device) -> None:
         """Forget a device, if it is known."""
-        self._file(device).unlink(missing_ok=True)
+        self._get_path(device).unlink(missing_ok=True)
 
-    def end(self, session: Session) -> None:
-        """Forget the device of a login."""
-        for each in self.all():
-            if each.session == session:
-                self.remove(each)
+    def remove_for_session(self, session: Session) -> None:
+        """Remove the device that subscribed in this session."""
+        for device in self.list_all():
+            if device.session == session:
+                self.remove(device)
 
-    def all(self) -> list[Device]:
-        """Every device. A file that cannot be read is left out; its browser asks again at the next login."""
-        found = []
+    def list_all(self) -> list[Device]:
+        """Return all devices. An unreadable file is skipped; its browser subscribes again at the next login."""
+        devices = []
         for file in self._folder.glob("*.json"):
             with suppress(OSError, msgspec.DecodeError):
-                found.append(from_json(file.read_bytes(), Device))
-        return found
+                devices.append(from_json(file.read_bytes(), Device))
+        return devices
 
-    def _file(self, device: Device) -> Path:
+    def _get_path(self, device: Device) -> Path:
         return self._folder / f"{hashlib.sha256(device.endpoint.encode()).hexdigest()}.json"

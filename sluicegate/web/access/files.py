@@ -1,4 +1,4 @@
-"""Writes the small files that the page keeps in its run folder."""
+"""Writes the small files that the web UI keeps in its run folder."""
 
 from __future__ import annotations
 
@@ -10,6 +10,6 @@ from sluicegate.schemas.files.atomic import write_atomically
 
 
 def save_json(path: Path, value: msgspec.Struct) -> None:
-    """Replace a file, so that a crash leaves the old or the new one. Raises OSError."""
+    """Replace a file atomically. Supports one writer at a time. Raises OSError."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     write_atomically(path, msgspec.json.encode(value))

@@ -13,12 +13,12 @@ from urllib.parse import urlsplit
 BODY_BYTES_MAX: Final = 1_048_576
 """The largest form or JSON body; an edited payload is the largest of them."""
 LOOPBACK: Final = ("127.0.0.1", "localhost", "[::1]")
-POLICY: Final = (
+CONTENT_SECURITY_POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "manifest-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 )
-HEADERS: Final = (
-    (b"content-security-policy", POLICY.encode()),
+SECURITY_HEADERS: Final = (
+    (b"content-security-policy", CONTENT_SECURITY_POLICY.encode()),
     (b"x-content-type-options", b"nosniff"),
     (b"x-frame-options", b"DENY"),
     (b"referrer-policy", b"same-origin"),
@@ -34,8 +34,8 @@ Send = Callable[[Message], Awaitable[None]]
 App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 
-class Guard:
-    """Wraps an application. ``hosts`` are more host names it answers to, such as that of a proxy in front of it."""
+class SecurityMiddleware:
+    """ASGI middleware. ``hosts`` are the allowed host names besides loopback, such as that of a reverse proxy."""
 
     def __init__(self, app: App, hosts: Iterable[str] = ()) -> None:
         self._app = app
@@ -47,24 +47,24 @@ class Guard:
             await self._app(scope, receive, send)
             return
         headers = {name: value.decode("latin-1") for name, value in scope["headers"]}
-        fault = self._fault(scope["method"], headers)
+        fault = self._validate(scope["method"], headers)
 
-        async def answer(message: Message) -> None:
+        async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
-                kept = [*message.get("headers", ())]
-                if not any(name == b"cache-control" for name, _ in kept):
-                    kept.append((b"cache-control", b"no-store"))
-                message["headers"] = [*kept, *HEADERS]
+                response_headers = [*message.get("headers", ())]
+                if not any(name == b"cache-control" for name, _ in response_headers):
+                    response_headers.append((b"cache-control", b"no-store"))
+                message["headers"] = [*response_headers, *SECURITY_HEADERS]
             await send(message)
 
         if fault is not None:
-            await _refuse(answer, *fault)
+            await _send_error(send_with_headers, *fault)
             return
-        await self._app(scope, receive, answer)
+        await self._app(scope, receive, send_with_headers)
 
-    def _fault(self, method: str, headers: dict[bytes, str]) -> tuple[int, str] | None:
+    def _validate(self, method: str, headers: dict[bytes, str]) -> tuple[int, str] | None:
         host = headers.get(b"host", "")
-        if name_of(host) not in self._hosts:
+        if parse_host_name(host) not in self._hosts:
             return 421, "the page does not answer to this host name; open its own address, or set `web_url`"
         length = headers.get(b"content-length", "0")
         if not length.isdigit() or int(length) > BODY_BYTES_MAX:
@@ -75,13 +75,13 @@ class Guard:
         return None
 
 
-def name_of(host: str) -> str:
-    """The name in a Host header, without its port."""
+def parse_host_name(host: str) -> str:
+    """Return the name in a Host header, in lower case and without its port."""
     name, colon, port = host.rpartition(":")
     return name.lower() if colon and port.isdigit() else host.lower()
 
 
-async def _refuse(send: Send, status: int, text: str) -> None:
+async def _send_error(send: Send, status: int, text: str) -> None:
     body = text.encode() + b"\n"
     headers = [(b"content-type", b"text/plain; charset=utf-8"), (b"content-length", str(len(body)).encode())]
     await send({"type": "http.response.start", "status": status, "headers": headers})

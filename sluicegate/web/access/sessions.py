@@ -1,4 +1,4 @@
-"""Logins as signed cookies, so that a restart of the page logs nobody out. Only the key is stored."""
+"""Logins as signed cookies, so that a restart of the web UI logs nobody out. Only the key is stored."""
 
 from __future__ import annotations
 
@@ -33,49 +33,49 @@ class Sessions:
         if len(key) != KEY_BYTES:
             raise ValueError(f"the key of sessions has {len(key)} bytes, not {KEY_BYTES}")
         self._key = key
-        self._ended: dict[str, int] = {}
+        self._revoked: dict[str, int] = {}
 
     def begin(self, person: str, bound: str, now_ms: int) -> tuple[Session, str]:
-        """A new session, and its cookie."""
+        """Start a session; return it and its cookie."""
         session = Session(person, secrets.token_urlsafe(16), now_ms + SESSION_SEC_MAX * 1000, bound)
-        return session, self.sealed("session", msgspec.json.encode(session))
+        return session, self.sign("session", msgspec.json.encode(session))
 
     def read(self, cookie: str, now_ms: int) -> Session | None:
-        """The session of a cookie; None if it is not ours, has expired, or was ended."""
-        content = self.opened("session", cookie)
+        """Return the session in a cookie; None if its signature is wrong, or it has expired or was ended."""
+        content = self.verify("session", cookie)
         if content is None:
             return None
         try:
             session = from_json(content, Session)
         except msgspec.DecodeError:
             return None
-        return None if session.until_ms <= now_ms or session.nonce in self._ended else session
+        return None if session.until_ms <= now_ms or session.nonce in self._revoked else session
 
     def end(self, session: Session, now_ms: int) -> None:
         """End a session for as long as this process lives; the browser deletes its cookie, too."""
-        self._ended = {nonce: until for nonce, until in self._ended.items() if until > now_ms}
-        self._ended[session.nonce] = session.until_ms
+        self._revoked = {nonce: until_ms for nonce, until_ms in self._revoked.items() if until_ms > now_ms}
+        self._revoked[session.nonce] = session.until_ms
 
-    def form_token(self, session: Session) -> str:
-        """The token in every form of a session: another site cannot know it."""
-        return self.mark("form", session.nonce.encode())
+    def make_form_token(self, session: Session) -> str:
+        """Return the session's CSRF token, which every form carries."""
+        return self.compute_mac("form", session.nonce.encode())
 
-    def fits(self, session: Session, token: str) -> bool:
-        """Whether a form token belongs to this session."""
-        return hmac.compare_digest(self.form_token(session).encode(), token.encode())
+    def is_valid_form_token(self, session: Session, token: str) -> bool:
+        """Check whether a form token belongs to this session."""
+        return hmac.compare_digest(self.make_form_token(session).encode(), token.encode())
 
-    def sealed(self, use: str, content: bytes) -> str:
-        """Signed text for a cookie. ``use`` keeps a value from being accepted for another purpose."""
+    def sign(self, purpose: str, content: bytes) -> str:
+        """Sign content for a cookie. ``purpose`` keeps the value from being accepted anywhere else."""
         text = base64.urlsafe_b64encode(content).decode().rstrip("=")
-        return f"{text}.{self.mark(use, text.encode())}"
+        return f"{text}.{self.compute_mac(purpose, text.encode())}"
 
-    def opened(self, use: str, text: str) -> bytes | None:
-        """The content of a text that `sealed` made; None for any other text."""
-        body, _, mark = text.partition(".")
-        if not hmac.compare_digest(self.mark(use, body.encode()).encode(), mark.encode()):
+    def verify(self, purpose: str, text: str) -> bytes | None:
+        """Return the content of a text made by `sign`; None if the signature is wrong."""
+        body, _, mac = text.partition(".")
+        if not hmac.compare_digest(self.compute_mac(purpose, body.encode()).encode(), mac.encode()):
             return None
         return base64.urlsafe_b64decode(body + "=" * (-len(body) % 4))
 
-    def mark(self, use: str, content: bytes) -> str:
-        """64 hex digits that only this page can compute from a content."""
-        return hmac.new(self._key, use.encode() + b"\0" + content, hashlib.sha256).hexdigest()
+    def compute_mac(self, purpose: str, content: bytes) -> str:
+        """Return the HMAC-SHA256 of the purpose and the content, as 64 hex digits."""
+        return hmac.new(self._key, purpose.encode() + b"\0" + content, hashlib.sha256).hexdigest()

@@ -1,4 +1,4 @@
-"""What the index keeps about agents: levels, scores as the gate writes them, samples, and what got in their way."""
+"""The agents projection: autonomy levels, job scores, audit samples, and incidents, refusals and holds."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from sluicegate.schemas.events import (
     Refused,
     ScoreChanged,
 )
-from sluicegate.web.index.store import HOUR_MS, Area
+from sluicegate.web.index.store import HOUR_MS, Projection
 
 TEXT_CHARS_MAX: Final = 500
 _TABLES: Final = """
@@ -53,47 +53,51 @@ def _scored(db: sqlite3.Connection, event: Closed | ScoreChanged) -> None:
             db.execute("DELETE FROM agent_slices WHERE (agent, domain, start_us) = (?,?,?)", place)
 
 
-def _trouble(db: sqlite3.Connection, event: _Recorded | Refused | Held, kind: str, code: str, text: str = "") -> None:
-    """Keep the first of a kind and code in each hour, and count the others."""
-    agent, code, text, job_id = ((each or "")[:TEXT_CHARS_MAX] for each in (event.agent_id, code, text, event.job_id))
+def _count_problem(
+    db: sqlite3.Connection, event: _Recorded | Refused | Held, kind: str, code: str, text: str = ""
+) -> None:
+    """Store the first event of a kind and code in each hour, and count the others."""
+    agent, code, text, job_id = ((value or "")[:TEXT_CHARS_MAX] for value in (event.agent_id, code, text, event.job_id))
     db.execute(
         "INSERT INTO agent_troubles VALUES (?,?,?,?,?,?,?,1) ON CONFLICT DO UPDATE SET n = n + 1",
         (agent, kind, event.at_ms // HOUR_MS, code, event.at_ms, text, job_id if isinstance(event, _Recorded) else ""),
     )
 
 
-def _decided(db: sqlite3.Connection, event: Decision) -> None:
+def _on_decision(db: sqlite3.Connection, event: Decision) -> None:
     row = (event.agent_id, event.topic, " ".join(event.risk_tags), event.level, event.seq, event.control_offset)
     db.execute("REPLACE INTO agent_topics VALUES (?,?,?,?,?,?)", row)
 
 
 def _recorded(db: sqlite3.Connection, event: _Recorded) -> None:
-    _trouble(db, event, "breach" if isinstance(event, BreachRecorded) else "incident", str(event.seq), event.detail)
-
-
-def _refused(db: sqlite3.Connection, event: Refused) -> None:
-    if event.subject != "intent":
-        return
-    if event.authenticated:
-        _trouble(db, event, "limit" if event.code.endswith("_max") else "refused", event.code, event.message)
-    else:  # anybody may have written it, so none of its words are kept
-        _trouble(db, event, "unverified", event.code)
-
-
-def _held(db: sqlite3.Connection, event: Held) -> None:
-    _trouble(db, event, "held", event.scope)
-
-
-def _changed(db: sqlite3.Connection, event: LevelChanged) -> None:
-    where = (event.agent_id, event.domain or "", event.number, event.at_ms, event.control_offset)
-    what = (event.change, event.level, event.level_before, event.agent_version, event.reason[:TEXT_CHARS_MAX])
-    db.execute(
-        "REPLACE INTO agent_levels VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?)",
-        (*where, *what, event.job_id or "", event.request_id, event.by or ""),
+    _count_problem(
+        db, event, "breach" if isinstance(event, BreachRecorded) else "incident", str(event.seq), event.detail
     )
 
 
-def _drawn(db: sqlite3.Connection, event: AuditDrawn) -> None:
+def _on_refused(db: sqlite3.Connection, event: Refused) -> None:
+    if event.subject != "intent":
+        return
+    if event.authenticated:
+        _count_problem(db, event, "limit" if event.code.endswith("_max") else "refused", event.code, event.message)
+    else:  # anybody may have written it, so none of its text is stored
+        _count_problem(db, event, "unverified", event.code)
+
+
+def _on_held(db: sqlite3.Connection, event: Held) -> None:
+    _count_problem(db, event, "held", event.scope)
+
+
+def _on_level_changed(db: sqlite3.Connection, event: LevelChanged) -> None:
+    position = (event.agent_id, event.domain or "", event.number, event.at_ms, event.control_offset)
+    change = (event.change, event.level, event.level_before, event.agent_version, event.reason[:TEXT_CHARS_MAX])
+    db.execute(
+        "REPLACE INTO agent_levels VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?)",
+        (*position, *change, event.job_id or "", event.request_id, event.by or ""),
+    )
+
+
+def _on_audit_drawn(db: sqlite3.Connection, event: AuditDrawn) -> None:
     key = (event.agent_id, event.at_ms // HOUR_MS, str(Decimal(event.probability if event.epoch else 1).normalize()))
     db.execute(
         "INSERT INTO audit_hours VALUES (?,?,?,1,?,0,0) "
@@ -104,7 +108,7 @@ def _drawn(db: sqlite3.Connection, event: AuditDrawn) -> None:
         db.execute("REPLACE INTO audit_samples VALUES (?,?,?,?)", (event.request_id, *key))
 
 
-def _found(db: sqlite3.Connection, event: Finding) -> None:
+def _on_finding(db: sqlite3.Connection, event: Finding) -> None:
     db.execute(
         "UPDATE audit_hours SET judged = judged + 1, wrong = wrong + ? WHERE (agent, hour, probability) = "
         "(SELECT agent, hour, probability FROM audit_samples WHERE request_id = ?)",
@@ -113,19 +117,19 @@ def _found(db: sqlite3.Connection, event: Finding) -> None:
     db.execute("DELETE FROM audit_samples WHERE request_id = ?", (event.request_id,))
 
 
-AREA: Final = Area(
+PROJECTION: Final = Projection(
     tables=_TABLES,
     folds={
-        Decision: _decided,
+        Decision: _on_decision,
         Closed: _scored,
         ScoreChanged: _scored,
         IncidentRecorded: _recorded,
         BreachRecorded: _recorded,
-        Refused: _refused,
-        Held: _held,
-        LevelChanged: _changed,
-        AuditDrawn: _drawn,
-        Finding: _found,
+        Refused: _on_refused,
+        Held: _on_held,
+        LevelChanged: _on_level_changed,
+        AuditDrawn: _on_audit_drawn,
+        Finding: _on_finding,
     },
     version=2,
 )

@@ -12,8 +12,8 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.policies.rules.intents import CHARS_MAX
-from sluicegate.schemas.codec import decoder_of
+from sluicegate.policies.rules.intents import NAME_CHARS_MAX
+from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.events import (
     AttemptLost,
     Closed,
@@ -28,8 +28,8 @@ from sluicegate.schemas.events import (
     SubmissionEvent,
     VerdictAccepted,
 )
-from sluicegate.streams.views.jobs import JobView, apply, outcome_of
-from sluicegate.web.index.store import Area
+from sluicegate.streams.views.jobs import JobView, apply, get_outcome
+from sluicegate.web.index.store import Projection
 
 MESSAGE_CHARS_MAX: Final = 500
 UNREADABLE: Final = sys.float_info.max
@@ -96,7 +96,7 @@ def _apply(db: Connection, event: SubmissionEvent) -> int:
     """Store the view and the state of a submission after an event. Returns the id of its row."""
     key = (event.job_id, event.agent_id, event.submission_seq)
     row = db.execute("SELECT id, view FROM jobs WHERE (job_id, agent, submission_seq) = (?, ?, ?)", key).fetchone()
-    view = apply(JobView() if row is None else decoder_of(JobView).decode(row[1]), event)
+    view = apply(JobView() if row is None else get_decoder(JobView).decode(row[1]), event)
     stored = (msgspec.msgpack.encode(view), view.state)
     if row is not None:
         db.execute("UPDATE jobs SET view = ?, outcome = ? WHERE id = ?", (*stored, row[0]))
@@ -136,7 +136,7 @@ def _decided(db: Connection, event: Decision) -> None:
     db.executemany("INSERT OR IGNORE INTO job_rules VALUES (?, ?)", [(rule, job) for rule in rules])
     said = (event.decision, event.reason, "\n".join(rules), event.policy_snapshot, would.decision if would else None)
     db.execute("INSERT INTO judgements VALUES (?, ?, ?, ?, ?, ?, ?)", (job, event.at_ms, *said))
-    if outcome_of(event) is not None:
+    if get_outcome(event) is not None:
         db.execute(_ENDED, (event.at_ms, "policy", event.reason, job))
     if event.request_id or event.decision == "DENY":
         _join(db, event.agent_id, event.job_id)
@@ -166,7 +166,7 @@ def _reopened(db: Connection, event: Reopened) -> None:
 
 def _refused(db: Connection, event: Refused) -> None:
     """Anybody can cause a refusal under an agent's name, so only signed ones count. None changes a known job."""
-    if event.authenticated and event.subject == "intent" and 0 < len(event.job_id) <= CHARS_MAX:
+    if event.authenticated and event.subject == "intent" and 0 < len(event.job_id) <= NAME_CHARS_MAX:
         why = event.message[:MESSAGE_CHARS_MAX]
         db.execute(
             """INSERT INTO jobs(agent, job_id, at_ms, ended_ms, outcome, ended_by, ended_reason)
@@ -201,7 +201,7 @@ def _resolved(db: Connection, event: Resolved) -> None:
     db.execute(_JOIN, (event.agent_id, event.job_id))
 
 
-AREA: Final = Area(
+AREA: Final = Projection(
     _TABLES,
     {
         Decision: _decided,

@@ -1,4 +1,4 @@
-"""What each rule has decided, by day in UTC, and what people then said about those jobs."""
+"""The rules projection: what each rule decided, by day in UTC, and how people then judged those jobs."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.events import Decision, Finding, Resolved
-from sluicegate.web.index.store import HOUR_MS, Area, Index
+from sluicegate.web.index.store import HOUR_MS, Index, Projection
 
 DAY_MS: Final = 24 * HOUR_MS
-DAYS: Final = 30
+WINDOW_DAYS: Final = 30
 # A person's answer and its decision are in different topics, so either can come first: the second one counts it.
 # `request_id` is empty for a job that was allowed, and for the finding of its audit.
 _TABLES: Final = """
@@ -34,14 +34,14 @@ CREATE TRIGGER rule_answer_came AFTER INSERT ON rule_answers BEGIN
     AND rule_days.rule = j.rule AND rule_days.day = j.day;
 END;
 """
-_COUNT: Final = """INSERT INTO rule_days VALUES (?, ?, ?, ?, ?, ?, 0, 0, ?) ON CONFLICT DO UPDATE SET
+_COUNT_SQL: Final = """INSERT INTO rule_days VALUES (?, ?, ?, ?, ?, ?, 0, 0, ?) ON CONFLICT DO UPDATE SET
   held = held + excluded.held, allowed = allowed + excluded.allowed, denied = denied + excluded.denied,
   observed = observed + excluded.observed, last_ms = max(last_ms, excluded.last_ms)"""
-_ANSWER: Final = "INSERT OR IGNORE INTO rule_answers VALUES (?, ?, ?, ?)"
-_LAST: Final = """SELECT value, (SELECT last_ms FROM rule_days WHERE rule = value ORDER BY day DESC LIMIT 1)
+_ANSWER_SQL: Final = "INSERT OR IGNORE INTO rule_answers VALUES (?, ?, ?, ?)"
+_LAST_FIRED_SQL: Final = """SELECT value, (SELECT last_ms FROM rule_days WHERE rule = value ORDER BY day DESC LIMIT 1)
   FROM json_each(?)"""
 # One statement, so that a hidden answer cannot arrive between the sum and its correction.
-_SUMS: Final = """SELECT rule, sum(held), sum(allowed), sum(denied), sum(observed), sum(judged), sum(agreed) FROM (
+_SUMS_SQL: Final = """SELECT rule, sum(held), sum(allowed), sum(denied), sum(observed), sum(judged), sum(agreed) FROM (
   SELECT rule, held, allowed, denied, observed, judged, agreed FROM rule_days
     WHERE rule IN (SELECT value FROM json_each(?)) AND day >= ?
   UNION ALL SELECT rule, 0, 0, 0, 0, -1, -agreed FROM json_each(?)
@@ -50,7 +50,7 @@ _SUMS: Final = """SELECT rule, sum(held), sum(allowed), sum(denied), sum(observe
 ) GROUP BY rule"""
 
 
-class Use(msgspec.Struct, frozen=True):
+class RuleStats(msgspec.Struct, frozen=True):
     """A rule's decisions. People ``judged`` some of their jobs, and ``agreed``: approved one, or found it correct."""
 
     held: int = 0
@@ -61,46 +61,53 @@ class Use(msgspec.Struct, frozen=True):
     agreed: int = 0
 
 
-def first_ms(now_ms: int) -> int:
-    """When the last `DAYS` days in UTC began; today is one of them."""
-    return (now_ms // DAY_MS - DAYS + 1) * DAY_MS
+def compute_window_start_ms(now_ms: int) -> int:
+    """Return when the last `WINDOW_DAYS` days in UTC began; today is one of them."""
+    return (now_ms // DAY_MS - WINDOW_DAYS + 1) * DAY_MS
 
 
-def last_fired(index: Index, rules: Iterable[str]) -> dict[str, int]:
-    """When each rule (`LAYER/ID`) last decided, in milliseconds; 0 for never. Raises Unavailable."""
-    return {rule: at_ms or 0 for rule, at_ms in index.rows(_LAST, (json.dumps(list(rules)),))}
+def query_last_fired(index: Index, rules: Iterable[str]) -> dict[str, int]:
+    """Return when each rule (`LAYER/ID`) last decided, in milliseconds; 0 for never. Raises Unavailable."""
+    return {rule: at_ms or 0 for rule, at_ms in index.rows(_LAST_FIRED_SQL, (json.dumps(list(rules)),))}
 
 
-def uses(index: Index, rules: Collection[str], now_ms: int, hidden: Iterable[tuple[str, str]]) -> dict[str, Use]:
-    """What each rule did since `first_ms`, without the answers on ``hidden`` (agent, job id). Raises Unavailable."""
-    day = first_ms(now_ms) // DAY_MS
-    rows = index.rows(_SUMS, (json.dumps(list(rules)), day, json.dumps(list(hidden)), day))
-    found = {rule: Use(*counts) for rule, *counts in rows}
-    return {rule: found.get(rule, Use()) for rule in rules}
+def query_rule_stats(
+    index: Index, rules: Collection[str], now_ms: int, hidden: Iterable[tuple[str, str]]
+) -> dict[str, RuleStats]:
+    """Sum up each rule since `compute_window_start_ms`, without answers on ``hidden`` (agent, job id).
+
+    Raises Unavailable.
+    """
+    day = compute_window_start_ms(now_ms) // DAY_MS
+    rows = index.rows(_SUMS_SQL, (json.dumps(list(rules)), day, json.dumps(list(hidden)), day))
+    stats = {rule: RuleStats(*counts) for rule, *counts in rows}
+    return {rule: stats.get(rule, RuleStats()) for rule in rules}
 
 
-def _decided(db: sqlite3.Connection, event: Decision) -> None:
+def _on_decision(db: sqlite3.Connection, event: Decision) -> None:
     held, denied = event.request_id is not None, event.decision == "DENY"
     if event.again_after and not (held or denied):
         return  # a new policy only confirms an approval
-    day, acting = event.at_ms // DAY_MS, {f"{rule.layer}/{rule.id}" for rule in event.rules}
-    for name in acting:
-        db.execute(_COUNT, (name, day, held, not (held or denied), denied, 0, event.at_ms))
+    day, enforced_rules = event.at_ms // DAY_MS, {f"{rule.layer}/{rule.id}" for rule in event.rules}
+    for name in enforced_rules:
+        db.execute(_COUNT_SQL, (name, day, held, not (held or denied), denied, 0, event.at_ms))
         if not denied:
             job = (event.agent_id, event.job_id, event.request_id or "")
             db.execute("INSERT OR IGNORE INTO rule_jobs VALUES (?, ?, ?, ?, ?)", (*job, name, day))
     if event.observed is not None:
-        for name in {f"{rule.layer}/{rule.id}" for rule in event.observed.rules} - acting:
-            db.execute(_COUNT, (name, day, 0, 0, 0, 1, event.at_ms))
+        for name in {f"{rule.layer}/{rule.id}" for rule in event.observed.rules} - enforced_rules:
+            db.execute(_COUNT_SQL, (name, day, 0, 0, 0, 1, event.at_ms))
 
 
-def _resolved(db: sqlite3.Connection, event: Resolved) -> None:
+def _on_resolved(db: sqlite3.Connection, event: Resolved) -> None:
     if event.outcome in ("approved", "denied") and not (event.by or "").startswith("policy:"):
-        db.execute(_ANSWER, (event.agent_id, event.job_id, event.request_id, event.outcome == "approved"))
+        db.execute(_ANSWER_SQL, (event.agent_id, event.job_id, event.request_id, event.outcome == "approved"))
 
 
-def _found(db: sqlite3.Connection, event: Finding) -> None:
-    db.execute(_ANSWER, (event.agent_id, event.job_id, "", event.finding == "correct"))
+def _on_finding(db: sqlite3.Connection, event: Finding) -> None:
+    db.execute(_ANSWER_SQL, (event.agent_id, event.job_id, "", event.finding == "correct"))
 
 
-AREA: Final = Area(tables=_TABLES, folds={Decision: _decided, Resolved: _resolved, Finding: _found}, version=1)
+PROJECTION: Final = Projection(
+    tables=_TABLES, folds={Decision: _on_decision, Resolved: _on_resolved, Finding: _on_finding}, version=1
+)

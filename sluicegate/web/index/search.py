@@ -1,4 +1,4 @@
-"""Find jobs in the index. A page goes on after the last job of the one before, so new jobs do not shift it."""
+"""Job search in the index. Pagination uses a cursor, so new jobs do not shift the results."""
 
 from __future__ import annotations
 
@@ -8,20 +8,20 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.schemas.codec import converted
+from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.titles import Title
 from sluicegate.web.index.jobs import UNREADABLE
 from sluicegate.web.index.store import Index
 
 COUNTED_MAX: Final = 1_000
-Place = tuple[float, int, int, int]
-"""A place in a list: a job's sort key, time and row, and the time of the first page."""
-Marks = tuple[int, bytes]
+Cursor = tuple[float, int, int, int]
+"""A pagination cursor: a job's sort key, time and row, and the time of the first page."""
+RowMask = tuple[int, bytes]
 """A set of rows: the first one, and from there a byte for each row that is 1 if it is in the set."""
 
 
-class Wanted(msgspec.Struct, frozen=True, kw_only=True):
-    """Which jobs, in which order. All that is given must hold. ``from_ms`` is included and ``to_ms`` is not."""
+class JobQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """The filters and order of a job search. All given filters must hold; ``to_ms`` is exclusive."""
 
     words: str = ""
     agent: str = ""
@@ -36,7 +36,7 @@ class Wanted(msgspec.Struct, frozen=True, kw_only=True):
     from_ms: int | None = None
     to_ms: int | None = None
     sort: str = "newest"
-    after: Place | None = None
+    after: Cursor | None = None
 
 
 class Job(msgspec.Struct, kw_only=True):
@@ -74,12 +74,12 @@ class Job(msgspec.Struct, kw_only=True):
     ended_reason: str | None
 
 
-class Found(msgspec.Struct):
+class SearchResult(msgspec.Struct):
     """One page of jobs. ``count`` includes later pages, up to `COUNTED_MAX` + 1. The next page is ``after`` that."""
 
     jobs: list[Job]
     count: int
-    after: Place | None
+    after: Cursor | None
 
 
 _CONDITIONS: Final = {
@@ -98,62 +98,64 @@ _APPROVED: Final = {
     "person": "basis = 'person'",
     "nobody": "basis != '' AND basis != 'person' AND basis != 'request'",
 }
-_KEYS: Final = {"amount": "-amount_rank", "waited": "at_ms - coalesce(granted_ms, ended_ms, :now_ms)"}
+_SORT_KEYS: Final = {"amount": "-amount_rank", "waited": "at_ms - coalesce(granted_ms, ended_ms, :now_ms)"}
 
 
-def search(
+def search_jobs(
     index: Index,
-    wanted: Wanted,
+    query: JobQuery,
     count: int,
     *,
     now_ms: int,
     hidden: Collection[tuple[str, str]] = (),
-    titled: Callable[[str], Marks] = lambda _: (0, b""),
-) -> Found:
-    """The first ``count`` jobs, without titles and without the ``hidden`` (agent, job id). Raises Unavailable.
+    match_titles: Callable[[str], RowMask] = lambda _: (0, b""),
+) -> SearchResult:
+    """Return the first ``count`` jobs, without titles or the ``hidden`` (agent, job id). Raises Unavailable.
 
-    ``titled`` gives the jobs whose title has a word.
+    ``match_titles`` returns the jobs whose title contains a search term.
     """
-    values = msgspec.structs.asdict(wanted)
-    where = [condition for name, condition in _CONDITIONS.items() if values[name] not in ("", None)]
-    where += [_APPROVED[wanted.approved], "quarantined" if wanted.quarantined else "1"]
-    values.update(topic=re.sub(r"[?\[]", r"[\g<0>]", wanted.topic), now_ms=now_ms)
-    rarest_first = sorted(((word, *titled(word)) for word in wanted.words.split()), key=lambda each: each[2].count(1))
-    for n, (word, first, marks) in enumerate(rarest_first):
-        values.update({f"word{n}": word, f"before{n}": first - 1, f"marks{n}": marks})
+    params = msgspec.structs.asdict(query)
+    where = [condition for name, condition in _CONDITIONS.items() if params[name] not in ("", None)]
+    where += [_APPROVED[query.approved], "quarantined" if query.quarantined else "1"]
+    params.update(topic=re.sub(r"[?\[]", r"[\g<0>]", query.topic), now_ms=now_ms)
+    rarest_first = sorted(
+        ((term, *match_titles(term)) for term in query.words.split()), key=lambda entry: entry[2].count(1)
+    )
+    for n, (term, first_row, mask) in enumerate(rarest_first):
+        params.update({f"word{n}": term, f"before{n}": first_row - 1, f"marks{n}": mask})
         # `instr` minds the case, as ids do, and is much faster than LIKE.
-        in_title = f"id > :before{n} AND substr(:marks{n}, id - :before{n}, 1) = x'01'" if 1 in marks else "0"
+        in_title = f"id > :before{n} AND substr(:marks{n}, id - :before{n}, 1) = x'01'" if 1 in mask else "0"
         where.append(f"({in_title} OR instr(job_id, :word{n}) OR instr(topic, :word{n}))")
     if hidden:
-        values["hidden"] = msgspec.json.encode(list(hidden)).decode()
+        params["hidden"] = msgspec.json.encode(list(hidden)).decode()
         where.append("""id NOT IN (SELECT j.id FROM json_each(:hidden) CROSS JOIN jobs j
             ON j.agent = json_extract(value, '$[0]') AND j.job_id = json_extract(value, '$[1]'))""")
-    key = _KEYS.get(wanted.sort)
-    order, last = (f"{key}, at_ms, id", ":key, :at_ms, :id") if key else ("at_ms, id", ":at_ms, :id")
-    if wanted.after is not None:
-        values.update(zip(("key", "at_ms", "id", "now_ms"), wanted.after, strict=True))
-        where.append(f"({order}) {'<' if wanted.sort == 'newest' else '>'} ({last})")
+    key = _SORT_KEYS.get(query.sort)
+    order, cursor_sql = (f"{key}, at_ms, id", ":key, :at_ms, :id") if key else ("at_ms, id", ":at_ms, :id")
+    if query.after is not None:
+        params.update(zip(("key", "at_ms", "id", "now_ms"), query.after, strict=True))
+        where.append(f"({order}) {'<' if query.sort == 'newest' else '>'} ({cursor_sql})")
     rows = index.rows(
-        f"""SELECT {key or 0}, at_ms, id FROM jobs INDEXED BY {"jobs_by_agent" if wanted.agent else "jobs_by_time"}
-        WHERE {" AND ".join(where)} ORDER BY {"at_ms DESC, id DESC" if wanted.sort == "newest" else order}
+        f"""SELECT {key or 0}, at_ms, id FROM jobs INDEXED BY {"jobs_by_agent" if query.agent else "jobs_by_time"}
+        WHERE {" AND ".join(where)} ORDER BY {"at_ms DESC, id DESC" if query.sort == "newest" else order}
         LIMIT {COUNTED_MAX + 1}""",
-        values,
+        params,
     )
-    after: Any = (*rows[count - 1], values["now_ms"]) if len(rows) > count else None
-    return Found(jobs_of(index, [row["id"] for row in rows[:count]]), len(rows), after)
+    after: Any = (*rows[count - 1], params["now_ms"]) if len(rows) > count else None
+    return SearchResult(load_jobs(index, [row["id"] for row in rows[:count]]), len(rows), after)
 
 
-def jobs_of(index: Index, ids: Sequence[int]) -> list[Job]:
-    """The jobs in these rows, in this order, without titles. Raises Unavailable."""
+def load_jobs(index: Index, ids: Sequence[int]) -> list[Job]:
+    """Load the jobs with these row ids, in this order, without titles. Raises Unavailable."""
     rows = index.rows(
         """SELECT jobs.*, (SELECT json_group_array(person) FROM verdicts v
             WHERE basis = 'person' AND v.request_id = jobs.request_id AND verdict = 'approve') AS people
         FROM json_each(?) CROSS JOIN jobs ON jobs.id = value ORDER BY key""",
         (msgspec.json.encode(ids).decode(),),
     )
-    return [_job(dict(row)) for row in rows]
+    return [_row_to_job(dict(row)) for row in rows]
 
 
-def _job(row: dict[str, Any]) -> Job:
+def _row_to_job(row: dict[str, Any]) -> Job:
     row.update(quarantined=bool(row["quarantined"]), amount_unreadable=row["amount_rank"] == UNREADABLE)
-    return converted({**row, "approved_by": msgspec.json.decode(row["people"])}, Job)
+    return from_builtins({**row, "approved_by": msgspec.json.decode(row["people"])}, Job)

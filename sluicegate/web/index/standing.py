@@ -18,8 +18,8 @@ from typing import Final
 import msgspec
 
 from sluicegate.policies.snapshot.compile import CompiledPolicy
-from sluicegate.policies.trust.autonomy import AutonomyTerms, Score
-from sluicegate.policies.trust.statistics import Estimate, Sampled, estimate
+from sluicegate.policies.trust.autonomy import AutonomyTerms, TrustScore
+from sluicegate.policies.trust.statistics import Estimate, StratumCounts, estimate_error_rate
 from sluicegate.web.index.store import HOUR_MS, Index
 
 CONFIDENCE: Final = Fraction(95, 100)
@@ -43,7 +43,7 @@ class Level(msgspec.Struct, frozen=True):
 class Standing(msgspec.Struct, frozen=True):
     """The score in one domain."""
 
-    score: Score
+    score: TrustScore
     request_id: str | None
     """The open request for a promotion."""
 
@@ -56,12 +56,14 @@ def topics_of(index: Index, agent_id: str) -> list[sqlite3.Row]:
 def levels(index: Index, policy: CompiledPolicy, agent_ids: Sequence[str]) -> dict[str, dict[str, Level]]:
     """By agent and domain: the last change, else the level of the last decision, else that of `agents.yaml`."""
     domains = () if policy.autonomy is None else policy.autonomy.domains
-    found = {each: {domain: Level(policy.level(each, domain) or 0) for domain in domains} for each in agent_ids}
+    found = {
+        each: {domain: Level(policy.get_initial_level(each, domain) or 0) for domain in domains} for each in agent_ids
+    }
     listed = json.dumps(agent_ids if domains else [])
     sql = """SELECT t.* FROM json_each(?) CROSS JOIN agent_topics AS t ON agent = value AND topic IN (SELECT topic
     FROM agent_topics WHERE agent = value AND level IS NOT NULL ORDER BY seq DESC LIMIT ?) ORDER BY seq"""
     for row in index.rows(sql, (listed, TOPICS_MAX // max(1, len(agent_ids)))):
-        found[row["agent"]][policy.domain(row["topic"])] = Level(row["level"], row["control_offset"])
+        found[row["agent"]][policy.get_domain(row["topic"])] = Level(row["level"], row["control_offset"])
     for row in index.rows(_MOVES, (listed,)):
         if row["domain"] in domains:
             offset = max(row["control_offset"], found[row["agent"]][row["domain"]].control_offset)
@@ -76,9 +78,9 @@ def standing(index: Index, terms: AutonomyTerms, agent_id: str, domain: str, lev
     WHERE agent = :agent AND domain = :domain) AS slices FROM agent_scores WHERE agent = :agent AND domain = :domain"""
     rows = index.rows(sql, {"agent": agent_id, "domain": domain})
     if not rows:
-        return Standing(Score(level), None)
+        return Standing(TrustScore(level), None)
     row = rows[0]
-    score = Score(
+    score = TrustScore(
         level=level,
         asked=row["level_asked_for"],
         slices=sorted(map(tuple, json.loads(row["slices"]))),
@@ -88,7 +90,7 @@ def standing(index: Index, terms: AutonomyTerms, agent_id: str, domain: str, lev
         wrong=row["labelled_wrong"],
         drift=row["drift"],
     )
-    terms.forget(score, now_ms * 1_000, terms.grain)  # the gate does that only at the agent's next input
+    terms.forget(score, now_ms * 1_000, terms.slice_micros)  # the gate does that only at the agent's next input
     return Standing(score, row["request_id"])
 
 
@@ -99,7 +101,7 @@ def error_rate(index: Index, agent_id: str, from_ms: int) -> tuple[Estimate | No
     agent's last hour alone has more.
     """
     first, samples = from_ms // HOUR_MS, 0
-    sets: dict[Decimal, Sampled] = {}
+    sets: dict[Decimal, StratumCounts] = {}
     sql = "SELECT * FROM audit_hours WHERE agent = ? AND hour >= ? ORDER BY hour DESC"
     for hour, grouped in groupby(index.rows(sql, (agent_id, first)), key=lambda row: row["hour"]):
         rows = list(grouped)
@@ -107,13 +109,13 @@ def error_rate(index: Index, agent_id: str, from_ms: int) -> tuple[Estimate | No
         if samples > SAMPLES_MAX:
             return _estimate(*sorted(sets.items())) if sets else None, (hour + 1) * HOUR_MS
         for _, _, probability, jobs, drawn, judged, wrong in rows:
-            old = sets.get(Decimal(probability), Sampled(0, 0, 0))
-            sets[Decimal(probability)] = Sampled(
+            old = sets.get(Decimal(probability), StratumCounts(0, 0, 0))
+            sets[Decimal(probability)] = StratumCounts(
                 old.population + jobs, old.judged + judged, old.wrong + wrong, old.waiting + drawn - judged
             )
     return _estimate(*sorted(sets.items())), first * HOUR_MS
 
 
 @lru_cache(maxsize=256)
-def _estimate(*sets: tuple[Decimal, Sampled]) -> Estimate:
-    return estimate(sets, CONFIDENCE)
+def _estimate(*sets: tuple[Decimal, StratumCounts]) -> Estimate:
+    return estimate_error_rate(sets, CONFIDENCE)

@@ -1,4 +1,4 @@
-"""The index's file. One thread writes it, any thread reads it. It holds nothing that the log does not hold."""
+"""The index's SQLite file. One thread writes it, any thread reads it. It can be rebuilt from the log."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from sluicegate.streams.views.store import SqliteStore
 
 HOUR_MS: Final = 3_600_000
 SILENT_MS_MAX: Final = 15_000
-"""After so long without an answer of Kafka, pages say that it is away."""
+"""After so long without an answer from Kafka, pages say that it is down."""
 BEHIND_MS_MAX: Final = 30_000
 
 
-class Area(NamedTuple):
+class Projection(NamedTuple):
     """Tables, and for each class of events the function that fills them. Raise ``version`` when a fold changes.
 
     A fold gets each event once. Events are in order only within one topic and key.
@@ -45,34 +45,38 @@ class Progress(msgspec.Struct, frozen=True):
 class Index(SqliteStore):
     """The index in a folder. Raises as `SqliteStore`."""
 
-    def __init__(self, folder: Path, areas: Sequence[Area], clock: Callable[[], int]) -> None:
-        super().__init__(folder, ";".join(area.tables for area in areas), [area.version for area in areas])
+    def __init__(self, folder: Path, projections: Sequence[Projection], clock: Callable[[], int]) -> None:
+        super().__init__(
+            folder,
+            ";".join(projection.tables for projection in projections),
+            [projection.version for projection in projections],
+        )
         self._clock = clock
         self._folds: dict[type[Event], list[Callable[[sqlite3.Connection, Any], object]]] = {}
-        for area in areas:
-            for kind, fold in area.folds.items():
-                self._folds.setdefault(kind, []).append(fold)
-        self._as_of_ms, self._heard_ms = 0, clock()
+        for projection in projections:
+            for event_type, fold in projection.folds.items():
+                self._folds.setdefault(event_type, []).append(fold)
+        self._as_of_ms, self._last_alive_ms = 0, clock()
 
     def clear(self, source: str) -> None:
         """As `SqliteStore.clear`."""
         self._as_of_ms = 0
         super().clear(source)
 
-    def see(self, events: Iterable[Event], offsets: Offsets | None = None) -> None:
-        """Fold events and store the offsets after them: all of it, or nothing. Raises Unavailable."""
+    def apply(self, events: Iterable[Event], offsets: Offsets | None = None) -> None:
+        """Fold events and store the offsets after them, in one transaction. Raises Unavailable."""
         with self.transaction(offsets or {}) as db:
             for event in events:
                 for fold in self._folds.get(type(event), ()):
                     fold(db, event)
 
-    def alive(self, complete_to_ms: int = 0) -> None:
-        """Say that the log is being read, and if known, up to which time all of it is folded."""
-        self._heard_ms, self._as_of_ms = self._clock(), complete_to_ms or self._as_of_ms
+    def mark_alive(self, complete_to_ms: int = 0) -> None:
+        """Record that the log is being read and, if known, up to which time all of it is folded."""
+        self._last_alive_ms, self._as_of_ms = self._clock(), complete_to_ms or self._as_of_ms
 
     @property
     def progress(self) -> Progress:
-        """How far the index is."""
+        """How far the index has caught up with the log."""
         now_ms = self._clock()
-        behind, silent = now_ms - self._as_of_ms > BEHIND_MS_MAX, now_ms - self._heard_ms > SILENT_MS_MAX
+        behind, silent = now_ms - self._as_of_ms > BEHIND_MS_MAX, now_ms - self._last_alive_ms > SILENT_MS_MAX
         return Progress(self._as_of_ms, catching_up=behind, failing=silent, gaps=self.has_gaps)

@@ -1,4 +1,4 @@
-"""Titles of jobs. They are payload: the file has them as the log does, and only memory has them decrypted."""
+"""Job titles. They count as payload: the file stores them sealed, as the log does; only memory has plain text."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ import msgspec
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import TITLED_EVENTS, Compared, Decision, Held, Sealed
 from sluicegate.schemas.titles import UNCONFIRMED_SEC_MAX, Title, TitleReader
-from sluicegate.web.index.search import Job, Marks
-from sluicegate.web.index.store import Area, Index
+from sluicegate.web.index.search import Job, RowMask
+from sluicegate.web.index.store import Index, Projection
 
 SEARCHED_MAX: Final = 250_000
 """The titles of so many of the latest jobs can be searched."""
-BATCH: Final = 1_000
+BATCH_ROWS: Final = 1_000
 
 
-def _titled(db: Connection, event: Decision | Held | Compared) -> None:
-    """Store a title that is new, or that a job has none any more. The new number tells `Titles` to read it."""
+def _on_titled(db: Connection, event: Decision | Held | Compared) -> None:
+    """Store a title that is new, or that a job has none any more. The new number tells `TitleIndex` to read it."""
     sealed = msgspec.structs.astuple(event.title) if event.title else (None,) * 4
     db.execute(
         """REPLACE INTO titles SELECT NULL, id, ?, ?, ?, ? FROM jobs WHERE (job_id, agent, submission_seq) = (?, ?, ?)
@@ -30,30 +30,30 @@ def _titled(db: Connection, event: Decision | Held | Compared) -> None:
     )
 
 
-AREA: Final = Area(
+PROJECTION: Final = Projection(
     """CREATE TABLE titles(
         number INTEGER PRIMARY KEY AUTOINCREMENT, job INTEGER UNIQUE, algorithm TEXT, key_id TEXT, nonce BLOB,
         content BLOB)""",
-    dict.fromkeys(TITLED_EVENTS, _titled),
+    dict.fromkeys(TITLED_EVENTS, _on_titled),
 )
 
 
-class Titles:
-    """Decrypts titles each time they are shown, and keeps their words for searching. One thread calls `keep_up`."""
+class TitleIndex:
+    """Decrypts titles each time they are shown, and keeps their text for searching. One thread calls `catch_up`."""
 
     def __init__(self, index: Index, reader: TitleReader, clock: Callable[[], int]) -> None:
         self._index, self._reader, self._clock = index, reader, clock
         self._lock = threading.Lock()
-        self._words: list[str] = []
-        """For each row of `jobs` from `_first` on."""
-        self._first = self._number = self._confirmed_ms = 0
+        self._search_texts: list[str] = []
+        """For each row of `jobs` from `_first_row` on."""
+        self._first_row = self._last_number = self._confirmed_ms = 0
         self._generation = (index.generation, "")
         self.away = False
         """Whether the key service did not answer last time. Pages do not wait for it then."""
         self.complete = False
         """Whether a search looks at every title."""
 
-    def _opened(self, rows: Sequence[Row]) -> dict[int, Title | None]:
+    def _decrypt(self, rows: Sequence[Row]) -> dict[int, Title | None]:
         sealed = {
             job: Sealed(algorithm=algorithm, key_id=key_id, nonce=nonce, content=content)
             for _, job, algorithm, key_id, nonce, content in rows
@@ -61,56 +61,56 @@ class Titles:
         }
         return dict(zip(sealed, self._reader.open(list(sealed.values())), strict=True))
 
-    def name(self, jobs: Sequence[Job]) -> None:
-        """Give jobs their titles, unless these are erased or the key service is away."""
+    def attach_titles(self, jobs: Sequence[Job]) -> None:
+        """Set the title of each job, unless it was erased or the key service is down."""
         ids = msgspec.json.encode([job.id for job in jobs]).decode()
         rows = self._index.rows("SELECT * FROM titles WHERE job IN (SELECT value FROM json_each(?))", (ids,))
         try:
-            found = {} if self.away else self._opened(rows)
+            titles = {} if self.away else self._decrypt(rows)
         except Unavailable:
-            self.away, found = True, {}
+            self.away, titles = True, {}
         for job in jobs:
-            job.title = found.get(job.id)
+            job.title = titles.get(job.id)
 
-    def having(self, word: str) -> Marks:
-        """The jobs whose title contains a word, in any case."""
-        word = word.casefold()
+    def match_term(self, term: str) -> RowMask:
+        """Return the jobs whose title contains a term, ignoring case."""
+        term = term.casefold()
         with self._lock:
-            words = self._words if self._generation[0] == self._index.generation else []
-            return self._first, bytes([word in each for each in words])
+            texts = self._search_texts if self._generation[0] == self._index.generation else []
+            return self._first_row, bytes([term in text for text in texts])
 
-    def keep_up(self) -> bool:
+    def catch_up(self) -> bool:
         """Forget all titles if something was erased, and decrypt the next ones. Returns whether more are waiting."""
         try:
-            more = self._read_on()
+            has_more = self._load_next_batch()
         except Unavailable:
             self.away, self.complete = True, False
             if self._clock() - self._confirmed_ms > UNCONFIRMED_SEC_MAX * 1000:
-                self._forget()
+                self._clear()
             return False
-        self.away, self.complete = False, not (more or self._first)
-        return more
+        self.away, self.complete = False, not (has_more or self._first_row)
+        return has_more
 
-    def _forget(self) -> None:
+    def _clear(self) -> None:
         with self._lock:
-            self._words, self._first, self._number, self.complete = [], 0, 0, False
+            self._search_texts, self._first_row, self._last_number, self.complete = [], 0, 0, False
 
-    def _read_on(self) -> bool:
-        file = self._index.generation
-        last = self._index.rows("SELECT max(job) FROM titles")[0][0] or 0
-        generation = (file, self._reader.generation() if last else "")
+    def _load_next_batch(self) -> bool:
+        file_generation = self._index.generation
+        last_row = self._index.rows("SELECT max(job) FROM titles")[0][0] or 0
+        generation = (file_generation, self._reader.generation() if last_row else "")
         if generation != self._generation:
-            self._forget()
+            self._clear()
         self._generation, self._confirmed_ms = generation, self._clock()
-        first = max(self._first, last - SEARCHED_MAX + 1 if last > SEARCHED_MAX else 0)  # titles expire
-        wanted = "SELECT * FROM titles WHERE number > ? AND +job >= ? ORDER BY number LIMIT ?"
-        rows = self._index.rows(wanted, (self._number, first, BATCH))
-        found = self._opened(rows)
+        first_row = max(self._first_row, last_row - SEARCHED_MAX + 1 if last_row > SEARCHED_MAX else 0)  # titles expire
+        sql = "SELECT * FROM titles WHERE number > ? AND +job >= ? ORDER BY number LIMIT ?"
+        rows = self._index.rows(sql, (self._last_number, first_row, BATCH_ROWS))
+        titles = self._decrypt(rows)
         with self._lock:
-            del self._words[: first - self._first]
-            self._first = first
+            del self._search_texts[: first_row - self._first_row]
+            self._first_row = first_row
             for number, job, *_ in rows:
-                title, self._number = found.get(job), number
-                self._words += [""] * (job - first + 1 - len(self._words))
-                self._words[job - first] = " ".join((title.text, *title.stakes)).casefold() if title else ""
-        return len(rows) == BATCH
+                title, self._last_number = titles.get(job), number
+                self._search_texts += [""] * (job - first_row + 1 - len(self._search_texts))
+                self._search_texts[job - first_row] = " ".join((title.text, *title.stakes)).casefold() if title else ""
+        return len(rows) == BATCH_ROWS

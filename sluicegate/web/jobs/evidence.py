@@ -14,17 +14,17 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from sluicegate.clients.auditor import checked_events
+from sluicegate.clients.auditor import blank_misplaced_events
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.web.index.case import Case, Rows
+from sluicegate.web.index.job_details import JobDetails, Rows
 from sluicegate.web.site.language import N_, _
-from sluicegate.web.site.visits import Visit
+from sluicegate.web.site.request_context import RequestContext
 
 log = logging.getLogger(__name__)
-_ASKING: Final = threading.Semaphore(8)
-"""A ClickHouse that hangs must not take the threads with which people decide."""
+_QUERY_SLOTS: Final = threading.Semaphore(8)
+"""A ClickHouse that hangs must not use up the threads that handle verdicts."""
 Comparison = Literal["same", "different", "not_compared"]
-COMPARED: Final[dict[Comparison, str]] = {
+COMPARISON_TEXTS: Final[dict[Comparison, str]] = {
     "same": N_("The page's index and ClickHouse, two copies of the log, agree on decisions, verdicts and outcome."),
     "different": N_("The page's index and ClickHouse differ. One may be behind; if it stays so, verify the log."),
     "not_compared": N_("ClickHouse did not answer. The records are missing, and nothing was compared."),
@@ -32,7 +32,7 @@ COMPARED: Final[dict[Comparison, str]] = {
 NOT_CHECKED: Final = N_("No signature was checked and no decision was recomputed. These commands do that:")
 
 
-class Records(msgspec.Struct):
+class AuditRecords(msgspec.Struct):
     """Rows of the view `job_timeline`, with `at_ms` and a parsed `body`. ClickHouse has no payloads or outputs."""
 
     rows: Rows = []
@@ -40,56 +40,58 @@ class Records(msgspec.Struct):
     truncated: bool = False
     away: bool = False
 
-    def bodies(self, kind: str) -> Rows:
-        """The events of one class."""
-        return [row["body"] for row in self.rows if row["type"] == kind]
+    def get_bodies(self, event_type: str) -> Rows:
+        """Return the bodies of the events of one type."""
+        return [row["body"] for row in self.rows if row["type"] == event_type]
 
 
-def _ms(moment: str | None) -> int:
-    return round(datetime.datetime.fromisoformat(moment).timestamp() * 1000) if moment else 0
+def _parse_time_ms(timestamp: str | None) -> int:
+    return round(datetime.datetime.fromisoformat(timestamp).timestamp() * 1000) if timestamp else 0
 
 
-def records_of(visit: Visit, job_id: str, agent: str, case: Case | None) -> Records:
-    """The records about an agent's job; without ``agent`` about all jobs with this id."""
-    if not _ASKING.acquire(blocking=False):
-        return Records(away=True)
+def fetch_audit_records(ctx: RequestContext, job_id: str, agent: str, details: JobDetails | None) -> AuditRecords:
+    """Fetch the records of an agent's job; without ``agent``, those of all jobs with this id."""
+    if not _QUERY_SLOTS.acquire(blocking=False):
+        return AuditRecords(away=True)
     try:
-        table = visit.world.auditor.timeline(job_id)
+        table = ctx.app_state.auditor.timeline(job_id)
     except (BadInput, Unavailable) as error:
         log.warning("cannot read the records of a job: %s", error)
-        return Records(away=True)
+        return AuditRecords(away=True)
     finally:
-        _ASKING.release()
+        _QUERY_SLOTS.release()
     rows = [
-        {**row, "at_ms": _ms(row["timestamp"]), "body": json.loads(row["body"] or "{}")}
-        for row in checked_events(table)
+        {**row, "at_ms": _parse_time_ms(row["timestamp"]), "body": json.loads(row["body"] or "{}")}
+        for row in blank_misplaced_events(table)
     ]
-    return Records(_own(rows, agent, case) if agent else rows, _ms(table.projected_to), table.truncated)
+    return AuditRecords(
+        _filter_to_job(rows, agent, details) if agent else rows, _parse_time_ms(table.projected_to), table.truncated
+    )
 
 
-def _own(rows: Rows, agent: str, case: Case | None) -> Rows:
-    """Without other jobs of the same id.
+def _filter_to_job(rows: Rows, agent: str, details: JobDetails | None) -> Rows:
+    """Drop the rows of other jobs with the same id. Verdicts name no agent, so they follow their request.
 
     A record that names no submission goes with the event that it caused, its grant or its request. What is left is a
     note or a refusal, and belongs to the submission that was the latest at its time.
     """
-    begin = case.job.at_ms if case and case.earlier_ms else 0
-    end = case.later_ms if case and case.later_ms else float("inf")
+    from_ms = details.job.at_ms if details and details.earlier_ms else 0
+    to_ms = details.later_ms if details and details.later_ms else float("inf")
     is_own: dict[object, bool] = {}
     for row in rows:
         body = row["body"]
         if "submission_seq" in body:
-            wanted_seq = case.job.submission_seq if case else None
+            wanted_seq = details.job.submission_seq if details else None
             matches = row["agent_id"] == agent and wanted_seq in (None, body["submission_seq"])
             cause = body.get("cause", {})
             links = (*_links(row), (cause.get("topic"), cause.get("partition"), cause.get("offset")))
             is_own |= {link: matches or is_own.get(link, False) for link in links}
 
-    def fits(row: dict[str, Any]) -> bool:
+    def belongs_to_job(row: dict[str, Any]) -> bool:
         known = (is_own[link] for link in _links(row) if link in is_own)
-        return next(known, row["agent_id"] == agent and begin <= row["at_ms"] < end)
+        return next(known, row["agent_id"] == agent and from_ms <= row["at_ms"] < to_ms)
 
-    return [row for row in rows if fits(row)]
+    return [row for row in rows if belongs_to_job(row)]
 
 
 def _links(row: dict[str, Any]) -> list[object]:
@@ -98,44 +100,51 @@ def _links(row: dict[str, Any]) -> list[object]:
     return [(row["topic"], row["partition"], row["offset"]), *filter(None, ids)]
 
 
-def compared(case: Case, records: Records) -> Comparison:
-    """Whether ClickHouse has the same decisions, verdicts and outcome as the index."""
+def compare_with_index(details: JobDetails, records: AuditRecords) -> Comparison:
+    """Check whether ClickHouse has the same decisions, verdicts and outcome as the index."""
     if records.away:
         return "not_compared"
 
-    def values(rows: Rows, *names: str) -> list[str]:
+    def extract(rows: Rows, *names: str) -> list[str]:
         return sorted(repr([row.get(name) for name in names]) for row in rows)
 
-    job, decisions, said = case.job, records.bodies("Decision"), ("at_ms", "request_id", "verdict", "reason")
-    if job.outcome == "refused":
-        return "same" if any(each.get("code") == job.ended_by for each in records.bodies("Refused")) else "different"
-    ends = ["denied" for each in decisions if each.get("decision") == "DENY"]
-    ends += [each.get("outcome", "") for each in records.bodies("Closed")]
-    same = (
-        values(case.judgements, "at_ms", "decision") == values(decisions, "at_ms", "decision")
-        and values(case.verdicts, *said, "person") == values(records.bodies("VerdictAccepted"), *said, "approver_id")
-        and ends[-1:] == ([job.outcome] if job.ended_ms else [])
+    job, decisions, verdict_columns = (
+        details.job,
+        records.get_bodies("Decision"),
+        ("at_ms", "request_id", "verdict", "reason"),
     )
-    return "same" if same else "different"
+    if job.outcome == "refused":
+        return (
+            "same" if any(event.get("code") == job.ended_by for event in records.get_bodies("Refused")) else "different"
+        )
+    outcomes = ["denied" for event in decisions if event.get("decision") == "DENY"]
+    outcomes += [event.get("outcome", "") for event in records.get_bodies("Closed")]
+    is_same = (
+        extract(details.judgements, "at_ms", "decision") == extract(decisions, "at_ms", "decision")
+        and extract(details.verdicts, *verdict_columns, "person")
+        == extract(records.get_bodies("VerdictAccepted"), *verdict_columns, "approver_id")
+        and outcomes[-1:] == ([job.outcome] if job.ended_ms else [])
+    )
+    return "same" if is_same else "different"
 
 
-def evidence_of(visit: Visit, case: Case, records: Records) -> dict[str, Any]:
-    """The document to download. It says what was checked and what was not."""
-    comparison, job = compared(case, records), case.job
-    collect = ["sluicegate", "audit", "job", "--evidence", "evidence", f"--agent={job.agent}", "--", job.job_id]
+def build_evidence(ctx: RequestContext, details: JobDetails, records: AuditRecords) -> dict[str, Any]:
+    """Build the evidence document. It says what was checked and what was not."""
+    comparison, job = compare_with_index(details, records), details.job
+    audit_command = ["sluicegate", "audit", "job", "--evidence", "evidence", f"--agent={job.agent}", "--", job.job_id]
     return {
         "format": "sluicegate.page-evidence.v1",
-        "tenant": visit.world.tenant,
-        "made_at_ms": visit.now_ms,
-        "made_for": visit.me.id,
+        "tenant": ctx.app_state.tenant,
+        "made_at_ms": ctx.now_ms,
+        "made_for": ctx.me.id,
         "comparison": comparison,
-        "checked": _(COMPARED[comparison]),
+        "checked": _(COMPARISON_TEXTS[comparison]),
         "not_checked": _(NOT_CHECKED),
-        "commands": [shlex.join(collect), "sluicegate verify"],
-        "index": visit.world.index.progress,
+        "commands": [shlex.join(audit_command), "sluicegate verify"],
+        "index": ctx.app_state.index.progress,
         "job": job,
-        "decisions": case.judgements,
-        "requests": case.requests,
-        "verdicts": case.verdicts,
+        "decisions": details.judgements,
+        "requests": details.requests,
+        "verdicts": details.verdicts,
         "records": records,
     }

@@ -1,6 +1,6 @@
-"""One job: its story, what else its agent did then, and its evidence.
+"""One job: its timeline, its agent's neighbouring jobs, and its evidence.
 
-The page comes from the index at once. ClickHouse may be slow or away, so it is asked only with `events=yes`, which the
+The page comes from the index at once. ClickHouse may be slow or down, so it is queried only with `events=yes`, as the
 script does afterwards, for evidence, and for a job that the index does not know.
 """
 
@@ -13,95 +13,107 @@ from typing import Any, Final
 import msgspec
 from starlette.responses import Response
 
-from sluicegate.clients.auditor import checked_events
+from sluicegate.clients.auditor import blank_misplaced_events
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED
-from sluicegate.web.index.case import Case, case_of, uses_of
-from sluicegate.web.index.search import Job, Wanted
-from sluicegate.web.jobs.evidence import Records, evidence_of, records_of
-from sluicegate.web.jobs.story import story
-from sluicegate.web.site.jobs import hidden_jobs, listed
+from sluicegate.web.index.job_details import JobDetails, find_jobs_by_id, load_job_details
+from sluicegate.web.index.search import Job, JobQuery
+from sluicegate.web.jobs.evidence import AuditRecords, build_evidence, fetch_audit_records
+from sluicegate.web.jobs.timeline import build_timeline
+from sluicegate.web.site.jobs import find_hidden_jobs, list_jobs
 from sluicegate.web.site.language import N_, _
-from sluicegate.web.site.visits import Refusal, Visit
+from sluicegate.web.site.request_context import HttpError, RequestContext
 
 NEIGHBOURS: Final = 3
 """How many of the agent's jobs are shown before this one, and after it."""
-BLIND: Final = N_("This job waits for a second review. Until then, only its reviewers and auditors see its story.")
+BLIND_REVIEW_NOTICE: Final = N_(
+    "This job waits for a second review. Until then, only its reviewers and auditors see its story."
+)
 
 
-def timeline(visit: Visit, job_id: str) -> list[dict[str, Any]]:
-    """Every event about jobs with this id, oldest first; only the intents for who may give a second review."""
-    rows = checked_events(visit.world.auditor.timeline(job_id))
-    blind = any(each == job_id for _agent, each in hidden_jobs(visit))
-    return [row for row in rows if not blind or row["type"] == "Intent"]
+def fetch_events(ctx: RequestContext, job_id: str) -> list[dict[str, Any]]:
+    """Return all events of jobs with this id, oldest first; only intents if the user may give a second review."""
+    rows = blank_misplaced_events(ctx.app_state.auditor.timeline(job_id))
+    is_hidden = any(hidden_id == job_id for _agent, hidden_id in find_hidden_jobs(ctx))
+    return [row for row in rows if not is_hidden or row["type"] == "Intent"]
 
 
-def show(visit: Visit) -> Response:
-    """The job's page, or with `as=json` or `as=print` its evidence. If several agents used the id, their jobs."""
-    job_id, agent = visit.asked("job") or visit.place("job_id"), visit.asked("agent")
-    form, index = visit.asked("as"), visit.world.index
+def show_job(ctx: RequestContext) -> Response:
+    """Show a job, or with `as=json` or `as=print` its evidence. If several agents used the id, list their jobs."""
+    job_id, agent = ctx.query_param("job") or ctx.path_param("job_id"), ctx.query_param("agent")
+    export_format, index = ctx.query_param("as"), ctx.app_state.index
     if not job_id:
-        return visit.go("/jobs")
-    if form not in ("", "json", "print"):
-        raise BadInput(_("`{text}` is unknown; use one of these: {known}", text=form, known="json, print"))
-    uses = uses_of(index, job_id, agent, visit.asked("at"))
-    visit.world.titles.name(uses)
-    case = case_of(index, uses[0]) if len({job.agent for job in uses}) == 1 else None
+        return ctx.redirect("/jobs")
+    if export_format not in ("", "json", "print"):
+        raise BadInput(_("`{text}` is unknown; use one of these: {known}", text=export_format, known="json, print"))
+    jobs = find_jobs_by_id(index, job_id, agent, ctx.query_param("at"))
+    ctx.app_state.titles.attach_titles(jobs)
+    details = load_job_details(index, jobs[0]) if len({job.agent for job in jobs}) == 1 else None
     records = None
-    if not uses or (case and (form or visit.asked("events"))):
-        records = records_of(visit, job_id, case.job.agent if case else agent, case)
-    hidden = hidden_jobs(visit)  # after all is read: a first verdict may have come meanwhile
-    blind = any(each == job_id and agent in ("", whose) for whose, each in hidden)
-    uses = [job for job in uses if (job.agent, job.job_id) not in hidden]
-    if case and not blind:
-        return _evidence(visit, case, records) if form and records else _known(visit, case, records, uses[1:], hidden)
-    if form and blind:
-        raise Refusal(HTTPStatus.FORBIDDEN, _(BLIND))
-    if form:
-        raise Refusal(HTTPStatus.NOT_FOUND, _("this address names no single job; open the job from the list"))
-    records = None if blind else records
-    pools = [each.get("pool") for each in records.bodies("Decision")] if records else []
-    return visit.page(
+    if not jobs or (details and (export_format or ctx.query_param("events"))):
+        records = fetch_audit_records(ctx, job_id, details.job.agent if details else agent, details)
+    hidden = find_hidden_jobs(ctx)  # after all is read: a first verdict may have come meanwhile
+    is_hidden = any(hidden_id == job_id and agent in ("", hidden_agent) for hidden_agent, hidden_id in hidden)
+    jobs = [job for job in jobs if (job.agent, job.job_id) not in hidden]
+    if details and not is_hidden:
+        return (
+            _render_evidence(ctx, details, records)
+            if export_format and records
+            else _render_job(ctx, details, records, jobs[1:], hidden)
+        )
+    if export_format and is_hidden:
+        raise HttpError(HTTPStatus.FORBIDDEN, _(BLIND_REVIEW_NOTICE))
+    if export_format:
+        raise HttpError(HTTPStatus.NOT_FOUND, _("this address names no single job; open the job from the list"))
+    records = None if is_hidden else records
+    pools = [decision.get("pool") for decision in records.get_bodies("Decision")] if records else []
+    return ctx.render(
         "job_unknown.html",
         job_id=job_id,
-        uses=uses,
-        blind=_(BLIND) if blind else "",
+        uses=jobs,
+        blind=_(BLIND_REVIEW_NOTICE) if is_hidden else "",
         records=records,
         warning=_(NOT_ENFORCED) if AGENT_POOL in pools else "",
         progress=index.progress,
     )
 
 
-def _told(visit: Visit, case: Case, records: Records | None) -> dict[str, Any]:
+def _build_context(ctx: RequestContext, details: JobDetails, records: AuditRecords | None) -> dict[str, Any]:
     steps = [  # the desk's view forgets old requests, and a link would lead nowhere
-        step if visit.world.desk.find(step.request_id or "") else msgspec.structs.replace(step, request_id=None)
-        for step in story(case, records or Records(), visit.policy.name_of)
+        step if ctx.app_state.desk.find(step.request_id or "") else msgspec.structs.replace(step, request_id=None)
+        for step in build_timeline(details, records or AuditRecords(), ctx.policy.name_of)
     ]
     return {
-        "job": case.job,
-        "case": case,
+        "job": details.job,
+        "case": details,
         "records": records,
         "steps": steps,
-        "warning": _(NOT_ENFORCED) if case.job.pool == AGENT_POOL else "",
-        "progress": visit.world.index.progress,
+        "warning": _(NOT_ENFORCED) if details.job.pool == AGENT_POOL else "",
+        "progress": ctx.app_state.index.progress,
     }
 
 
-def _known(
-    visit: Visit, case: Case, records: Records | None, earlier: list[Job], hidden: set[tuple[str, str]]
+def _render_job(
+    ctx: RequestContext,
+    details: JobDetails,
+    records: AuditRecords | None,
+    earlier: list[Job],
+    hidden: set[tuple[str, str]],
 ) -> Response:
-    job = case.job
+    job = details.job
     before, after = (
-        listed(visit, Wanted(agent=job.agent, sort=sort, after=(0, job.at_ms, job.id, 0)), NEIGHBOURS, hidden).jobs
+        list_jobs(ctx, JobQuery(agent=job.agent, sort=sort, after=(0, job.at_ms, job.id, 0)), NEIGHBOURS, hidden).jobs
         for sort in ("newest", "oldest")
     )
-    return visit.page("job.html", **_told(visit, case, records), before=before[::-1], after=after, earlier=earlier)
+    return ctx.render(
+        "job.html", **_build_context(ctx, details, records), before=before[::-1], after=after, earlier=earlier
+    )
 
 
-def _evidence(visit: Visit, case: Case, records: Records) -> Response:
-    evidence = evidence_of(visit, case, records)
-    if visit.asked("as") == "print":
-        return visit.page("job_evidence.html", **_told(visit, case, records), evidence=evidence)
-    name = re.sub(r"[^A-Za-z0-9-]", "_", f"{case.job.agent}-{case.job.job_id}")[:120]
+def _render_evidence(ctx: RequestContext, details: JobDetails, records: AuditRecords) -> Response:
+    evidence = build_evidence(ctx, details, records)
+    if ctx.query_param("as") == "print":
+        return ctx.render("job_evidence.html", **_build_context(ctx, details, records), evidence=evidence)
+    name = re.sub(r"[^A-Za-z0-9-]", "_", f"{details.job.agent}-{details.job.job_id}")[:120]
     headers = {"content-disposition": f'attachment; filename="evidence-{name}.json"'}
     return Response(msgspec.json.format(msgspec.json.encode(evidence)), media_type="application/json", headers=headers)

@@ -9,16 +9,16 @@ import msgspec
 from starlette.responses import Response
 
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.web.index.search import COUNTED_MAX, Job, Wanted
+from sluicegate.web.index.search import COUNTED_MAX, Job, JobQuery
 from sluicegate.web.index.store import Progress
 from sluicegate.web.jobs import job_page
-from sluicegate.web.jobs.query import CHOICES, place_text, wanted_of
-from sluicegate.web.site.jobs import hidden_jobs, listed
+from sluicegate.web.jobs.query import CHOICES, format_cursor, parse_query
+from sluicegate.web.site.jobs import find_hidden_jobs, list_jobs
 from sluicegate.web.site.language import N_
-from sluicegate.web.site.visits import Visit
+from sluicegate.web.site.request_context import RequestContext
 
-SHOWN_MAX: Final = 50
-VIEWS: Final = {
+PAGE_SIZE: Final = 50
+PRESET_FILTERS: Final = {
     N_("All jobs"): {},
     N_("Waits for a person"): {"outcome": "waiting"},
     N_("Denied"): {"outcome": "denied"},
@@ -41,45 +41,45 @@ class JobList(msgspec.Struct):
     all_titles_searched: bool
 
 
-def _asked(visit: Visit) -> dict[str, str]:
-    return {name: text for name in visit.request.query_params if (text := visit.asked(name))}
+def _read_params(ctx: RequestContext) -> dict[str, str]:
+    return {name: text for name in ctx.request.query_params if (text := ctx.query_param(name))}
 
 
-def as_json(visit: Visit) -> Response:
-    """The jobs that the query string asks for."""
-    progress, complete, hidden = visit.world.index.progress, visit.world.titles.complete, hidden_jobs(visit)
-    found = listed(visit, wanted_of(_asked(visit)), SHOWN_MAX, hidden)
-    return visit.json(JobList(found.jobs, place_text(found.after), progress, len(hidden), complete))
+def list_jobs_json(ctx: RequestContext) -> Response:
+    """Return the jobs that match the query string, as JSON."""
+    progress, complete, hidden = ctx.app_state.index.progress, ctx.app_state.titles.complete, find_hidden_jobs(ctx)
+    result = list_jobs(ctx, parse_query(_read_params(ctx)), PAGE_SIZE, hidden)
+    return ctx.json(JobList(result.jobs, format_cursor(result.after), progress, len(hidden), complete))
 
 
-def show(visit: Visit) -> Response:
-    """The latest jobs, or those that the filters ask for. After an error the filters stay as they were typed."""
-    if visit.asked("job"):
-        return job_page.show(visit)
-    asked, progress, hidden = _asked(visit), visit.world.index.progress, hidden_jobs(visit)
-    wanted, found, fault, status = Wanted(), None, "", 200
+def show_jobs(ctx: RequestContext) -> Response:
+    """Show the latest jobs, or those that match the filters. After an error the filters stay as typed."""
+    if ctx.query_param("job"):
+        return job_page.show_job(ctx)
+    params, progress, hidden = _read_params(ctx), ctx.app_state.index.progress, find_hidden_jobs(ctx)
+    query, result, fault, status = JobQuery(), None, "", 200
     try:
-        wanted = wanted_of(asked)
-        found = listed(visit, wanted, SHOWN_MAX, hidden)
+        query = parse_query(params)
+        result = list_jobs(ctx, query, PAGE_SIZE, hidden)
     except (BadInput, Unavailable) as error:
         fault, status = str(error), 400 if isinstance(error, BadInput) else 503
 
-    def changed(**changes: str | None) -> str:
-        return "/jobs?" + urlencode({name: text for name, text in {**asked, "after": "", **changes}.items() if text})
+    def build_url(**changes: str | None) -> str:
+        return "/jobs?" + urlencode({name: text for name, text in {**params, "after": "", **changes}.items() if text})
 
-    return visit.page(
+    return ctx.render(
         "jobs.html",
         status=status,
-        asked=asked,
-        wanted=wanted,
-        found=found,
-        after=found and place_text(found.after),
+        asked=params,
+        wanted=query,
+        found=result,
+        after=result and format_cursor(result.after),
         fault=fault,
-        changed=changed,
+        changed=build_url,
         choices=CHOICES,
-        views=VIEWS,
+        views=PRESET_FILTERS,
         counted_max=COUNTED_MAX,
         hidden=len(hidden),
         progress=progress,
-        titles=visit.world.titles,
+        titles=ctx.app_state.titles,
     )

@@ -7,9 +7,9 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from sluicegate.web.index.standing import topics_of
-from sluicegate.web.site.commands import Given
+from sluicegate.web.site.commands import AcceptedCommand
 from sluicegate.web.site.language import N_, _, ngettext
-from sluicegate.web.site.visits import Visit
+from sluicegate.web.site.request_context import RequestContext
 
 EVERYTHING: Final = "everything"
 TOPICS_MAX: Final = 50
@@ -29,11 +29,11 @@ _CHANGES: Final = {
     "set": (N_("Moved from level {before} to {level}"), "accent"),
     "anew": (N_("A new version starts at level {level}"), ""),
 }
-_TROUBLES: Final = {"incident": N_("Incident"), "breach": N_("A job broke its limits")}
+_INCIDENT_HEADINGS: Final = {"incident": N_("Incident"), "breach": N_("A job broke its limits")}
 
 
-class Entry(NamedTuple):
-    """One thing that happened. ``scope`` is that of a command about more or less than this agent."""
+class HistoryEntry(NamedTuple):
+    """One event in an agent's history. ``scope`` is set for a command whose scope is not exactly this agent."""
 
     at_ms: int
     heading: str
@@ -45,69 +45,82 @@ class Entry(NamedTuple):
     job_id: str = ""
 
 
-def concerning(visit: Visit, agent_id: str) -> Callable[[str], bool]:
-    """Tells whether a scope covers the agent, one of its jobs, or the kind of work that it has lately done."""
-    index, covers = visit.world.index, visit.world.switches.covers
-    work = [(row["topic"], tuple(row["tags"].split())) for row in topics_of(index, agent_id)[:TOPICS_MAX]]
+def make_scope_matcher(ctx: RequestContext, agent_id: str) -> Callable[[str], bool]:
+    """Return a predicate: does a scope cover the agent, one of its jobs, or its recent topics and tags?"""
+    index, is_in_scope = ctx.app_state.index, ctx.app_state.switches.is_in_scope
+    recent_work = [(row["topic"], tuple(row["tags"].split())) for row in topics_of(index, agent_id)[:TOPICS_MAX]]
     sql = "SELECT code FROM agent_troubles WHERE agent = ? AND kind = 'held' ORDER BY hour DESC LIMIT ?"
-    known = {EVERYTHING, f"agent:{agent_id}", *(row[0] for row in index.rows(sql, (agent_id, HELD_MAX)))}
+    known_scopes = {EVERYTHING, f"agent:{agent_id}", *(row[0] for row in index.rows(sql, (agent_id, HELD_MAX)))}
 
     @cache
-    def concerns(scope: str) -> bool:
-        if scope in known or scope.startswith(f"job:{agent_id}/"):
+    def matches(scope: str) -> bool:
+        if scope in known_scopes or scope.startswith(f"job:{agent_id}/"):
             return True
-        return scope.startswith(("topic:", "tag:")) and any(covers(scope, agent_id, *each, "") for each in work)
+        return scope.startswith(("topic:", "tag:")) and any(
+            is_in_scope(scope, agent_id, *topic_and_tags, "") for topic_and_tags in recent_work
+        )
 
-    return concerns
-
-
-def commanded(visit: Visit, agent_id: str, given: Given) -> Entry:
-    """A command in words."""
-    heading, tone = _COMMANDS[given.kind]
-    scope = "" if given.scope == f"agent:{agent_id}" else given.scope
-    by = _name(visit, given.by)
-    return Entry(given.at_ms, _(heading, level=given.level), tone, given.reason, by, scope, given.domain or "")
+    return matches
 
 
-def history(
-    visit: Visit, agent_id: str, commands: Sequence[Given], hidden: Collection[str], count: int
-) -> tuple[list[Entry], bool]:
-    """The last ``count`` of each kind, newest first, and whether there are more. So many of one kind hide no other.
+def describe_command(ctx: RequestContext, agent_id: str, command: AcceptedCommand) -> HistoryEntry:
+    """Describe a command as a history entry."""
+    heading, tone = _COMMANDS[command.kind]
+    scope = "" if command.scope == f"agent:{agent_id}" else command.scope
+    by = _format_signer(ctx, command.by)
+    return HistoryEntry(
+        command.at_ms, _(heading, level=command.level), tone, command.reason, by, scope, command.domain or ""
+    )
 
-    Nothing is told of the jobs with the ``hidden`` ids.
+
+def build_history(
+    ctx: RequestContext, agent_id: str, commands: Sequence[AcceptedCommand], hidden: Collection[str], count: int
+) -> tuple[list[HistoryEntry], bool]:
+    """Return the last ``count`` entries of each kind, newest first, and whether there are more.
+
+    The limit is per kind, so that one kind cannot crowd out another. Jobs with the ``hidden`` ids are left out.
     """
-    kinds = [
-        [commanded(visit, agent_id, each) for each in commands[: count + 1]],
-        _changes(visit, agent_id, count + 1),
-        *(_troubles(visit, agent_id, kind, count + 1) for kind in (*_TROUBLES, "limit")),
+    groups = [
+        [describe_command(ctx, agent_id, command) for command in commands[: count + 1]],
+        _list_level_changes(ctx, agent_id, count + 1),
+        *(_list_incidents(ctx, agent_id, incident_kind, count + 1) for incident_kind in (*_INCIDENT_HEADINGS, "limit")),
     ]
-    entries = [each for kind in kinds for each in kind[:count] if not (each.job_id and each.job_id in hidden)]
-    return sorted(entries, key=lambda each: -each.at_ms), any(len(kind) > count for kind in kinds)
+    entries = [entry for group in groups for entry in group[:count] if not (entry.job_id and entry.job_id in hidden)]
+    return sorted(entries, key=lambda entry: -entry.at_ms), any(len(group) > count for group in groups)
 
 
-def _changes(visit: Visit, agent_id: str, count: int) -> list[Entry]:
-    found = []
+def _list_level_changes(ctx: RequestContext, agent_id: str, count: int) -> list[HistoryEntry]:
+    entries = []
     sql = "SELECT * FROM agent_levels WHERE agent = ? ORDER BY number DESC LIMIT ?"
-    for row in visit.world.index.rows(sql, (agent_id, count)):
+    for row in ctx.app_state.index.rows(sql, (agent_id, count)):
         text, tone = _CHANGES[row["change"]]
-        heading, by = _(text, level=row["level"], before=row["level_before"]), _name(visit, row["person"])
-        found.append(Entry(row["at_ms"], heading, tone, row["reason"], by, domain=row["domain"], job_id=row["job_id"]))
-    return found
+        heading, by = _(text, level=row["level"], before=row["level_before"]), _format_signer(ctx, row["person"])
+        entries.append(
+            HistoryEntry(row["at_ms"], heading, tone, row["reason"], by, domain=row["domain"], job_id=row["job_id"])
+        )
+    return entries
 
 
-def _troubles(visit: Visit, agent_id: str, kind: str, count: int) -> list[Entry]:
+def _list_incidents(ctx: RequestContext, agent_id: str, kind: str, count: int) -> list[HistoryEntry]:
     sql = "SELECT * FROM agent_troubles WHERE agent = ? AND kind = ? ORDER BY hour DESC, at_ms DESC LIMIT ?"
-    rows = visit.world.index.rows(sql, (agent_id, kind, count))
-    if kind in _TROUBLES:
-        return [Entry(row["at_ms"], _(_TROUBLES[kind]), "bad", row["text"], job_id=row["job_id"]) for row in rows]
-    said = [ngettext("Refused {count} time at a limit", "Refused {count} times at a limit", row["n"]) for row in rows]
-    return [Entry(row["at_ms"], heading, "wait", row["text"]) for row, heading in zip(rows, said, strict=True)]
+    rows = ctx.app_state.index.rows(sql, (agent_id, kind, count))
+    if kind in _INCIDENT_HEADINGS:
+        return [
+            HistoryEntry(row["at_ms"], _(_INCIDENT_HEADINGS[kind]), "bad", row["text"], job_id=row["job_id"])
+            for row in rows
+        ]
+    headings = [
+        ngettext("Refused {count} time at a limit", "Refused {count} times at a limit", row["n"]) for row in rows
+    ]
+    return [
+        HistoryEntry(row["at_ms"], heading, "wait", row["text"]) for row, heading in zip(rows, headings, strict=True)
+    ]
 
 
-def _name(visit: Visit, key_id: str) -> str:
-    """Who is behind a key id. Operators choose their names freely, so the key id stays beside a person's name."""
+def _format_signer(ctx: RequestContext, key_id: str) -> str:
+    """Return a display name for a key id. Operators choose key names freely, so the key id is shown, too."""
     kind, _slash, name = key_id.partition("/")
     if kind == "person":
-        return visit.policy.name_of(name)
-    known = kind == "operator" and visit.policy.desk.person(name) is not None
-    return f"{visit.policy.name_of(name)} ({key_id})" if known else key_id
+        return ctx.policy.name_of(name)
+    is_known_person = kind == "operator" and ctx.policy.desk.get_person(name) is not None
+    return f"{ctx.policy.name_of(name)} ({key_id})" if is_known_person else key_id

@@ -1,4 +1,4 @@
-"""The board: how things stand now, charts over time, and the requests behind each point."""
+"""The board: current figures, charts over time, and the requests behind each point."""
 
 from __future__ import annotations
 
@@ -9,22 +9,22 @@ from urllib.parse import urlencode
 from starlette.responses import Response
 
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.web.index.board import Measures, held_share
-from sluicegate.web.index.search import jobs_of
+from sluicegate.web.index.board import BoardQueries, query_held_share
+from sluicegate.web.index.search import load_jobs
 from sluicegate.web.index.store import HOUR_MS
-from sluicegate.web.pages.figures import Wait, median_and_p95
-from sluicegate.web.pages.paging import PAGE_ROWS, page_number, whole_number
-from sluicegate.web.pages.people_pages import measured
+from sluicegate.web.pages.metrics import Wait, compute_median_and_p95
+from sluicegate.web.pages.paging import PAGE_ROWS, parse_int_param, parse_page_number
+from sluicegate.web.pages.people_pages import collect_board_metrics
 from sluicegate.web.site import words
-from sluicegate.web.site.charts import LINES_MAX, Chart, Line, Span, last_days, last_hours
-from sluicegate.web.site.jobs import hidden_jobs
+from sluicegate.web.site.charts import LINES_MAX, Chart, Line, TimeBucket, build_day_buckets, build_hour_buckets
+from sluicegate.web.site.jobs import find_hidden_jobs
 from sluicegate.web.site.language import N_, _
-from sluicegate.web.site.visits import Visit
+from sluicegate.web.site.request_context import RequestContext
 
-PERIODS: Final[dict[str, tuple[str, Callable[[int, int], list[Span]], int]]] = {
-    "day": (N_("24 hours"), last_hours, 24),
-    "week": (N_("7 days"), last_days, 7),
-    "month": (N_("30 days"), last_days, 30),
+PERIODS: Final[dict[str, tuple[str, Callable[[int, int], list[TimeBucket]], int]]] = {
+    "day": (N_("24 hours"), build_hour_buckets, 24),
+    "week": (N_("7 days"), build_day_buckets, 7),
+    "month": (N_("30 days"), build_day_buckets, 30),
 }
 DECISIONS: Final = {
     "ALLOW": (N_("Allowed"), "good"),
@@ -38,7 +38,7 @@ OUTCOMES: Final = {
     "expired": (N_("Expired"), "wait"),
     "withdrawn": (N_("Withdrawn"), ""),
 }
-LISTS: Final = {
+LIST_HEADINGS: Final = {
     "open": N_("Requests that were still waiting"),
     "new": N_("New requests"),
     "decided": N_("Decided requests, slowest first"),
@@ -49,82 +49,108 @@ LISTS: Final = {
 _TONES: Final = ("accent", "wait", "good", "", "bad")
 
 
-def _charts(visit: Visit, spans: Sequence[Span], waits: Sequence[Wait]) -> dict[str, Chart]:
-    measures = Measures(visit.world.index, [span[:2] for span in spans], hidden_jobs(visit))
+def _build_charts(ctx: RequestContext, buckets: Sequence[TimeBucket], waits: Sequence[Wait]) -> dict[str, Chart]:
+    queries = BoardQueries(ctx.app_state.index, [bucket[:2] for bucket in buckets], find_hidden_jobs(ctx))
 
-    def counted(name: str, tone: str, which: str, of: str = "") -> Line:
-        return Line(name, measures.count(which, of), f"/board/jobs?{urlencode({'which': which, 'of': of})}", tone)
+    def build_count_line(name: str, tone: str, metric: str, subject: str = "") -> Line:
+        return Line(
+            name,
+            queries.count_requests(metric, subject),
+            f"/board/jobs?{urlencode({'which': metric, 'of': subject})}",
+            tone,
+        )
 
-    taken = [median_and_p95([ms / 1000 for ms in each]) for each in measures.waits_ms()]
-    times = [
-        Line(_named(wait), [each[at] for each in taken], "/board/jobs?which=decided", _TONES[at], wait.target_sec)
-        for at, wait in enumerate(waits)
+    percentiles = [compute_median_and_p95([ms / 1000 for ms in waits_ms]) for waits_ms in queries.list_waits_ms()]
+    wait_lines = [
+        Line(
+            _format_wait_label(wait),
+            [pair[index] for pair in percentiles],
+            "/board/jobs?which=decided",
+            _TONES[index],
+            wait.target_sec,
+        )
+        for index, wait in enumerate(waits)
     ]
-    names, chosen = visit.policy.names, visit.asked("reviewer")
-    people = [chosen] if chosen in names else measures.busiest(names, LINES_MAX)
-    load = [counted(names[each], _TONES[at], "reviewed", each) for at, each in enumerate(people)]
-    waiting = [counted(_("Still waiting"), "wait", "open"), counted(_("New requests"), "accent", "new")]
-    ended = [counted(_(name), tone, "ended", word) for word, (name, tone) in OUTCOMES.items()]
-    held = [counted(_("Quarantined results"), "bad", "quarantined")]
-    decided = [
-        Line(_(name), measures.decisions(word), f"/jobs?decision={word}", tone)
-        for word, (name, tone) in DECISIONS.items()
+    names, reviewer = ctx.policy.names, ctx.query_param("reviewer")
+    people = [reviewer] if reviewer in names else queries.find_busiest(names, LINES_MAX)
+    load_lines = [
+        build_count_line(names[person], _TONES[index], "reviewed", person) for index, person in enumerate(people)
+    ]
+    waiting_lines = [
+        build_count_line(_("Still waiting"), "wait", "open"),
+        build_count_line(_("New requests"), "accent", "new"),
+    ]
+    outcome_lines = [build_count_line(_(name), tone, "ended", outcome) for outcome, (name, tone) in OUTCOMES.items()]
+    quarantine_lines = [build_count_line(_("Quarantined results"), "bad", "quarantined")]
+    decision_lines = [
+        Line(_(name), queries.count_decisions(decision), f"/jobs?decision={decision}", tone)
+        for decision, (name, tone) in DECISIONS.items()
     ]
     return {
-        "waiting": Chart(_("Waiting requests"), _("What came in, and what was left at the end."), spans, waiting),
-        "times": Chart(_("Service levels"), _("Time to decide. Thin lines are the targets."), spans, times, True),
-        "decisions": Chart(_("Decisions of the policy"), _("Jobs, by when they were asked for."), spans, decided),
-        "outcomes": Chart(_("How requests ended"), _("Requests, by when they ended."), spans, ended),
-        "load": Chart(_("Load by reviewer"), _("Decided requests. For others, choose a name below."), spans, load),
-        "quarantines": Chart(_("Quarantines"), _("Results that were held for a person."), spans, held),
+        "waiting": Chart(
+            _("Waiting requests"), _("What came in, and what was left at the end."), buckets, waiting_lines
+        ),
+        "times": Chart(
+            _("Service levels"), _("Time to decide. Thin lines are the targets."), buckets, wait_lines, True
+        ),
+        "decisions": Chart(
+            _("Decisions of the policy"), _("Jobs, by when they were asked for."), buckets, decision_lines
+        ),
+        "outcomes": Chart(_("How requests ended"), _("Requests, by when they ended."), buckets, outcome_lines),
+        "load": Chart(
+            _("Load by reviewer"), _("Decided requests. For others, choose a name below."), buckets, load_lines
+        ),
+        "quarantines": Chart(_("Quarantines"), _("Results that were held for a person."), buckets, quarantine_lines),
     }
 
 
-def _named(wait: Wait) -> str:
+def _format_wait_label(wait: Wait) -> str:
     if wait.target_sec is None:
         return _(wait.name)
-    return _("{name} (target {time})", name=_(wait.name), time=words.lasting(wait.target_sec))
+    return _("{name} (target {time})", name=_(wait.name), time=words.format_duration(wait.target_sec))
 
 
-def show(visit: Visit) -> Response:
-    """The board. Its live updates leave the charts out, and it works without the index. Raises BadInput."""
-    period = visit.asked("period") or "week"
+def show_board(ctx: RequestContext) -> Response:
+    """Show the board. Live updates leave the charts out, and it works without the index. Raises BadInput."""
+    period = ctx.query_param("period") or "week"
     if period not in PERIODS:
         raise BadInput(_("`{name}` in the address must be one of {words}", name="period", words=", ".join(PERIODS)))
-    found: dict[str, Any] = {**measured(visit), "charts": {}, "held_share": None, "fault": ""}
-    _name, spans, count = PERIODS[period]
+    context: dict[str, Any] = {**collect_board_metrics(ctx), "charts": {}, "held_share": None, "fault": ""}
+    _name, build_buckets, count = PERIODS[period]
     try:
-        found["held_share"] = held_share(visit.world.index, visit.now_ms - 24 * HOUR_MS)
-        if not visit.asked("live"):
-            with visit.world.index.reading():
-                found["charts"] = _charts(visit, spans(visit.now_ms, count), found["waits"])
+        context["held_share"] = query_held_share(ctx.app_state.index, ctx.now_ms - 24 * HOUR_MS)
+        if not ctx.query_param("live"):
+            with ctx.app_state.index.reading():
+                context["charts"] = _build_charts(ctx, build_buckets(ctx.now_ms, count), context["waits"])
     except Unavailable as error:
-        found["fault"] = words.sentence(str(error))
-    return visit.page("board.html", period=period, periods=PERIODS, progress=visit.world.index.progress, **found)
+        context["fault"] = words.sentence(str(error))
+    return ctx.render("board.html", period=period, periods=PERIODS, progress=ctx.app_state.index.progress, **context)
 
 
-def behind(visit: Visit) -> Response:
-    """The requests behind one point, each with its job. Raises BadInput."""
-    which, of, index = visit.asked("which"), visit.asked("of"), visit.world.index
-    if which not in LISTS:
-        raise BadInput(_("`{name}` in the address must be one of {words}", name="which", words=", ".join(LISTS)))
-    span = whole_number(visit, "from", visit.now_ms - 30 * 24 * HOUR_MS), whole_number(visit, "to", visit.now_ms)
-    page = page_number(visit)
-    measures = Measures(index, [span], hidden_jobs(visit))
-    rows = measures.requests(which, of, (page - 1) * PAGE_ROWS, PAGE_ROWS)
-    (count,) = measures.count(which, of)
-    jobs = jobs_of(index, [row["job"] for row in rows if row["job"]])
-    visit.world.titles.name(jobs)
-    name = _(OUTCOMES[of][0]) if which == "ended" and of in OUTCOMES else visit.policy.name_of(of)
-    return visit.page(
+def show_point_requests(ctx: RequestContext) -> Response:
+    """Show the requests that one point of a chart counts, each with its job. Raises BadInput."""
+    metric, subject, index = ctx.query_param("which"), ctx.query_param("of"), ctx.app_state.index
+    if metric not in LIST_HEADINGS:
+        raise BadInput(
+            _("`{name}` in the address must be one of {words}", name="which", words=", ".join(LIST_HEADINGS))
+        )
+    span = parse_int_param(ctx, "from", ctx.now_ms - 30 * 24 * HOUR_MS), parse_int_param(ctx, "to", ctx.now_ms)
+    page = parse_page_number(ctx)
+    queries = BoardQueries(index, [span], find_hidden_jobs(ctx))
+    rows = queries.list_requests(metric, subject, (page - 1) * PAGE_ROWS, PAGE_ROWS)
+    (count,) = queries.count_requests(metric, subject)
+    jobs = load_jobs(index, [row["job"] for row in rows if row["job"]])
+    ctx.app_state.titles.attach_titles(jobs)
+    name = _(OUTCOMES[subject][0]) if metric == "ended" and subject in OUTCOMES else ctx.policy.name_of(subject)
+    return ctx.render(
         "board_jobs.html",
-        heading=_(LISTS[which], name=name),
+        heading=_(LIST_HEADINGS[metric], name=name),
         span=span,
         count=count,
         rows=rows,
         jobs={job.id: job for job in jobs},
         outcomes=OUTCOMES,
-        address=f"/board/jobs?{urlencode({'which': which, 'of': of, 'from': span[0], 'to': span[1]})}",
+        address=f"/board/jobs?{urlencode({'which': metric, 'of': subject, 'from': span[0], 'to': span[1]})}",
         page=page,
         more=count > page * PAGE_ROWS,
         progress=index.progress,

@@ -9,26 +9,26 @@ import msgspec
 from starlette.responses import Response
 
 from sluicegate.clients.desk.request import Request
-from sluicegate.schemas.codec import converted
+from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.web.site import words
+from sluicegate.web.site.app_state import ControlAction
 from sluicegate.web.site.language import N_, _
-from sluicegate.web.site.visits import Notice, Visit
-from sluicegate.web.site.world import SwitchWord
+from sluicegate.web.site.request_context import Notice, RequestContext
 
-EFFECTS: Final[Mapping[SwitchWord, str]] = {
+EFFECTS: Final[Mapping[ControlAction, str]] = {
     "pause": N_("Nothing in this scope starts until you resume it. Running jobs continue."),
     "resume": N_("Jobs that were held are checked again within a minute."),
     "stop": N_("Nothing in this scope starts, and running jobs are told to stop. Their changes are not undone."),
     "revoke": N_("Allowed jobs that have not started never will. Running jobs continue."),
 }
-_DONE: Final[Mapping[SwitchWord, str]] = {
+_DONE_LABELS: Final[Mapping[ControlAction, str]] = {
     "pause": N_("Paused"),
     "resume": N_("Resumed"),
     "stop": N_("Stopped"),
     "revoke": N_("Revoked"),
 }
-_PERMITTED: Final = (
+_ACTIVE_GRANTS_SQL: Final = (
     "SELECT g.job_id AS job_id, any(d.agent_id) AS agent_id, any(d.topic) AS topic, any(d.risk_tags) AS tags, "
     "max(s.job_id != '') AS started FROM granted AS g "
     "LEFT ANY JOIN decisions AS d ON d.job_id = g.job_id LEFT ANY JOIN started AS s ON s.grant_id = g.grant_id "
@@ -41,12 +41,12 @@ _PERMITTED: Final = (
 class Switching(msgspec.Struct, forbid_unknown_fields=True):
     """One command. ``scope`` is `everything`, `agent:ID`, `topic:GLOB`, `tag:TAG` or `job:AGENT/ID`."""
 
-    word: SwitchWord
+    word: ControlAction
     scope: str
     reason: str
 
 
-class Hit(msgspec.Struct, frozen=True, kw_only=True):
+class AffectedWork(msgspec.Struct, frozen=True, kw_only=True):
     """What a command would affect."""
 
     waiting: list[Request]
@@ -56,81 +56,85 @@ class Hit(msgspec.Struct, frozen=True, kw_only=True):
     """Whether ClickHouse could say what runs."""
 
 
-def hit(visit: Visit, scope: str) -> Hit:
-    """What is in a scope now: open requests, running jobs, jobs that may start."""
-    covers = visit.world.switches.covers
+def find_affected_work(ctx: RequestContext, scope: str) -> AffectedWork:
+    """Find what a scope covers now: open requests, running jobs, and jobs that may start."""
+    is_in_scope = ctx.app_state.switches.is_in_scope
     waiting = [
         request
-        for request in visit.world.desk.requests()
-        if covers(scope, request.agent_id, request.topic, request.risk_tags, request.job_id)
+        for request in ctx.app_state.desk.requests()
+        if is_in_scope(scope, request.agent_id, request.topic, request.risk_tags, request.job_id)
     ]
     try:
-        rows: list[dict[str, Any]] = visit.world.auditor.query(_PERMITTED).dicts()
+        rows: list[dict[str, Any]] = ctx.app_state.auditor.query(_ACTIVE_GRANTS_SQL).dicts()
     except SluicegateError:
-        return Hit(waiting=waiting, running=[], permitted=[], known=False)
-    inside = [row for row in rows if covers(scope, row["agent_id"], row["topic"], tuple(row["tags"]), row["job_id"])]
-    return Hit(
+        return AffectedWork(waiting=waiting, running=[], permitted=[], known=False)
+    matching = [
+        row for row in rows if is_in_scope(scope, row["agent_id"], row["topic"], tuple(row["tags"]), row["job_id"])
+    ]
+    return AffectedWork(
         waiting=waiting,
-        running=[row["job_id"] for row in inside if row["started"]],
-        permitted=[row["job_id"] for row in inside if not row["started"]],
+        running=[row["job_id"] for row in matching if row["started"]],
+        permitted=[row["job_id"] for row in matching if not row["started"]],
         known=True,
     )
 
 
-def _checked(visit: Visit, said: Switching) -> Switching:
-    fault = visit.world.switches.fault(said.scope)
+def _validate_command(ctx: RequestContext, body: Switching) -> Switching:
+    fault = ctx.app_state.switches.validate_scope(body.scope)
     if fault is not None:
         raise BadInput(fault)
-    if not said.reason.strip():
+    if not body.reason.strip():
         raise BadInput(_("enter a reason; it is recorded with the command"))
-    return said
+    return body
 
 
-def state(visit: Visit) -> Response:
-    """The control state, in JSON."""
-    return visit.json(visit.world.switches.now())
+def get_state_json(ctx: RequestContext) -> Response:
+    """Return the control state as JSON."""
+    return ctx.json(ctx.app_state.switches.get_state())
 
 
-def commanded(visit: Visit) -> Response:
-    """A command that came as JSON."""
-    said = _checked(visit, visit.taken(Switching))
-    return visit.json(visit.world.switches.throw(visit.me.id, said.word, said.scope, said.reason))
+def send_command_json(ctx: RequestContext) -> Response:
+    """Send the command in the JSON body."""
+    body = _validate_command(ctx, ctx.parse_json(Switching))
+    return ctx.json(ctx.app_state.switches.send_command(ctx.me.id, body.word, body.scope, body.reason))
 
 
-def show(visit: Visit, **more: Any) -> Response:
-    """The page: what is paused, and the form."""
-    asked = {name: visit.field(name) or visit.asked(name) for name in ("word", "scope", "reason")}
-    return visit.page(
+def show_control(ctx: RequestContext, **context: Any) -> Response:
+    """Show what is paused, and the command form."""
+    form_values = {name: ctx.form_field(name) or ctx.query_param(name) for name in ("word", "scope", "reason")}
+    return ctx.render(
         "control.html",
-        switched=visit.world.switches.now(),
+        switched=ctx.app_state.switches.get_state(),
         effects=EFFECTS,
-        asked=asked,
-        **{"found": None, **more},
+        asked=form_values,
+        **{"found": None, **context},
     )
 
 
-def command(visit: Visit) -> Response:
+def handle_command_form(ctx: RequestContext) -> Response:
     """First show what it would affect; send it when the person confirms."""
-    plain = {name: visit.field(name) for name in ("word", "scope", "reason")}
+    fields = {name: ctx.form_field(name) for name in ("word", "scope", "reason")}
     try:
-        said = _checked(visit, converted(plain, Switching))
+        body = _validate_command(ctx, from_builtins(fields, Switching))
     except (BadInput, msgspec.ValidationError) as error:
         text = str(error) if isinstance(error, BadInput) else _("choose a command")
-        return show(visit, status=400, notice=Notice(words.sentence(text), "bad"))
-    if visit.field("sure") != "yes":
-        return show(visit, found=hit(visit, said.scope))
-    return visit.go("/control", send(visit, said))
+        return show_control(ctx, status=400, notice=Notice(words.sentence(text), "bad"))
+    if ctx.form_field("sure") != "yes":
+        return show_control(ctx, found=find_affected_work(ctx, body.scope))
+    return ctx.redirect("/control", send_command(ctx, body))
 
 
-def send(visit: Visit, said: Switching) -> Notice:
-    """Give a command in this person's name, and say how it went. Raises BadInput or Unavailable."""
-    _checked(visit, said)
-    obeyed = visit.world.switches.throw(visit.me.id, said.word, said.scope, said.reason)
-    if obeyed.refused:
-        return Notice(_("Refused: {why}.", why=obeyed.refused), "bad")
-    if obeyed.missing:
+def send_command(ctx: RequestContext, body: Switching) -> Notice:
+    """Send a command in the user's name; return a notice with the result. Raises BadInput or Unavailable."""
+    _validate_command(ctx, body)
+    result = ctx.app_state.switches.send_command(ctx.me.id, body.word, body.scope, body.reason)
+    if result.refused:
+        return Notice(_("Refused: {why}.", why=result.refused), "bad")
+    if result.missing:
         text = _(
-            "Sent, but {count} gate processes have not confirmed it. Check that they are running.", count=obeyed.missing
+            "Sent, but {count} gate processes have not confirmed it. Check that they are running.", count=result.missing
         )
         return Notice(text, "bad")
-    return Notice(_("{done}: {scope}. Every gate process confirmed it.", done=_(_DONE[said.word]), scope=said.scope))
+    return Notice(
+        _("{done}: {scope}. Every gate process confirmed it.", done=_(_DONE_LABELS[body.word]), scope=body.scope)
+    )

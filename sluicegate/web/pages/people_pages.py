@@ -10,21 +10,21 @@ import msgspec
 from starlette.responses import Response
 
 from sluicegate.clients.desk.request import VerdictAnswer
-from sluicegate.schemas.codec import converted
+from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.views.reviewers import READING_FLOOR_MS
-from sluicegate.web.pages.figures import load_of, loads, queue_loads, waits
-from sluicegate.web.review.actions import ANSWER_SEC_MAX
-from sluicegate.web.review.queue_page import proposals
+from sluicegate.web.pages.metrics import compute_load, compute_loads, compute_queue_loads, measure_waits
+from sluicegate.web.review.actions import DESK_TIMEOUT_SEC
+from sluicegate.web.review.queue_page import build_queue_view
 from sluicegate.web.site import words
 from sluicegate.web.site.language import N_, _
-from sluicegate.web.site.visits import Notice, Refusal, Visit
+from sluicegate.web.site.request_context import HttpError, Notice, RequestContext
 
 if TYPE_CHECKING:
     from sluicegate.clients.reviewer import Reviewer
 
-MINE_MAX: Final = 25
-MEASURED_MAX: Final = 2_000
+RECENT_DECISIONS_MAX: Final = 25
+CLOSED_REQUESTS_MAX: Final = 2_000
 
 
 class DutyChange(msgspec.Struct, forbid_unknown_fields=True):
@@ -36,70 +36,72 @@ class DutyChange(msgspec.Struct, forbid_unknown_fields=True):
     minutes: int = 0
 
 
-_DUTY: Final[dict[str, tuple[str, Callable[[Reviewer, DutyChange, int], VerdictAnswer]]]] = {
+_DUTY_ACTIONS: Final[dict[str, tuple[str, Callable[[Reviewer, DutyChange, int], VerdictAnswer]]]] = {
     "rest": (
         N_("The break has started"),
-        lambda hand, said, until: hand.rest(until, None, said.person, ANSWER_SEC_MAX),
+        lambda reviewer, body, until_ms: reviewer.rest(until_ms, None, body.person, DESK_TIMEOUT_SEC),
     ),
-    "back": (N_("The break has ended"), lambda hand, said, _: hand.back(said.person, ANSWER_SEC_MAX)),
+    "back": (N_("The break has ended"), lambda reviewer, body, _: reviewer.back(body.person, DESK_TIMEOUT_SEC)),
     "delegate": (
         N_("Delegated"),
-        lambda hand, said, until: hand.delegate(said.to, until, (said.queue,) if said.queue else (), ANSWER_SEC_MAX),
+        lambda reviewer, body, until_ms: reviewer.delegate(
+            body.to, until_ms, (body.queue,) if body.queue else (), DESK_TIMEOUT_SEC
+        ),
     ),
-    "undelegate": (N_("Delegation ended"), lambda hand, said, _: hand.undelegate(said.to, ANSWER_SEC_MAX)),
+    "undelegate": (N_("Delegation ended"), lambda reviewer, body, _: reviewer.undelegate(body.to, DESK_TIMEOUT_SEC)),
 }
 
 
-def change_duty(visit: Visit, word: str, said: DutyChange) -> VerdictAnswer:
-    """Tell the desk. Raises Refusal for an unknown word."""
-    if word not in _DUTY:
-        raise Refusal(HTTPStatus.NOT_FOUND, f"unknown action `{word}`; use one of {', '.join(_DUTY)}")
-    return _DUTY[word][1](visit.world.hand(visit.me.id), said, visit.now_ms + said.minutes * 60_000)
+def change_duty(ctx: RequestContext, action_name: str, body: DutyChange) -> VerdictAnswer:
+    """Send a break or delegation change to the desk. Raises HttpError for an unknown action."""
+    if action_name not in _DUTY_ACTIONS:
+        raise HttpError(HTTPStatus.NOT_FOUND, f"unknown action `{action_name}`; use one of {', '.join(_DUTY_ACTIONS)}")
+    return _DUTY_ACTIONS[action_name][1](ctx.app_state.hand(ctx.me.id), body, ctx.now_ms + body.minutes * 60_000)
 
 
-def duty(visit: Visit) -> Response:
-    """The forms of one's own page."""
-    word = visit.place("word")
-    plain = {name: visit.field(name) for name in ("person", "to", "queue", "minutes") if visit.field(name)}
+def handle_duty_form(ctx: RequestContext) -> Response:
+    """Handle the forms for breaks and delegation."""
+    action_name = ctx.path_param("word")
+    fields = {name: ctx.form_field(name) for name in ("person", "to", "queue", "minutes") if ctx.form_field(name)}
     try:
-        answer = change_duty(visit, word, converted(plain, DutyChange, strict=False))
+        answer = change_duty(ctx, action_name, from_builtins(fields, DutyChange, strict=False))
     except msgspec.ValidationError as error:
         raise BadInput(f"a field is missing or invalid: {error}") from None
-    back = "/board" if "person" in plain else "/me"
+    back_url = "/board" if "person" in fields else "/me"
     if answer.status == "accepted":
-        return visit.go(back, Notice(_(_DUTY[word][0]) + "."))
-    return visit.go(back, Notice(words.sentence(answer.message), "bad"))
+        return ctx.redirect(back_url, Notice(_(_DUTY_ACTIONS[action_name][0]) + "."))
+    return ctx.redirect(back_url, Notice(words.sentence(answer.message), "bad"))
 
 
-def mine(visit: Visit) -> Response:
-    """One's own claims, decisions and figures."""
-    me = visit.me.id
-    held = [request for request in visit.world.desk.requests(reader=me) if request.held_by(me)]
-    decided = visit.world.desk.closed(voter=me, reader=me, count_max=MINE_MAX)
-    return visit.page(
+def show_my_work(ctx: RequestContext) -> Response:
+    """Show the user's own claims, decisions and statistics."""
+    me = ctx.me.id
+    claimed = [request for request in ctx.app_state.desk.requests(reader=me) if request.held_by(me)]
+    decided = ctx.app_state.desk.closed(voter=me, reader=me, count_max=RECENT_DECISIONS_MAX)
+    return ctx.render(
         "me.html",
-        held=held,
-        item=proposals(visit).item,
+        held=claimed,
+        item=build_queue_view(ctx).build_item,
         decided=decided,
-        load=load_of(visit.world.desk.record(me), visit.me.name, len(held)),
-        colleagues={person: name for person, name in visit.policy.names.items() if person != me},
-        rests_after=visit.policy.desk.rests_after_approvals,
+        load=compute_load(ctx.app_state.desk.record(me), ctx.me.name, len(claimed)),
+        colleagues={person: name for person, name in ctx.policy.names.items() if person != me},
+        rests_after=ctx.policy.desk.rests_after_approvals,
         floor_sec=READING_FLOOR_MS // 1000,
     )
 
 
-def measured(visit: Visit) -> dict[str, Any]:
-    """The board's figures."""
-    requests = visit.world.desk.requests()
-    closed = visit.world.desk.closed(count_max=MEASURED_MAX)
-    found = loads(visit.world.desk.records(), requests, visit.policy)
+def collect_board_metrics(ctx: RequestContext) -> dict[str, Any]:
+    """Collect the current figures of the board."""
+    requests = ctx.app_state.desk.requests()
+    closed = ctx.app_state.desk.closed(count_max=CLOSED_REQUESTS_MAX)
+    reviewer_loads = compute_loads(ctx.app_state.desk.records(), requests, ctx.policy)
     return {
-        "waits": waits(closed, visit.policy, visit.now_ms),
-        "queues": queue_loads(requests, visit.policy, visit.now_ms),
-        "people": found,
+        "waits": measure_waits(closed, ctx.policy, ctx.now_ms),
+        "queues": compute_queue_loads(requests, ctx.policy, ctx.now_ms),
+        "people": reviewer_loads,
         "waiting": len(requests),
-        "second_reviews": sum(load.record.second_reviews for load in found),
-        "disagreements": sum(load.record.disagreements for load in found),
+        "second_reviews": sum(load.record.second_reviews for load in reviewer_loads),
+        "disagreements": sum(load.record.disagreements for load in reviewer_loads),
         "silent": sum((request.by or "").startswith("policy:") for request in closed),
-        "alarms": list(reversed(visit.world.desk.alarms()))[:20],
+        "alarms": list(reversed(ctx.app_state.desk.alarms()))[:20],
     }

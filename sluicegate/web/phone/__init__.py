@@ -1,1 +1,1 @@
-"""The page as an app on a device: settings, installation and push notifications."""
+"""The web UI as an app on a device: settings, installation and push notifications."""

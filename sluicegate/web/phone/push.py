@@ -15,80 +15,91 @@ from urllib.parse import urlsplit
 import httpx2
 import jwt
 
-from sluicegate.policies.people.offers import offered
+from sluicegate.policies.people.offers import list_claimable
 from sluicegate.schemas.errors import SluicegateError
-from sluicegate.web.access.accounts import AT_PROVIDER
-from sluicegate.web.access.devices import LASTS_MS, Device
-from sluicegate.web.site.world import World
+from sluicegate.web.access.accounts import OIDC_BINDING
+from sluicegate.web.access.devices import SUBSCRIPTION_TTL_MS, Device
+from sluicegate.web.site.app_state import AppState
 
 log = logging.getLogger(__name__)
 
-ROUND_SEC: Final = 5.0
-GAP_MS: Final = 60_000
-"""A device rings at most once in this time, however many requests arrive. A failed push is repeated after it."""
+POLL_SEC: Final = 5.0
+PUSH_GAP_MS: Final = 60_000
+"""A device is notified at most once in this time, however many requests arrive. A failed push is then retried."""
 SEND_SEC_MAX: Final = 5.0
-KEPT_SEC: Final = 3_600
+TTL_SEC: Final = 3_600
 """How long the push service waits for a device that is off."""
 
 
-class _Told(NamedTuple):
+class _LastPush(NamedTuple):
     at_ms: int = 0
     request_ids: frozenset[str] = frozenset()
 
 
 class Pusher:
-    """For one thread. After a restart, each device is told once more of what waits."""
+    """Sends push notifications from one thread. After a restart, each device is notified once more."""
 
-    def __init__(self, world: World) -> None:
-        self._world = world
-        self._told: dict[str, _Told] = {}
+    def __init__(self, app_state: AppState) -> None:
+        self._app_state = app_state
+        self._last_pushes: dict[str, _LastPush] = {}
 
     def run(self, stop: threading.Event) -> None:
-        """Do a round now and then, until told to stop."""
-        while not stop.wait(ROUND_SEC):
+        """Notify devices periodically, until told to stop."""
+        while not stop.wait(POLL_SEC):
             try:
-                self.round()
+                self.notify_devices()
             except (SluicegateError, OSError) as error:
                 log.warning("no push notifications for now: %s", error)
 
-    def round(self) -> None:
-        """Tell each device whose person may decide a request of which it was not told, unless they are on a break."""
-        world = self._world
-        devices, policy, now_ms = world.devices.all(), world.policy(), world.clock()
-        requests = cache(world.desk.requests)
+    def notify_devices(self) -> None:
+        """Notify each device whose owner has new requests to decide, unless they are on a break."""
+        app_state = self._app_state
+        devices, policy, now_ms = app_state.devices.list_all(), app_state.policy(), app_state.clock()
+        requests = cache(app_state.desk.requests)
 
         @cache  # a person may have several devices
-        def waiting_for(person_id: str) -> frozenset[str]:
-            person, record = policy.person(person_id), world.desk.record(person_id)
+        def find_waiting(person_id: str) -> frozenset[str]:
+            person, record = policy.find_person(person_id), app_state.desk.record(person_id)
             if person is None or not person.may("decide") or record.rests_until_ms is not None:
                 return frozenset()
-            theirs = offered(policy.desk, requests(), person_id, record.acts_for, now_ms)
-            return frozenset(each.request_id for each in theirs)
+            offered_requests = list_claimable(policy.desk, requests(), person_id, record.acts_for, now_ms)
+            return frozenset(request.request_id for request in offered_requests)
 
-        self._told = {each.endpoint: self._told.get(each.endpoint, _Told()) for each in devices}
+        self._last_pushes = {
+            subscriber.endpoint: self._last_pushes.get(subscriber.endpoint, _LastPush()) for subscriber in devices
+        }
         for device in devices:
-            login, told = device.session, self._told[device.endpoint]
-            replaced = login.bound not in (AT_PROVIDER, policy.tokens.get(login.person, ""))
-            if replaced or now_ms > login.until_ms + LASTS_MS:
-                world.devices.remove(device)
-            elif now_ms >= told.at_ms + GAP_MS and (waiting := waiting_for(login.person)) - told.request_ids:
-                self._told[device.endpoint] = _Told(now_ms, waiting if self._send(device, now_ms) else frozenset())
+            session, last_push = device.session, self._last_pushes[device.endpoint]
+            token_changed = session.bound not in (OIDC_BINDING, policy.tokens.get(session.person, ""))
+            if token_changed or now_ms > session.until_ms + SUBSCRIPTION_TTL_MS:
+                app_state.devices.remove(device)
+            elif (
+                now_ms >= last_push.at_ms + PUSH_GAP_MS
+                and (waiting := find_waiting(session.person)) - last_push.request_ids
+            ):
+                self._last_pushes[device.endpoint] = _LastPush(
+                    now_ms, waiting if self._send(device, now_ms) else frozenset()
+                )
 
     def _send(self, device: Device, now_ms: int) -> bool:
-        """Whether the push service took it. The log names only its host: the address is a secret of the device."""
-        devices, to = self._world.devices, urlsplit(device.endpoint)
-        claims = {"aud": f"{to.scheme}://{to.netloc}", "exp": now_ms // 1000 + KEPT_SEC, "sub": self._world.web_url}
-        proof = f"vapid t={jwt.encode(claims, devices.key, 'ES256')}, k={devices.public_key}"
-        headers = {"Authorization": proof, "TTL": str(KEPT_SEC), "Urgency": "high", "Topic": "requests"}
+        """Send a push; return whether it was accepted. Only the host is logged, since the URL is a secret."""
+        devices, url = self._app_state.devices, urlsplit(device.endpoint)
+        claims = {
+            "aud": f"{url.scheme}://{url.netloc}",
+            "exp": now_ms // 1000 + TTL_SEC,
+            "sub": self._app_state.web_url,
+        }
+        authorization = f"vapid t={jwt.encode(claims, devices.key, 'ES256')}, k={devices.public_key}"
+        headers = {"Authorization": authorization, "TTL": str(TTL_SEC), "Urgency": "high", "Topic": "requests"}
         try:
-            answer = httpx2.post(device.endpoint, headers=headers, timeout=SEND_SEC_MAX)
+            response = httpx2.post(device.endpoint, headers=headers, timeout=SEND_SEC_MAX)
         except (httpx2.HTTPError, httpx2.InvalidURL) as error:
             log.warning(
-                "the push service `%s` does not answer (%s); check the firewall", to.netloc, type(error).__name__
+                "the push service `%s` does not answer (%s); check the firewall", url.netloc, type(error).__name__
             )
             return False
-        if answer.status_code in (HTTPStatus.NOT_FOUND, HTTPStatus.GONE):
+        if response.status_code in (HTTPStatus.NOT_FOUND, HTTPStatus.GONE):
             devices.remove(device)
-        elif not answer.is_success:
-            log.warning("the push service `%s` answered %d; check `web_url`", to.netloc, answer.status_code)
-        return answer.is_success
+        elif not response.is_success:
+            log.warning("the push service `%s` answered %d; check `web_url`", url.netloc, response.status_code)
+        return response.is_success

@@ -1,4 +1,4 @@
-"""What a draft or a proposal changes and would have done; publishing it, and signing it off."""
+"""Preview the changes and impact of a draft or a proposal, publish it, and sign it off."""
 
 from __future__ import annotations
 
@@ -9,24 +9,37 @@ from typing import Any, Final
 
 from starlette.responses import Response
 
-from sluicegate.policies.authoring.export import text_of
+from sluicegate.policies.authoring.export import export_document
 from sluicegate.policies.changes.wording import clip
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.files.faults import Fault
-from sluicegate.web.index.search import Job, jobs_of
+from sluicegate.web.index.search import Job, load_jobs
 from sluicegate.web.policy import wording
-from sluicegate.web.policy.drafts import base_of, changing
-from sluicegate.web.policy.editing import folder_of, mine, parsed, texts_of, zipped
-from sluicegate.web.policy.rules_page import RULES_MAX, figures, listed
+from sluicegate.web.policy.drafts import edit_draft, hash_active_file
+from sluicegate.web.policy.editing import (
+    build_zip_response,
+    collect_draft_files,
+    load_user_draft,
+    make_folder_name,
+    parse_files,
+)
+from sluicegate.web.policy.rules_page import RULES_MAX, build_rule_context, get_cached_rules
 from sluicegate.web.site import words
-from sluicegate.web.site.jobs import hidden_jobs
+from sluicegate.web.site.jobs import find_hidden_jobs
 from sluicegate.web.site.language import _
-from sluicegate.web.site.publishing import Change, Impact, Outcome, Proposed, Report, Widened
-from sluicegate.web.site.visits import Notice, Refusal, Visit
+from sluicegate.web.site.publishing import (
+    ImpactReport,
+    ImpactStatus,
+    LoosenedJob,
+    PendingProposal,
+    PolicyChange,
+    PublishResult,
+)
+from sluicegate.web.site.request_context import HttpError, Notice, RequestContext
 
-_JOBS: Final = """SELECT (SELECT max(jobs.id) FROM jobs WHERE agent = json_extract(value, '$[0]')
+_JOB_ROWS_SQL: Final = """SELECT (SELECT max(jobs.id) FROM jobs WHERE agent = json_extract(value, '$[0]')
   AND job_id = json_extract(value, '$[1]') AND at_ms <= json_extract(value, '$[2]')) FROM json_each(?) ORDER BY key"""
 JOBS_MAX: Final = 10
 REASON_CHARS_MAX: Final = 1_000
@@ -34,141 +47,156 @@ NOTICE_CHARS_MAX: Final = 700
 """A notice travels in a cookie."""
 
 
-def draft(visit: Visit, **more: Any) -> Response:
-    """An operator's files, their faults, and what publishing them would do."""
-    publishing, own, active = visit.world.publishing, mine(visit), visit.policy.bundle
-    keyless, change = publishing.keyless("operator", visit.me.id), None
-    bundle, faults = parsed(texts_of(visit, own)) if own.edits else (None, ())
+def draft(ctx: RequestContext, **context: Any) -> Response:
+    """Show an operator's files, their faults, and what publishing them would do."""
+    publisher, user_draft, active = ctx.app_state.publishing, load_user_draft(ctx), ctx.policy.bundle
+    key_error, change = publisher.explain_missing_key("operator", ctx.me.id), None
+    bundle, faults = parse_files(collect_draft_files(ctx, user_draft)) if user_draft.edits else (None, ())
     if bundle is not None:
-        change, faults = _checked(visit, bundle, faults)
+        change, faults = _preview_change(ctx, bundle, faults)
     if change is not None and change.difference:
         # Rules can ask about payloads, so their report is only for somebody who could run the command here.
-        more = _beside(visit, change, None if keyless else _impact(visit, change)) | more
-    return visit.page(
+        context = _build_comparison_context(ctx, change, None if key_error else _get_impact(ctx, change)) | context
+    return ctx.render(
         "policy_draft.html",
-        draft=own,
-        files=sorted({*active.documents, *own.edits}),
-        overtaken=[name for name, edit in own.edits.items() if edit.base != base_of(active, name)],
+        draft=user_draft,
+        files=sorted({*active.documents, *user_draft.edits}),
+        overtaken=[name for name, edit in user_draft.edits.items() if edit.base != hash_active_file(active, name)],
         faults=faults,
         change=change,
-        keyless=keyless,
-        folder=folder_of(bundle),
-        proposed=publishing.proposed(),
-        reason=visit.field("reason"),
-        **{"wording": wording, **more},
+        keyless=key_error,
+        folder=make_folder_name(bundle),
+        proposed=publisher.get_proposal(),
+        reason=ctx.form_field("reason"),
+        **{"wording": wording, **context},
     )
 
 
-def _checked(visit: Visit, bundle: Bundle, warnings: tuple[Fault, ...]) -> tuple[Change | None, tuple[Fault, ...]]:
+def _preview_change(
+    ctx: RequestContext, bundle: Bundle, warnings: tuple[Fault, ...]
+) -> tuple[PolicyChange | None, tuple[Fault, ...]]:
     try:
-        return visit.world.publishing.check(visit.me.id, bundle), warnings
-    except PolicyFaults as refused:  # with the keys of this host, two people have the same one
-        return None, refused.faults
+        return ctx.app_state.publishing.preview_change(ctx.me.id, bundle), warnings
+    except PolicyFaults as error:  # with the keys of this host, two people have the same one
+        return None, error.faults
 
 
-def proposal(visit: Visit, **more: Any) -> Response:
-    """The policy that waits for a sign-off, wherever it was published."""
-    proposed, change = visit.world.publishing.proposal(visit.me.id) or (None, None)
+def show_proposal(ctx: RequestContext, **context: Any) -> Response:
+    """Show the policy that waits for a sign-off, wherever it was published."""
+    proposed, change = ctx.app_state.publishing.preview_proposal(ctx.me.id) or (None, None)
     if proposed is not None and change is not None:
-        more = _beside(visit, change, _impact(visit, change)) | more
-        more |= {"folder": folder_of(change.after), "may_download": _may_download(visit, proposed)}
-    keyless, reason = visit.world.publishing.keyless("person", visit.me.id), visit.field("reason")
-    return visit.page("policy_proposal.html", proposed=proposed, change=change, keyless=keyless, reason=reason, **more)
+        context = _build_comparison_context(ctx, change, _get_impact(ctx, change)) | context
+        context |= {"folder": make_folder_name(change.after), "may_download": _can_download(ctx, proposed)}
+    key_error, reason = ctx.app_state.publishing.explain_missing_key("person", ctx.me.id), ctx.form_field("reason")
+    return ctx.render(
+        "policy_proposal.html", proposed=proposed, change=change, keyless=key_error, reason=reason, **context
+    )
 
 
-def _impact(visit: Visit, change: Change) -> Impact | None:
-    return visit.world.publishing.impact(change.after, again=visit.field("impact") == "again")
+def _get_impact(ctx: RequestContext, change: PolicyChange) -> ImpactStatus | None:
+    return ctx.app_state.publishing.get_impact(change.after, refresh=ctx.form_field("impact") == "again")
 
 
-def _beside(visit: Visit, change: Change, impact: Impact | None) -> dict[str, Any]:
-    """The rules that differ, each before and after, and what this person may see of the report."""
-    old, new = ({(rule.name, rule.level): rule for rule in listed(each)} for each in (change.before, change.after))
+def _build_comparison_context(ctx: RequestContext, change: PolicyChange, impact: ImpactStatus | None) -> dict[str, Any]:
+    """Build the context for the changed rules, before and after, and what this user may see of the report."""
+    old, new = (
+        {(rule.name, rule.level): rule for rule in get_cached_rules(bundle)} for bundle in (change.before, change.after)
+    )
     pairs = [(old.get(key), new.get(key)) for key in {**new, **old} if old.get(key) != new.get(key)]
-    found: dict[str, Any] = {}
-    if visit.field("shown") not in ("", change.shown):  # a button of the report must not swap what is signed unnoticed
-        found["notice"] = Notice(_("This is not the change that you saw before. Read it again."), "bad")
-    return found | {
+    context: dict[str, Any] = {}
+    if ctx.form_field("shown") not in (
+        "",
+        change.shown,
+    ):  # a button of the report must not swap what is signed unnoticed
+        context["notice"] = Notice(_("This is not the change that you saw before. Read it again."), "bad")
+    return context | {
         "pairs": pairs[:RULES_MAX],
         "pairs_left": len(pairs[RULES_MAX:]),
         "impact": impact,
-        "widened": _widened(visit, impact.report) if impact and impact.report else [],
-        **figures(visit, [before for before, _after in pairs[:RULES_MAX] if before is not None]),
+        "widened": _list_loosened_jobs(ctx, impact.report) if impact and impact.report else [],
+        **build_rule_context(ctx, [before for before, _after in pairs[:RULES_MAX] if before is not None]),
     }
 
 
-def _widened(visit: Visit, report: Report) -> list[tuple[Widened, Job | None]]:
-    """The newest jobs that would pass more easily, first those that a person denied; with their titles if known."""
+def _list_loosened_jobs(ctx: RequestContext, report: ImpactReport) -> list[tuple[LoosenedJob, Job | None]]:
+    """Return the newest jobs that would pass more easily, those denied by a person first; with titles if known."""
     try:
-        hidden = hidden_jobs(visit)
-        seen = [job for job in report.widened[::-1] if (job.agent_id, job.job_id) not in hidden]
-        first = sorted(seen, key=lambda job: job.asked != "denied")[:JOBS_MAX]
-        rows = visit.world.index.rows(_JOBS, (json.dumps([(job.agent_id, job.job_id, job.at_ms) for job in first]),))
-        jobs = jobs_of(visit.world.index, [row[0] for row in rows if row[0] is not None])
-        visit.world.titles.name(jobs)
+        hidden = find_hidden_jobs(ctx)
+        visible = [job for job in report.widened[::-1] if (job.agent_id, job.job_id) not in hidden]
+        selected = sorted(visible, key=lambda job: job.asked != "denied")[:JOBS_MAX]
+        rows = ctx.app_state.index.rows(
+            _JOB_ROWS_SQL, (json.dumps([(job.agent_id, job.job_id, job.at_ms) for job in selected]),)
+        )
+        jobs = load_jobs(ctx.app_state.index, [row[0] for row in rows if row[0] is not None])
+        ctx.app_state.titles.attach_titles(jobs)
     except Unavailable:
         return []  # they are still counted
-    known = {job.id: job for job in jobs}
-    return [(job, known.get(row[0])) for job, row in zip(first, rows, strict=True)]
+    jobs_by_id = {job.id: job for job in jobs}
+    return [(job, jobs_by_id.get(row[0])) for job, row in zip(selected, rows, strict=True)]
 
 
-def publish(visit: Visit) -> Response:
+def publish(ctx: RequestContext) -> Response:
     """Publish the draft, if it and the active policy are still the ones that the form showed."""
-    own = mine(visit)
-    bundle = parsed(texts_of(visit, own))[0]
+    user_draft = load_user_draft(ctx)
+    bundle = parse_files(collect_draft_files(ctx, user_draft))[0]
     try:
         if bundle is None:
             raise BadInput(_("nothing was published: the draft has errors"))
-        if not _reason(visit):
+        if not _read_reason(ctx):
             raise BadInput(_("enter a reason; it is recorded with the policy"))
-        outcome = visit.world.publishing.publish(visit.me.id, bundle, visit.field("shown"), _reason(visit))
+        result = ctx.app_state.publishing.publish(ctx.me.id, bundle, ctx.form_field("shown"), _read_reason(ctx))
     except SluicegateError as error:
-        return draft(visit, **_refused(error))
+        return draft(ctx, **_build_error_context(error))
     # It is published, whatever becomes of the draft.
-    with suppress(Unavailable), changing(visit.world.publishing.drafts, visit.me.id) as now:
-        if now.edits == own.edits:
-            now.close()
-    return _done(visit, outcome, _("{name} is proposed. It becomes active once it is signed off.", name=outcome.name))
+    with suppress(Unavailable), edit_draft(ctx.app_state.publishing.drafts, ctx.me.id) as current_draft:
+        if current_draft.edits == user_draft.edits:
+            current_draft.reset()
+    return _redirect_with_result(
+        ctx, result, _("{name} is proposed. It becomes active once it is signed off.", name=result.name)
+    )
 
 
-def sign_off(visit: Visit) -> Response:
+def sign_off(ctx: RequestContext) -> Response:
     """Sign off the proposal, if it is still the one that the form showed."""
     try:
-        outcome = visit.world.publishing.sign_off(visit.me.id, visit.field("shown"), _reason(visit))
+        result = ctx.app_state.publishing.sign_off(ctx.me.id, ctx.form_field("shown"), _read_reason(ctx))
     except SluicegateError as error:
-        return proposal(visit, **_refused(error))
-    return _done(visit, outcome, _("You signed off {name}. It waits for others.", name=outcome.name))
+        return show_proposal(ctx, **_build_error_context(error))
+    return _redirect_with_result(ctx, result, _("You signed off {name}. It waits for others.", name=result.name))
 
 
-def _reason(visit: Visit) -> str:
-    if len(visit.field("reason")) > REASON_CHARS_MAX:
+def _read_reason(ctx: RequestContext) -> str:
+    if len(ctx.form_field("reason")) > REASON_CHARS_MAX:
         raise BadInput(_("shorten the reason to {count} characters", count=REASON_CHARS_MAX))
-    return visit.field("reason")
+    return ctx.form_field("reason")
 
 
-def _refused(error: SluicegateError) -> dict[str, Any]:
+def _build_error_context(error: SluicegateError) -> dict[str, Any]:
     status = HTTPStatus.CONFLICT if isinstance(error, BadInput) else HTTPStatus.SERVICE_UNAVAILABLE
     return {"status": status, "notice": Notice(words.sentence(str(error)), "bad")}
 
 
-def _done(visit: Visit, outcome: Outcome, waits: str) -> Response:
-    said = [_("{name} is active.", name=outcome.name) if outcome.active else waits]
-    said += map(words.sentence, outcome.warnings)
-    if outcome.active:
-        said.append(_("Its files belong in the folder of policies, or the next start can bring the old ones back."))
-    notice = Notice(clip(" ".join(said), NOTICE_CHARS_MAX), "bad" if outcome.warnings else "good")
-    return visit.go("/policy" if outcome.active else "/policy/proposal", notice)
+def _redirect_with_result(ctx: RequestContext, result: PublishResult, pending_text: str) -> Response:
+    sentences = [_("{name} is active.", name=result.name) if result.active else pending_text]
+    sentences += map(words.sentence, result.warnings)
+    if result.active:
+        sentences.append(
+            _("Its files belong in the folder of policies, or the next start can bring the old ones back.")
+        )
+    notice = Notice(clip(" ".join(sentences), NOTICE_CHARS_MAX), "bad" if result.warnings else "good")
+    return ctx.redirect("/policy" if result.active else "/policy/proposal", notice)
 
 
-def _may_download(visit: Visit, proposed: Proposed) -> bool:
-    return visit.me.may("operate") or visit.me.id in (*proposed.signers, *proposed.signed)
+def _can_download(ctx: RequestContext, proposed: PendingProposal) -> bool:
+    return ctx.me.may("operate") or ctx.me.id in (*proposed.signers, *proposed.signed)
 
 
-def download(visit: Visit) -> Response:
-    """The files of the proposal with the `digest` of the query, without comments: nobody signs those."""
-    found = visit.world.publishing.proposal(visit.me.id)
-    if found is None or found[0].digest != visit.asked("digest"):
-        raise Refusal(HTTPStatus.NOT_FOUND, _("this proposal no longer waits; open `/policy` again"))
-    if not _may_download(visit, found[0]):
-        raise Refusal(HTTPStatus.FORBIDDEN, _("these files are for operators and for those who sign them off"))
-    bundle = found[1].after
-    return zipped(bundle, {name: text_of(bundle, name) for name in bundle.documents})
+def download_proposal(ctx: RequestContext) -> Response:
+    """Download the proposal whose `digest` is in the query. Comments are left out, since nobody signs them."""
+    preview = ctx.app_state.publishing.preview_proposal(ctx.me.id)
+    if preview is None or preview[0].digest != ctx.query_param("digest"):
+        raise HttpError(HTTPStatus.NOT_FOUND, _("this proposal no longer waits; open `/policy` again"))
+    if not _can_download(ctx, preview[0]):
+        raise HttpError(HTTPStatus.FORBIDDEN, _("these files are for operators and for those who sign them off"))
+    bundle = preview[1].after
+    return build_zip_response(bundle, {name: export_document(bundle, name) for name in bundle.documents})

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.policies.authoring.export import content_of
+from sluicegate.policies.authoring.export import encode_content
 from sluicegate.policies.snapshot.load import FILES_MAX, SUFFIXES, Bundle
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, Unavailable
@@ -20,11 +20,11 @@ from sluicegate.web.site.language import _
 
 CHARS_MAX: Final = 2_000_000
 NAME_CHARS_MAX: Final = 120
-_WRITING: Final = threading.Lock()
+_WRITE_LOCK: Final = threading.Lock()
 
 
 class Edit(msgspec.Struct, frozen=True):
-    """A file's new text, or None to remove it. ``base`` is `base_of` the file when its editing began."""
+    """A file's new text, or None to remove it. ``base`` is `hash_active_file` the file when its editing began."""
 
     text: str | None
     base: str
@@ -38,35 +38,35 @@ class Draft(msgspec.Struct):
 
     def put(self, name: str, text: str | None, base: str) -> None:
         """Change a file. Raises BadInput for a name that no folder of policies has, or if the draft gets too large."""
-        plain = name.isprintable() and not {"/", "\\"} & set(name) and not name.startswith(".")
-        if not plain or len(name) > NAME_CHARS_MAX or PurePosixPath(name).suffix not in SUFFIXES:
+        is_plain_name = name.isprintable() and not {"/", "\\"} & set(name) and not name.startswith(".")
+        if not is_plain_name or len(name) > NAME_CHARS_MAX or PurePosixPath(name).suffix not in SUFFIXES:
             raise BadInput(_("`{name}` is not a file of a policy; name it like `rules.yaml`", name=name[:200]))
         edits = {**self.edits, name: Edit(text, self.edits[name].base if name in self.edits else base)}
-        if len(edits) > FILES_MAX or sum(len(each.text or "") for each in edits.values()) > CHARS_MAX:
+        if len(edits) > FILES_MAX or sum(len(edit.text or "") for edit in edits.values()) > CHARS_MAX:
             raise BadInput(_("the draft is too large for the page; use `sluicegate policy publish`"))
         self.edits = edits
 
-    def close(self) -> None:
-        """Begin again from the active policy."""
+    def reset(self) -> None:
+        """Clear the edits, keeping them as ``earlier``."""
         self.edits, self.earlier = {}, self.edits or self.earlier
 
-    def revision(self, name: str) -> str:
-        """Differs after each change of a file, so that a form can tell whether another tab saved it."""
+    def get_revision(self, name: str) -> str:
+        """Return a hash of a file's edit, so that a form can tell whether another tab saved it."""
         return hashlib.sha256(msgspec.json.encode(self.edits.get(name))).hexdigest()
 
 
-def base_of(active: Bundle, name: str) -> str:
-    """A hash of a file's content in the active policy, also if it has no such file."""
-    return hashlib.sha256(content_of(active.documents.get(name))).hexdigest()
+def hash_active_file(active: Bundle, name: str) -> str:
+    """Hash a file's content in the active policy; a missing file has a hash, too."""
+    return hashlib.sha256(encode_content(active.documents.get(name))).hexdigest()
 
 
-def _path(folder: Path, person: str) -> Path:
+def _get_draft_path(folder: Path, person: str) -> Path:
     return folder / f"{hashlib.sha256(person.encode()).hexdigest()}.json"
 
 
-def draft_of(folder: Path, person: str) -> Draft:
-    """A person's draft; an empty one at first. Raises Unavailable if its file is damaged."""
-    path = _path(folder, person)
+def load_draft(folder: Path, person: str) -> Draft:
+    """Load a person's draft; it is empty at first. Raises Unavailable if its file is damaged."""
+    path = _get_draft_path(folder, person)
     try:
         return from_json(path.read_bytes(), Draft)
     except FileNotFoundError:
@@ -76,10 +76,10 @@ def draft_of(folder: Path, person: str) -> Draft:
 
 
 @contextmanager
-def changing(folder: Path, person: str) -> Iterator[Draft]:
-    """The draft; it is saved whole if the block raises nothing. Raises Unavailable."""
-    with _WRITING:
-        draft, path = draft_of(folder, person), _path(folder, person)
+def edit_draft(folder: Path, person: str) -> Iterator[Draft]:
+    """Yield the draft under a lock, and save it unless the block raises. Raises Unavailable."""
+    with _WRITE_LOCK:
+        draft, path = load_draft(folder, person), _get_draft_path(folder, person)
         yield draft
         try:
             save_json(path, draft)

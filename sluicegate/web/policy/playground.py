@@ -8,17 +8,17 @@ from typing import Final
 
 from starlette.responses import Response
 
-from sluicegate.policies.authoring.explain import Explanation, explain, notes_on
+from sluicegate.policies.authoring.explain import Explanation, collect_notes, explain
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.intents import read_facts, read_intent
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle
 from sluicegate.schemas.files.faults import Fault
-from sluicegate.web.site.visits import Visit
+from sluicegate.web.site.request_context import RequestContext
 
-PLAYED: Final = "playground.yaml"
+PLAYGROUND_FILE: Final = "playground.yaml"
 """The name of the layer that a pasted rule becomes, next to the active ones."""
-RULE: Final = """version: v1
+EXAMPLE_RULE: Final = """version: v1
 rules:
   - id: hold-refunds
     match:
@@ -27,7 +27,7 @@ rules:
     decision: require_approval
     reason: "Refunds of more than 50 USD need approval"
 """
-INTENT: Final = """job_id: try-it
+EXAMPLE_INTENT: Final = """job_id: try-it
 agent_id: supporter
 topic: job.support.refund
 payload: { order: { id: "o-1", total_usd: 80 } }
@@ -35,38 +35,40 @@ confidence: 0.9
 """
 
 
-def tried(bundle: Bundle, rules: str, intent: str, facts: str) -> tuple[Explanation, Iterable[str]]:
-    """What the active policy and one more layer decide about an intent. Raises PolicyFaults."""
+def explain_trial(bundle: Bundle, rules: str, intent: str, facts: str) -> tuple[Explanation, Iterable[str]]:
+    """Explain what the active policy, plus the pasted rules, decides about an intent. Raises PolicyFaults."""
     if rules.strip():  # as text, so that an error in the pasted rule has its line; JSON is YAML
         texts = {name: json.dumps(document) for name, document in bundle.documents.items()}
-        bundle = parse_bundle({**texts, PLAYED: rules})
+        bundle = parse_bundle({**texts, PLAYGROUND_FILE: rules})
     policy = compile_bundle(bundle)
-    asked = read_intent("intent.yaml", intent)
-    given = read_facts("facts.yaml", facts) if facts.strip() else {}
-    return explain(bundle, policy, asked, given), notes_on(bundle, policy, asked, given)
+    parsed_intent = read_intent("intent.yaml", intent)
+    parsed_facts = read_facts("facts.yaml", facts) if facts.strip() else {}
+    return explain(bundle, policy, parsed_intent, parsed_facts), collect_notes(
+        bundle, policy, parsed_intent, parsed_facts
+    )
 
 
-def show(visit: Visit) -> Response:
-    """Paste a rule and an intent; see the decision, which layer made it, and why."""
-    posted = visit.request.method == "POST"
-    rules = visit.field("rules") if posted else RULE
-    intent = visit.field("intent") if posted else INTENT
-    facts = visit.field("facts")
-    said: Explanation | None = None
+def show_playground(ctx: RequestContext) -> Response:
+    """Show the playground; for a posted rule and intent, also the decision, its layer and its reason."""
+    posted = ctx.request.method == "POST"
+    rules = ctx.form_field("rules") if posted else EXAMPLE_RULE
+    intent = ctx.form_field("intent") if posted else EXAMPLE_INTENT
+    facts = ctx.form_field("facts")
+    explanation: Explanation | None = None
     notes: Iterable[str] = ()
     faults: Iterable[Fault] = ()
     if posted:
         try:
-            said, notes = tried(visit.policy.bundle, rules, intent, facts)
-        except PolicyFaults as found:
-            faults = found.faults
-    return visit.page(
+            explanation, notes = explain_trial(ctx.policy.bundle, rules, intent, facts)
+        except PolicyFaults as error:
+            faults = error.faults
+    return ctx.render(
         "playground.html",
         status=400 if faults else 200,
         rules=rules,
         intent=intent,
         facts=facts,
-        said=said,
+        said=explanation,
         notes=notes,
         faults=faults,
     )

@@ -1,4 +1,4 @@
-"""The active rules in words, and what each has done."""
+"""The active rules in plain language, with statistics for each."""
 
 from __future__ import annotations
 
@@ -10,77 +10,84 @@ from typing import Any, Final
 
 from starlette.responses import Response
 
-from sluicegate.policies.authoring.listing import ListedRule, rules_of
-from sluicegate.policies.rules.actions import remember
+from sluicegate.policies.authoring.listing import ListedRule, list_rules
+from sluicegate.policies.rules.actions import put_in_cache
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.web.index.rules import first_ms, last_fired, uses
+from sluicegate.web.index.rules import compute_window_start_ms, query_last_fired, query_rule_stats
 from sluicegate.web.policy import wording
-from sluicegate.web.site.jobs import hidden_jobs
+from sluicegate.web.site.jobs import find_hidden_jobs
 from sluicegate.web.site.language import _
-from sluicegate.web.site.visits import Visit
+from sluicegate.web.site.request_context import RequestContext
 
 RULES_MAX: Final = 50
 """How many rules one page shows."""
 POLICIES_MAX: Final = 4
-_KNOWN: Final[dict[str, list[ListedRule]]] = {}
-_LISTING: Final = threading.Lock()
+_RULES_CACHE: Final[dict[str, list[ListedRule]]] = {}
+_CACHE_LOCK: Final = threading.Lock()
 
 
-def listed(bundle: Bundle) -> list[ListedRule]:
-    """`rules_of` a policy, cached; do not change them."""
+def get_cached_rules(bundle: Bundle) -> list[ListedRule]:
+    """Return the result of `list_rules` from a cache; do not modify it."""
     digest = bundle.snapshot_digest
-    with _LISTING:
-        return _KNOWN.get(digest) or remember(_KNOWN, digest, rules_of(bundle), POLICIES_MAX)
+    with _CACHE_LOCK:
+        return _RULES_CACHE.get(digest) or put_in_cache(_RULES_CACHE, digest, list_rules(bundle), POLICIES_MAX)
 
 
-def figures(visit: Visit, rules: Iterable[ListedRule]) -> dict[str, Any]:
-    """What the macros of `policy_parts.html` need for these rules. Without the index the rules have no figures."""
-    index, names = visit.world.index, {rule.name for rule in rules}
+def build_rule_context(ctx: RequestContext, rules: Iterable[ListedRule]) -> dict[str, Any]:
+    """Build the context that `policy_parts.html` needs for these rules. Without the index it has no statistics."""
+    index, names = ctx.app_state.index, {rule.name for rule in rules}
     try:
-        used, last = uses(index, names, visit.now_ms, hidden_jobs(visit)), last_fired(index, names)
+        stats, last_fired_ms = (
+            query_rule_stats(index, names, ctx.now_ms, find_hidden_jobs(ctx)),
+            query_last_fired(index, names),
+        )
     except Unavailable:
-        used, last = {}, {}
-    since_ms = first_ms(visit.now_ms)
-    return {"used": used, "last": last, "since_ms": since_ms, "progress": index.progress, "wording": wording}
+        stats, last_fired_ms = {}, {}
+    since_ms = compute_window_start_ms(ctx.now_ms)
+    return {"used": stats, "last": last_fired_ms, "since_ms": since_ms, "progress": index.progress, "wording": wording}
 
 
-def show(visit: Visit) -> Response:
-    """One page of rules. `words` and `only` choose among them; `rule` opens the page that has this one."""
-    rules, since_ms = listed(visit.policy.bundle), first_ms(visit.now_ms)
+def show_rules(ctx: RequestContext) -> Response:
+    """Show the rules, paginated. `words` and `only` filter them; `rule` jumps to one rule."""
+    rules, since_ms = get_cached_rules(ctx.policy.bundle), compute_window_start_ms(ctx.now_ms)
     try:
-        last = last_fired(visit.world.index, (rule.name for rule in rules))
+        last_fired_ms = query_last_fired(ctx.app_state.index, (rule.name for rule in rules))
     except Unavailable:
-        last = {}
-    kinds: dict[str, Callable[[ListedRule], bool]] = {
+        last_fired_ms = {}
+    predicates: dict[str, Callable[[ListedRule], bool]] = {
         "": lambda _rule: True,
         "hold": lambda rule: rule.written["decision"] == "require_approval",
         "allow": lambda rule: rule.written["decision"].startswith("allow"),
         "deny": lambda rule: rule.written["decision"] == "deny",
-        "idle": lambda rule: rule.never is None and last.get(rule.name, since_ms) < since_ms,
+        "idle": lambda rule: rule.never is None and last_fired_ms.get(rule.name, since_ms) < since_ms,
         "never": lambda rule: rule.never is not None,
     }
-    only, words, page = visit.asked("only"), visit.asked("words"), visit.asked("page") or "1"
-    if only not in kinds or not (page.isdecimal() and len(page) < 9):
+    only, search_text, page = ctx.query_param("only"), ctx.query_param("words"), ctx.query_param("page") or "1"
+    if only not in predicates or not (page.isdecimal() and len(page) < 9):
         raise BadInput(_("there is no such list of rules; open `/policy` and choose one"))
-    found = [rule for rule in rules if kinds[only](rule) and (not words or words.casefold() in _searched(rule))]
-    wanted, pages = visit.asked("rule"), max(1, -(-len(found) // RULES_MAX))
-    at = next((at for at, rule in enumerate(found) if rule.name == wanted), None)
-    number = min(max(1, int(page)), pages) if at is None else at // RULES_MAX + 1
-    shown = found[(number - 1) * RULES_MAX : number * RULES_MAX]
-    return visit.page(
+    matching = [
+        rule
+        for rule in rules
+        if predicates[only](rule) and (not search_text or search_text.casefold() in _build_search_text(rule))
+    ]
+    target_rule, page_count = ctx.query_param("rule"), max(1, -(-len(matching) // RULES_MAX))
+    position = next((position for position, rule in enumerate(matching) if rule.name == target_rule), None)
+    page_number = min(max(1, int(page)), page_count) if position is None else position // RULES_MAX + 1
+    page_rules = matching[(page_number - 1) * RULES_MAX : page_number * RULES_MAX]
+    return ctx.render(
         "policy.html",
-        layers=[list(some) for _key, some in groupby(shown, lambda rule: (rule.layer, rule.level))],
-        anchored={rule.name: rule for rule in reversed(shown)},
-        counts={name: sum(map(fits, rules)) for name, fits in kinds.items()},
-        asked={"only": only, "words": words},
-        missing=wanted if at is None else "",
-        page=number,
-        pages=pages,
-        proposed=visit.world.publishing.proposed(),
-        **figures(visit, shown),
+        layers=[list(group) for _key, group in groupby(page_rules, lambda rule: (rule.layer, rule.level))],
+        anchored={rule.name: rule for rule in reversed(page_rules)},
+        counts={name: sum(map(predicate, rules)) for name, predicate in predicates.items()},
+        asked={"only": only, "words": search_text},
+        missing=target_rule if position is None else "",
+        page=page_number,
+        pages=page_count,
+        proposed=ctx.app_state.publishing.get_proposal(),
+        **build_rule_context(ctx, page_rules),
     )
 
 
-def _searched(rule: ListedRule) -> str:
+def _build_search_text(rule: ListedRule) -> str:
     return f"{rule.name} {json.dumps(rule.written, ensure_ascii=False)}".casefold()

@@ -10,21 +10,21 @@ import msgspec
 
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.clients.reviewer import Reviewer, check_edits
-from sluicegate.schemas.codec import converted
+from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.records import Permit, Severity
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.review import request_page
-from sluicegate.web.review.limits import limits_said
+from sluicegate.web.review.limits import parse_limits
 from sluicegate.web.site.language import N_, _
 
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import Request
-    from sluicegate.web.site.visits import Visit
+    from sluicegate.web.site.request_context import RequestContext
 
-ANSWER_SEC_MAX: Final = 20.0
+DESK_TIMEOUT_SEC: Final = 20.0
 """How long a page waits for the desk. What was sent still counts after that."""
-EDIT: Final = "edit."
+EDIT_FIELD_PREFIX: Final = "edit."
 
 
 class Approving(msgspec.Struct, forbid_unknown_fields=True):
@@ -94,35 +94,37 @@ class Action(msgspec.Struct, frozen=True):
     approves: bool = False
 
 
-def _approve(hand: Reviewer, request: Request, said: Approving) -> VerdictAnswer:
-    return hand.approve(
+def _approve(reviewer: Reviewer, request: Request, body: Approving) -> VerdictAnswer:
+    return reviewer.approve(
         request.request_id,
-        said.reason or None,
-        said.constraints,
-        ANSWER_SEC_MAX,
-        said.edits,
-        permit=said.permit,
-        choice=said.choice,
+        body.reason or None,
+        body.constraints,
+        DESK_TIMEOUT_SEC,
+        body.edits,
+        permit=body.permit,
+        choice=body.choice,
     )
 
 
-def _find(word: Literal["correct", "wrong", "harmful"]) -> Callable[..., VerdictAnswer]:
-    def find(hand: Reviewer, request: Request, said: Finding) -> VerdictAnswer:
-        return hand.find(
+def _make_finding_action(finding: Literal["correct", "wrong", "harmful"]) -> Callable[..., VerdictAnswer]:
+    def send_finding(reviewer: Reviewer, request: Request, body: Finding) -> VerdictAnswer:
+        return reviewer.find(
             request.request_id,
-            word,
-            said.reason or None,
-            error_class=said.error_class,
-            severity=said.severity,
-            timeout_sec=ANSWER_SEC_MAX,
+            finding,
+            body.reason or None,
+            error_class=body.error_class,
+            severity=body.severity,
+            timeout_sec=DESK_TIMEOUT_SEC,
         )
 
-    return find
+    return send_finding
 
 
-def _release(*, redacted: bool) -> Callable[..., VerdictAnswer]:
-    def release(hand: Reviewer, request: Request, said: Reasoned) -> VerdictAnswer:
-        return hand.release(request.request_id, said.reason or None, redacted=redacted, timeout_sec=ANSWER_SEC_MAX)
+def _make_release_action(*, redacted: bool) -> Callable[..., VerdictAnswer]:
+    def release(reviewer: Reviewer, request: Request, body: Reasoned) -> VerdictAnswer:
+        return reviewer.release(
+            request.request_id, body.reason or None, redacted=redacted, timeout_sec=DESK_TIMEOUT_SEC
+        )
 
     return release
 
@@ -132,136 +134,147 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "deny": Action(
         "Deny it; the agent sees the reason",
         Reasoned,
-        lambda hand, request, said: hand.deny(request.request_id, said.reason, ANSWER_SEC_MAX),
+        lambda reviewer, request, body: reviewer.deny(request.request_id, body.reason, DESK_TIMEOUT_SEC),
     ),
     "release-redacted": Action(
         "Release a held output without its masked parts",
         Reasoned,
-        _release(redacted=True),
+        _make_release_action(redacted=True),
         approves=True,
     ),
     "release": Action(
         "Release a held output in full",
         Reasoned,
-        _release(redacted=False),
+        _make_release_action(redacted=False),
         approves=True,
     ),
     "destroy": Action(
         "Destroy a held output; the agent sees the reason",
         Reasoned,
-        lambda hand, request, said: hand.destroy(request.request_id, said.reason, ANSWER_SEC_MAX),
+        lambda reviewer, request, body: reviewer.destroy(request.request_id, body.reason, DESK_TIMEOUT_SEC),
     ),
-    "correct": Action("Mark a finished job as correct", Finding, _find("correct"), approves=True),
-    "wrong": Action("Mark a finished job as wrong", Finding, _find("wrong")),
-    "harmful": Action("Mark a finished job as harmful", Finding, _find("harmful")),
+    "correct": Action("Mark a finished job as correct", Finding, _make_finding_action("correct"), approves=True),
+    "wrong": Action("Mark a finished job as wrong", Finding, _make_finding_action("wrong")),
+    "harmful": Action("Mark a finished job as harmful", Finding, _make_finding_action("harmful")),
     "claim": Action(
         "Claim it for some minutes; claim again to renew",
         Nothing,
-        lambda hand, request, _: hand.claim(request.request_id, ANSWER_SEC_MAX),
+        lambda reviewer, request, _: reviewer.claim(request.request_id, DESK_TIMEOUT_SEC),
         N_("Claimed"),
     ),
     "give-back": Action(
         "Return it to the queue",
         Returning,
-        lambda hand, request, said: hand.release_claim(request.request_id, said.person, ANSWER_SEC_MAX),
+        lambda reviewer, request, body: reviewer.release_claim(request.request_id, body.person, DESK_TIMEOUT_SEC),
         N_("Returned to the queue"),
     ),
     "hand-over": Action(
         "Hand it over to somebody else, with a note",
         Handing,
-        lambda hand, request, said: hand.hand_over(request.request_id, said.to, said.note, ANSWER_SEC_MAX),
+        lambda reviewer, request, body: reviewer.hand_over(request.request_id, body.to, body.note, DESK_TIMEOUT_SEC),
         N_("Handed over"),
     ),
     "snooze": Action(
         "Snooze it: return it to the queue and do not offer it to me for a while",
         Lasting,
-        lambda hand, request, said: hand.snooze(
-            request.request_id, min(now_ms() + said.minutes * 60_000, request.expires_at_ms - 1), ANSWER_SEC_MAX
+        lambda reviewer, request, body: reviewer.snooze(
+            request.request_id, min(now_ms() + body.minutes * 60_000, request.expires_at_ms - 1), DESK_TIMEOUT_SEC
         ),
         N_("Snoozed"),
     ),
     "extend": Action(
         "Extend the deadline, as far as the rule allows",
         Lasting,
-        lambda hand, request, said: hand.extend(
-            request.request_id, min(request.expires_at_ms + said.minutes * 60_000, request.latest_ms), ANSWER_SEC_MAX
+        lambda reviewer, request, body: reviewer.extend(
+            request.request_id, min(request.expires_at_ms + body.minutes * 60_000, request.latest_ms), DESK_TIMEOUT_SEC
         ),
         N_("Deadline extended"),
     ),
     "escalate": Action(
         "Escalate it to the next queue",
         Noted,
-        lambda hand, request, said: hand.escalate(request.request_id, said.note, ANSWER_SEC_MAX),
+        lambda reviewer, request, body: reviewer.escalate(request.request_id, body.note, DESK_TIMEOUT_SEC),
         N_("Escalated"),
     ),
     "ask": Action(
         "Ask the agent; the answer appears on the request",
         Noted,
-        lambda hand, request, said: hand.ask(request.request_id, said.note, ANSWER_SEC_MAX),
+        lambda reviewer, request, body: reviewer.ask(request.request_id, body.note, DESK_TIMEOUT_SEC),
         N_("Question sent. The answer will appear here"),
     ),
 }
 
 
-def act(visit: Visit, word: str, said: Any) -> tuple[Request, VerdictAnswer]:
-    """Do it, and wait for the desk. Raises BadInput for an invalid answer."""
-    request = request_page.found(visit, visit.place("request_id"))
-    check(visit, request, word, said)
-    return request, ACTIONS[word].do(visit.world.hand(visit.me.id), request, said)
+def perform_action(ctx: RequestContext, action_name: str, body: Any) -> tuple[Request, VerdictAnswer]:
+    """Validate and perform an action, and wait for the desk. Raises BadInput for invalid input."""
+    request = request_page.get_request(ctx, ctx.path_param("request_id"))
+    validate_action(ctx, request, action_name, body)
+    return request, ACTIONS[action_name].do(ctx.app_state.hand(ctx.me.id), request, body)
 
 
-def check(visit: Visit, request: Request, word: str, said: Any) -> None:
-    """Raise BadInput for an invalid answer, while the person still has the form before them."""
-    if ACTIONS[word].approves and request_page.hidden(request):
+def validate_action(ctx: RequestContext, request: Request, action_name: str, body: Any) -> None:
+    """Raise BadInput for invalid input now, while the user can still correct the form."""
+    if ACTIONS[action_name].approves and request_page.hidden(request):
         raise BadInput(_("you cannot see the whole request, so it cannot be approved here; you can still deny it"))
-    if word in ("deny", "destroy") and not said.reason.strip():
+    if action_name in ("deny", "destroy") and not body.reason.strip():
         raise BadInput(_("a denial needs a reason; the agent sees it"))
-    if word in ("wrong", "harmful") and not (said.reason and said.error_class and said.severity):
+    if action_name in ("wrong", "harmful") and not (body.reason and body.error_class and body.severity):
         raise BadInput(_("to report an error, enter a reason, the kind of error and its severity"))
-    compiled = visit.policy.compiled
-    loose = compiled.is_tighter_or_equal(getattr(said, "constraints", {}), request.constraints)
-    if loose:
+    compiled = ctx.policy.compiled
+    loosened = compiled.find_loosened_constraints(getattr(body, "constraints", {}), request.constraints)
+    if loosened:
         raise BadInput(
-            _("limits can only be tightened; `{name}` is looser than the policy allows, or unknown", name=loose[0])
+            _("limits can only be tightened; `{name}` is looser than the policy allows, or unknown", name=loosened[0])
         )
-    if getattr(said, "edits", None):
-        for path in said.edits:
+    if getattr(body, "edits", None):
+        for path in body.edits:
             if path not in request.editable:
                 raise BadInput(_("`{path}` cannot be edited in this request; reload the page", path=path))
         payload = json.loads(request.payload)
-        check_edits(request.topic, payload, said.edits, lambda topic, edited: compiled.action(topic).fault(edited))
+        check_edits(
+            request.topic,
+            payload,
+            body.edits,
+            lambda topic, edited: compiled.get_action(topic).find_schema_violation(edited),
+        )
 
 
-def said_in_form(visit: Visit, request: Request, word: str) -> Any:
-    """The fields of a form, as the action takes them. Raises BadInput for invalid ones."""
-    kind = ACTIONS[word].takes
-    plain = {name: values[-1].strip() for name, values in visit.form.items()}
-    if kind is not Approving:
-        known = {field.encode_name for field in msgspec.structs.fields(kind)}
+def parse_action_form(ctx: RequestContext, request: Request, action_name: str) -> Any:
+    """Parse the form into the body type of the action. Raises BadInput for invalid fields."""
+    body_type = ACTIONS[action_name].takes
+    fields = {name: values[-1].strip() for name, values in ctx.form.items()}
+    if body_type is not Approving:
+        field_names = {field.encode_name for field in msgspec.structs.fields(body_type)}
         try:
-            return converted({name: plain[name] for name in known if plain.get(name)}, kind, strict=False)
+            return from_builtins(
+                {name: fields[name] for name in field_names if fields.get(name)}, body_type, strict=False
+            )
         except msgspec.ValidationError as error:
             raise BadInput(_("a field is missing or invalid: {error}", error=error)) from None
-    edits = {name.removeprefix(EDIT): _json(text) for name, text in plain.items() if name.startswith(EDIT) and text}
+    edits = {
+        name.removeprefix(EDIT_FIELD_PREFIX): _parse_json_or_text(text)
+        for name, text in fields.items()
+        if name.startswith(EDIT_FIELD_PREFIX) and text
+    }
     return Approving(
-        reason=plain.get("reason", ""),
-        constraints=limits_said(visit.form, request.constraints, visit.policy.compiled),
+        reason=fields.get("reason", ""),
+        constraints=parse_limits(ctx.form, request.constraints, ctx.policy.compiled),
         edits=edits,
-        permit=_permit(plain, request),
-        choice=plain.get("choice") or None,
+        permit=_parse_permit(fields, request),
+        choice=fields.get("choice") or None,
     )
 
 
-def _json(text: str) -> Any:
-    """A value as people type it: JSON if it parses, else text."""
+def _parse_json_or_text(text: str) -> Any:
+    """Parse typed input as JSON; return it as text if that fails."""
     try:
         return json.loads(text)
     except (ValueError, RecursionError):
         return text
 
 
-def _permit(plain: Mapping[str, str], request: Request) -> Permit | None:
-    uses, minutes = plain.get("uses", ""), plain.get("minutes", "")
+def _parse_permit(fields: Mapping[str, str], request: Request) -> Permit | None:
+    uses, minutes = fields.get("uses", ""), fields.get("minutes", "")
     if request.permit is None or not (uses or minutes):
         return None
     if not (request_page.NUMBER.fullmatch(uses) and request_page.NUMBER.fullmatch(minutes)):

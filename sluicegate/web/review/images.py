@@ -1,6 +1,6 @@
 """Images inside a payload: PNG and JPEG as base64, nothing that moves, runs or loads from elsewhere. Pure.
 
-Only their frame is read here. The server decodes no pixels of an agent.
+Only headers and chunk structure are read here. The server never decodes an agent's pixel data.
 """
 
 from __future__ import annotations
@@ -30,41 +30,43 @@ class Image(msgspec.Struct, frozen=True):
 
     @property
     def digest(self) -> str:
-        """Its name in an address."""
+        """The SHA-256 of the content, which identifies the image in a URL."""
         return hashlib.sha256(self.content).hexdigest()
 
 
-def image_in(text: str) -> Image | None:
-    """The image if the whole text is one, with or without `data:` in front; else None."""
-    found = _EMBEDDED.fullmatch(text)
-    if found is None:
+def parse_image(text: str) -> Image | None:
+    """Return the image if the whole text is one, with or without a `data:` prefix; else None."""
+    match = _EMBEDDED.fullmatch(text)
+    if match is None:
         return None
-    media_type, size_of = ("image/jpeg", _jpeg_size) if found[2].startswith("/") else ("image/png", _png_size)
+    media_type, read_size = (
+        ("image/jpeg", _read_jpeg_size) if match[2].startswith("/") else ("image/png", _read_png_size)
+    )
     try:
-        content = base64.b64decode(found[2], validate=True)
-        size = size_of(content)
+        content = base64.b64decode(match[2], validate=True)
+        size = read_size(content)
     except (ValueError, struct.error):
         return None
-    if size is None or found[1] not in (None, media_type) or not all(0 < side <= SIDE_MAX for side in size):
+    if size is None or match[1] not in (None, media_type) or not all(0 < side <= SIDE_MAX for side in size):
         return None
     return Image(media_type, *size, content)
 
 
-def _png_size(content: bytes) -> tuple[int, int] | None:
-    at, chunks = 8, [b""]
+def _read_png_size(content: bytes) -> tuple[int, int] | None:
+    offset, chunks = 8, [b""]
     while chunks[-1] != b"IEND":
-        length, name = struct.unpack_from(">I4s", content, at)
+        length, name = struct.unpack_from(">I4s", content, offset)
         chunks.append(name)
-        at += length + 12
+        offset += length + 12
     width, height = struct.unpack_from(">II", content, 16)
-    still = chunks[1] == b"IHDR" and b"IDAT" in chunks and b"acTL" not in chunks
-    return (width, height) if still and at == len(content) else None
+    is_still_image = chunks[1] == b"IHDR" and b"IDAT" in chunks and b"acTL" not in chunks
+    return (width, height) if is_still_image and offset == len(content) else None
 
 
-def _jpeg_size(content: bytes) -> tuple[int, int] | None:
-    at = 2
+def _read_jpeg_size(content: bytes) -> tuple[int, int] | None:
+    offset = 2
     while True:
-        marker, length, _, height, width = struct.unpack_from(">HHBHH", content, at)
+        marker, length, _, height, width = struct.unpack_from(">HHBHH", content, offset)
         if marker not in _JPEG_BEFORE_FRAME:
             return (width, height) if marker in _JPEG_FRAMES and content.endswith(b"\xff\xd9") else None
-        at += length + 2
+        offset += length + 2

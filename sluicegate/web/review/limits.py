@@ -12,8 +12,8 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.schemas.errors import BadInput
 from sluicegate.web.site.language import N_, _
 
-PREFIX: Final = "limit."
-LISTED: Final = "listed"
+LIMIT_FIELD_PREFIX: Final = "limit."
+LISTED_FIELD: Final = "listed"
 """The field that names the lists of a form: a browser sends nothing else for a list without a selection."""
 _UNITS: Final = {
     "sec": N_("seconds"),
@@ -35,7 +35,7 @@ _LABELS: Final = {
 }
 
 
-class Limit(msgspec.Struct, frozen=True):
+class LimitField(msgspec.Struct, frozen=True):
     """One limit in the form. ``ceiling`` is the policy's limit; None if the policy sets none."""
 
     name: str
@@ -50,54 +50,62 @@ class Limit(msgspec.Struct, frozen=True):
 
 
 def limits_of(
-    ceiling: Mapping[str, Any], types: Mapping[str, ConstraintType], given: Mapping[str, Any] | None = None
-) -> tuple[list[Limit], list[Limit]]:
-    """The limits that can be tightened, and those that can be added; ``given`` are values typed before."""
-    held = [_limit(name, value, types[name], given) for name, value in ceiling.items() if name in types]
-    more = [_limit(name, None, declared, given) for name, declared in types.items() if name not in ceiling]
-    return held, [limit for limit in more if limit.kind != "list"]
+    ceiling: Mapping[str, Any], types: Mapping[str, ConstraintType], form_values: Mapping[str, Any] | None = None
+) -> tuple[list[LimitField], list[LimitField]]:
+    """Return the limits that can be tightened, and those that can be added, filled with earlier form values."""
+    existing = [_build_field(name, value, types[name], form_values) for name, value in ceiling.items() if name in types]
+    addable = [
+        _build_field(name, None, constraint_type, form_values)
+        for name, constraint_type in types.items()
+        if name not in ceiling
+    ]
+    return existing, [limit for limit in addable if limit.kind != "list"]
 
 
-def _limit(name: str, ceiling: Any, declared: ConstraintType, given: Mapping[str, Any] | None) -> Limit:
-    return Limit(
+def _build_field(
+    name: str, ceiling: Any, constraint_type: ConstraintType, form_values: Mapping[str, Any] | None
+) -> LimitField:
+    return LimitField(
         name=name,
         label=_(_LABELS.get(name, name.replace("_", " ").capitalize())),
         unit=_(_UNITS.get(name.rpartition("_")[2], "")),
-        kind=declared.kind,
+        kind=constraint_type.kind,
         ceiling=ceiling,
-        upward=declared.merge in ("max", "and", "union"),
-        value=(given or {}).get(name, ceiling),
+        upward=constraint_type.merge in ("max", "and", "union"),
+        value=(form_values or {}).get(name, ceiling),
     )
 
 
-def limits_said(
+def parse_limits(
     form: Mapping[str, Sequence[str]], ceiling: Mapping[str, Any], policy: CompiledPolicy
 ) -> dict[str, Any]:
-    """The limits that a form changes. Raises BadInput for looser or invalid ones."""
-    said: dict[str, Any] = {}
-    for name in form.get(LISTED, ()):
+    """Return the limits that a form changes. Raises BadInput for looser or invalid ones."""
+    submitted: dict[str, Any] = {}
+    for name in form.get(LISTED_FIELD, ()):
         if not isinstance(ceiling.get(name, ()), list | tuple):
             raise BadInput(_("unknown limit `{name}`; reload the page", name=name))
-        said[name] = [item for item in ceiling.get(name, ()) if item in form.get(PREFIX + name, ())]
+        submitted[name] = [item for item in ceiling.get(name, ()) if item in form.get(LIMIT_FIELD_PREFIX + name, ())]
     for field, values in form.items():
-        name = field.removeprefix(PREFIX)
-        if name == field or name in said or not values[-1].strip():
+        name = field.removeprefix(LIMIT_FIELD_PREFIX)
+        if name == field or name in submitted or not values[-1].strip():
             continue
-        declared = policy.constraint_types.get(name)
-        if declared is None:
+        constraint_type = policy.constraint_types.get(name)
+        if constraint_type is None:
             raise BadInput(_("unknown limit `{name}`; reload the page", name=name))
-        said[name] = _value(name, declared, values[-1].strip())
-    changed = {name: value for name, value in said.items() if name not in ceiling or ceiling[name] != value}
-    loose = policy.is_tighter_or_equal(changed, ceiling)
-    if loose:
-        usual = _("what its type allows")
-        held = ", ".join(_("`{name}` is at most {most}", name=name, most=ceiling.get(name, usual)) for name in loose)
-        raise BadInput(_("limits can only be tightened: {limits}", limits=held))
+        submitted[name] = _parse_value(name, constraint_type, values[-1].strip())
+    changed = {name: value for name, value in submitted.items() if name not in ceiling or ceiling[name] != value}
+    loosened = policy.find_loosened_constraints(changed, ceiling)
+    if loosened:
+        fallback = _("what its type allows")
+        explanation = ", ".join(
+            _("`{name}` is at most {most}", name=name, most=ceiling.get(name, fallback)) for name in loosened
+        )
+        raise BadInput(_("limits can only be tightened: {limits}", limits=explanation))
     return changed
 
 
-def _value(name: str, declared: ConstraintType, text: str) -> Any:
-    if declared.kind == "boolean":
+def _parse_value(name: str, constraint_type: ConstraintType, text: str) -> Any:
+    if constraint_type.kind == "boolean":
         return text == "true"
     try:
         number = float(text)

@@ -12,8 +12,8 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from sluicegate.web.review.differences import Comparer, Line, excerpts
-from sluicegate.web.review.images import Image, image_in
+from sluicegate.web.review.diff import BoundedDiffer, DiffLine, excerpts
+from sluicegate.web.review.images import Image, parse_image
 
 LINES_MAX: Final = 5_000
 COLUMNS_MAX: Final = 8
@@ -24,7 +24,7 @@ _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")
 _ESCAPE: Final = re.compile(r"\\(.)")
 
 
-class Field(msgspec.Struct):
+class PayloadField(msgspec.Struct):
     """One value and its path. The lines of a table are its rows, with a line end between cells."""
 
     path: str
@@ -32,68 +32,70 @@ class Field(msgspec.Struct):
     texts: list[str]
     columns: tuple[str, ...] = ()
     image: Image | None = None
-    lines: list[Line] = []
+    lines: list[DiffLine] = []
     """``texts`` compared with those of the earlier payload."""
     removed: bool = False
     """Whether only the earlier payload has it."""
 
     @property
-    def excerpts(self) -> list[list[Line]]:
+    def excerpts(self) -> list[list[DiffLine]]:
         """The changes of a long text, to show before all of it."""
         return excerpts(self.lines)
 
 
-def laid_out(now: str, before: str | None = None) -> list[Field]:
-    """The fields of a text of a `Request`, then those that only ``before`` has; none if it cannot be laid out."""
-    fields, comparer = _read(now), Comparer()
-    earlier = {(each.path, each.kind, each.columns): each for each in _read(before or "")} if fields else {}
-    compares = bool(earlier)
-    for each in fields:
-        old = earlier.pop((each.path, each.kind, each.columns), None)
-        each.lines = comparer.lines(each.texts, old.texts if old else [] if compares else None)
-    for each in earlier.values():
-        each.lines, each.removed = comparer.lines([], each.texts), True
+def laid_out(text: str, before: str | None = None) -> list[PayloadField]:
+    """Split a text of a `Request` into fields, then add those only in ``before``; empty if that is not possible."""
+    fields, differ = _parse_fields(text), BoundedDiffer()
+    earlier = (
+        {(field.path, field.kind, field.columns): field for field in _parse_fields(before or "")} if fields else {}
+    )
+    has_earlier = bool(earlier)
+    for field in fields:
+        old = earlier.pop((field.path, field.kind, field.columns), None)
+        field.lines = differ.diff_lines(field.texts, old.texts if old else [] if has_earlier else None)
+    for field in earlier.values():
+        field.lines, field.removed = differ.diff_lines([], field.texts), True
     return [*fields, *earlier.values()]
 
 
-def _read(text: str) -> list[Field]:
+def _parse_fields(text: str) -> list[PayloadField]:
     if text.count("\n") + text.count("\\n") > LINES_MAX:
         return []
-    # Hidden characters are spelt out in this text. Parsing must not bring them back.
-    spelt = _ESCAPE.sub(lambda found: "\\\\u" if found[1] == "u" else found[0], text)
+    # Invisible characters are escaped in this text. Parsing must not bring them back.
+    escaped = _ESCAPE.sub(lambda match: "\\\\u" if match[1] == "u" else match[0], text)
     try:
-        fields = list(_fields("", json.loads(spelt, object_pairs_hook=_object)))
+        fields = list(_flatten("", json.loads(escaped, object_pairs_hook=_reject_duplicate_keys)))
     except (ValueError, RecursionError):
         return []
-    return fields if sum(each.kind == "image" for each in fields) <= IMAGES_MAX else []
+    return fields if sum(field.kind == "image" for field in fields) <= IMAGES_MAX else []
 
 
-def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    found = dict(pairs)
-    if len(found) < len(pairs):
+def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    members = dict(pairs)
+    if len(members) < len(pairs):
         raise ValueError("two names look the same, so one value would hide the other")
-    return found
+    return members
 
 
-def _fields(path: str, value: Any) -> Iterator[Field]:
-    opens = bool(value) and len(path) <= PATH_CHARS_MAX
-    if isinstance(value, str) and (image := image_in(value)):
-        yield Field(path, "image", [image.digest], image=image)
+def _flatten(path: str, value: Any) -> Iterator[PayloadField]:
+    can_expand = bool(value) and len(path) <= PATH_CHARS_MAX
+    if isinstance(value, str) and (image := parse_image(value)):
+        yield PayloadField(path, "image", [image.digest], image=image)
     elif isinstance(value, str) and "\n" in value:
-        yield Field(path, "code", value.replace("\t", "⇥   ").replace("\r", "␍").split("\n"))
-    elif isinstance(value, dict) and opens:
-        for name, each in value.items():
-            yield from _fields(f"{path}.{_name(name)}" if path else _name(name), each)
+        yield PayloadField(path, "code", value.replace("\t", "⇥   ").replace("\r", "␍").split("\n"))
+    elif isinstance(value, dict) and can_expand:
+        for name, child in value.items():
+            yield from _flatten(f"{path}.{_format_key(name)}" if path else _format_key(name), child)
     elif isinstance(value, list) and _is_table(value):
-        rows = ["\n".join(_json(row[name]) for name in value[0]) for row in value]
-        yield Field(path, "table", rows, tuple(map(_name, value[0])))
-    elif isinstance(value, list) and opens and not all(map(_is_simple, value)):
-        for at, each in enumerate(value):
-            yield from _fields(f"{path}[{at}]", each)
-    elif isinstance(value, list) and len(_json(value)) > SHORT_CHARS_MAX:
-        yield Field(path, "table", [_json(each) for each in value])
+        rows = ["\n".join(_to_json(row[name]) for name in value[0]) for row in value]
+        yield PayloadField(path, "table", rows, tuple(map(_format_key, value[0])))
+    elif isinstance(value, list) and can_expand and not all(map(_is_simple, value)):
+        for index, child in enumerate(value):
+            yield from _flatten(f"{path}[{index}]", child)
+    elif isinstance(value, list) and len(_to_json(value)) > SHORT_CHARS_MAX:
+        yield PayloadField(path, "table", [_to_json(child) for child in value])
     else:
-        yield Field(path, "value", [_json(value)])
+        yield PayloadField(path, "value", [_to_json(value)])
 
 
 def _is_table(rows: list[Any]) -> bool:
@@ -107,12 +109,12 @@ def _is_table(rows: list[Any]) -> bool:
 
 
 def _is_simple(value: Any) -> bool:
-    return not ("\n" in value or image_in(value)) if isinstance(value, str) else not isinstance(value, dict | list)
+    return not ("\n" in value or parse_image(value)) if isinstance(value, str) else not isinstance(value, dict | list)
 
 
-def _name(name: str) -> str:
-    return name if _PLAIN_NAME.fullmatch(name) else _json(name)
+def _format_key(name: str) -> str:
+    return name if _PLAIN_NAME.fullmatch(name) else _to_json(name)
 
 
-def _json(value: Any) -> str:
+def _to_json(value: Any) -> str:
     return json.dumps(value, ensure_ascii=False)

@@ -10,79 +10,92 @@ from starlette.responses import Response
 
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.errors import BadInput
-from sluicegate.web.review.proposals import Groups, Proposals
+from sluicegate.web.review.queue_view import QueueGroups, QueueView
 from sluicegate.web.site.language import _
-from sluicegate.web.site.visits import Notice, Visit
+from sluicegate.web.site.request_context import Notice, RequestContext
 
-SHOWN_MAX: Final = 25
+PAGE_SIZE: Final = 25
 """How many requests of one group are on one page."""
 WORDS_MAX: Final = 10
 FILTERS: Final = ("queue", "kind", "words")
 
 
-def fitting(visit: Visit) -> list[Request]:
-    """The open requests that match the filters in the address. Raises BadInput for too many words."""
-    queue, kind, words = visit.asked("queue"), visit.asked("kind"), visit.asked("words").lower().split()
-    found = visit.world.desk.requests(queue or None, reader=visit.me.id)
+def find_matching_requests(ctx: RequestContext) -> list[Request]:
+    """Return the open requests that match the filters in the URL. Raises BadInput for too many search terms."""
+    queue, kind, terms = ctx.query_param("queue"), ctx.query_param("kind"), ctx.query_param("words").lower().split()
+    requests = ctx.app_state.desk.requests(queue or None, reader=ctx.me.id)
     if kind:
-        found = [request for request in found if request.kind == kind]
-    if len(words) > WORDS_MAX:
+        requests = [request for request in requests if request.kind == kind]
+    if len(terms) > WORDS_MAX:
         raise BadInput(_("search for at most {most} words", most=WORDS_MAX))
-    return [each for each in found if _has(each, words)] if words else found
+    return [request for request in requests if _has_all_terms(request, terms)] if terms else requests
 
 
-def _has(request: Request, words: list[str]) -> bool:
+def _has_all_terms(request: Request, terms: list[str]) -> bool:
     text = f"{request.agent_id} {request.topic} {request.reason} {request.job_id} {request.request_id}"
     title = "" if request.title is None else f"{request.title.text} {' '.join(request.title.stakes)}"
-    return all(map(f"{text} {title} {' '.join(request.risk_tags)}".lower().__contains__, words))
+    return all(map(f"{text} {title} {' '.join(request.risk_tags)}".lower().__contains__, terms))
 
 
-def filters(visit: Visit, **more: object) -> str:
-    """The query string that keeps the queue's filters from page to page, with its `?`; empty without any."""
-    kept = {name: visit.asked(name) for name in FILTERS} | more
-    return f"?{urlencode({name: value for name, value in kept.items() if value})}".rstrip("?")
+def filters(ctx: RequestContext, **overrides: object) -> str:
+    """Return the query string that preserves the queue's filters, with its `?`; empty without any."""
+    params = {name: ctx.query_param(name) for name in FILTERS} | overrides
+    return f"?{urlencode({name: value for name, value in params.items() if value})}".rstrip("?")
 
 
-def proposals(visit: Visit) -> Proposals:
-    """What this person is offered now."""
-    return Proposals(visit.me, visit.policy, visit.world.desk.record(visit.me.id).acts_for, visit.now_ms)
+def build_queue_view(ctx: RequestContext) -> QueueView:
+    """Build the user's current view of the queue."""
+    return QueueView(ctx.me, ctx.policy, ctx.app_state.desk.record(ctx.me.id).acts_for, ctx.now_ms)
 
 
-def undecided(visit: Visit) -> Groups:
-    """Their queue, without what they have just decided."""
-    found, decided = fitting(visit), visit.world.outbox.under_way(visit.me.id)
-    return proposals(visit).groups([each for each in found if each.request_id not in decided] if decided else found)
-
-
-def show(visit: Visit) -> Response:
-    """The page of the queue."""
-    if not re.fullmatch(r"([1-9][0-9]{0,5})?", visit.asked("page")):
-        raise BadInput(_("`{text}` is not the number of a page; open the queue again", text=visit.asked("page")))
-    found = undecided(visit)
-    groups = {"mine": found.mine, "open": found.open, "others": found.others}
-    pages = max(1, *(-(-len(each) // SHOWN_MAX) for each in groups.values()))
-    page = min(int(visit.asked("page") or 1), pages)
-    return visit.page(
-        "queue.html",
-        counts={name: len(each) for name, each in groups.items()},
-        groups={name: each[(page - 1) * SHOWN_MAX : page * SHOWN_MAX] for name, each in groups.items()},
-        page=page,
-        pages=pages,
-        item=proposals(visit).item,
-        several="yes" if visit.me.may("decide") and visit.asked("several") == "yes" else "",
-        queues=visit.policy.desk.queues,
-        chosen={name: visit.asked(name) for name in FILTERS},
-        filters=lambda **more: filters(visit, **more),
-        record=visit.world.desk.record(visit.me.id),
+def group_undecided(ctx: RequestContext) -> QueueGroups:
+    """Group the user's queue, leaving out what they have just decided."""
+    requests, decided_ids = find_matching_requests(ctx), ctx.app_state.outbox.find_pending_request_ids(ctx.me.id)
+    return build_queue_view(ctx).group_requests(
+        [request for request in requests if request.request_id not in decided_ids] if decided_ids else requests
     )
 
 
-def onward(visit: Visit) -> Response:
-    """Open their most urgent request, or the one behind `after`. What a colleague has just decided is skipped."""
-    found, after, taken = undecided(visit), visit.asked("after"), visit.world.outbox.under_way()
-    names = [each.request_id for each in (*found.mine, *found.open)]
-    start = names.index(after) + 1 if after in names else 0
-    name = next((each for each in names[start:] + names[:start] if each != after and each not in taken), None)
-    if name is None:
-        return visit.go(f"/{filters(visit)}", Notice(_("No other request waits for you.")))
-    return visit.go(f"/requests/{name}{filters(visit)}")
+def show_queue(ctx: RequestContext) -> Response:
+    """Show the queue."""
+    if not re.fullmatch(r"([1-9][0-9]{0,5})?", ctx.query_param("page")):
+        raise BadInput(_("`{text}` is not the number of a page; open the queue again", text=ctx.query_param("page")))
+    queue = group_undecided(ctx)
+    groups = {"mine": queue.mine, "open": queue.open, "others": queue.others}
+    page_count = max(1, *(-(-len(requests) // PAGE_SIZE) for requests in groups.values()))
+    page = min(int(ctx.query_param("page") or 1), page_count)
+    return ctx.render(
+        "queue.html",
+        counts={name: len(requests) for name, requests in groups.items()},
+        groups={name: requests[(page - 1) * PAGE_SIZE : page * PAGE_SIZE] for name, requests in groups.items()},
+        page=page,
+        pages=page_count,
+        item=build_queue_view(ctx).build_item,
+        several="yes" if ctx.me.may("decide") and ctx.query_param("several") == "yes" else "",
+        queues=ctx.policy.desk.queues,
+        chosen={name: ctx.query_param(name) for name in FILTERS},
+        filters=lambda **overrides: filters(ctx, **overrides),
+        record=ctx.app_state.desk.record(ctx.me.id),
+    )
+
+
+def open_next_request(ctx: RequestContext) -> Response:
+    """Open the user's most urgent request, or the one following `after`. Skip what a colleague has just decided."""
+    queue, after, decided_ids = (
+        group_undecided(ctx),
+        ctx.query_param("after"),
+        ctx.app_state.outbox.find_pending_request_ids(),
+    )
+    request_ids = [request.request_id for request in (*queue.mine, *queue.open)]
+    start = request_ids.index(after) + 1 if after in request_ids else 0
+    next_id = next(
+        (
+            request_id
+            for request_id in request_ids[start:] + request_ids[:start]
+            if request_id != after and request_id not in decided_ids
+        ),
+        None,
+    )
+    if next_id is None:
+        return ctx.redirect(f"/{filters(ctx)}", Notice(_("No other request waits for you.")))
+    return ctx.redirect(f"/requests/{next_id}{filters(ctx)}")

@@ -15,14 +15,14 @@ from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.web.review.limits import limits_of
 from sluicegate.web.review.payloads import laid_out
-from sluicegate.web.review.queue_page import filters, proposals
+from sluicegate.web.review.queue_page import build_queue_view, filters
 from sluicegate.web.site import words
 from sluicegate.web.site.language import _
-from sluicegate.web.site.outbox import UNDER_WAY
-from sluicegate.web.site.visits import Notice, Refusal, Visit, log
+from sluicegate.web.site.outbox import PENDING_STATES
+from sluicegate.web.site.request_context import HttpError, Notice, RequestContext, log
 
 SIMILAR_MAX: Final = 5
-PAST_MAX: Final = 500
+HISTORY_MAX: Final = 500
 """How many closed requests of a topic are searched for similar ones."""
 TEXT_CHARS_MAX: Final = 300_000
 """A longer text is not shown in full, so a request with one cannot be approved on the page."""
@@ -31,7 +31,7 @@ FIELDS: Final = ("reason", "note", "uses", "minutes", "error_class", "severity")
 """The fields of the form, besides limits and edits."""
 
 
-class Past(msgspec.Struct, frozen=True, kw_only=True):
+class SimilarRequests(msgspec.Struct, frozen=True, kw_only=True):
     """How similar requests were decided."""
 
     similar: list[Request]
@@ -41,38 +41,38 @@ class Past(msgspec.Struct, frozen=True, kw_only=True):
     """The last one that was approved without edits, to compare the payload with."""
 
 
-def keys_of(visit: Visit) -> Any:
-    """The keys that open sealed texts for this person; None for people without a key, such as auditors."""
+def get_user_keys(ctx: RequestContext) -> Any:
+    """Return the keys that open sealed texts for this user; None for users without a key, such as auditors."""
     try:
-        return visit.world.hand(visit.me.id).keys if visit.me.may("decide") else None
+        return ctx.app_state.hand(ctx.me.id).keys if ctx.me.may("decide") else None
     except BadInput:
         return None
 
 
-def found(visit: Visit, request_id: str) -> Request:
-    """The request with its texts, as this person may see it. Raises Refusal if there is none."""
-    request = visit.world.desk.find(request_id, keys_of(visit), reader=visit.me.id)
+def get_request(ctx: RequestContext, request_id: str) -> Request:
+    """Return the request with its texts, as this user may see it. Raises HttpError if there is none."""
+    request = ctx.app_state.desk.find(request_id, get_user_keys(ctx), reader=ctx.me.id)
     if request is None:
-        raise Refusal(
+        raise HttpError(
             HTTPStatus.NOT_FOUND,
             _("there is no request `{id}`, or it is old; search for its job", id=request_id),
         )
     return request
 
 
-def length(request: Request) -> int:
-    """How many characters its texts have."""
+def count_chars(request: Request) -> int:
+    """Count the characters of the request's payload, context and output."""
     return sum(len(text or "") for text in (request.payload, request.context, request.output))
 
 
-def too_long(request: Request) -> bool:
-    """Whether it is too long for a page."""
-    return length(request) > TEXT_CHARS_MAX
+def is_too_long(request: Request) -> bool:
+    """Check whether the request is too long to be shown."""
+    return count_chars(request) > TEXT_CHARS_MAX
 
 
 def hidden(request: Request) -> str:
-    """Why a request cannot be shown in full, and so not approved here; empty if it can."""
-    if too_long(request):
+    """Return why a request cannot be shown in full, and so not approved here; empty if it can."""
+    if is_too_long(request):
         return _("This request is too long for a page. Read and decide it with `sluicegate approvals show`.")
     if request.whole:
         return ""
@@ -81,24 +81,24 @@ def hidden(request: Request) -> str:
     return _("Some of the content cannot be decrypted: the key service does not answer, or the key was erased.")
 
 
-def past(visit: Visit, request: Request) -> Past:
-    """Earlier requests for the same topic under the same rules."""
+def past(ctx: RequestContext, request: Request) -> SimilarRequests:
+    """Find earlier requests for the same topic under the same rules."""
 
     def is_similar(other: Request) -> bool:
         same_kind = other.kind == request.kind and set(other.rules) == set(request.rules)
         return same_kind and other.request_id != request.request_id and not other.blind
 
     similar = list(
-        filter(is_similar, visit.world.desk.closed(topic=request.topic, reader=visit.me.id, count_max=PAST_MAX))
+        filter(is_similar, ctx.app_state.desk.closed(topic=request.topic, reader=ctx.me.id, count_max=HISTORY_MAX))
     )
     outcomes = [other.outcome for other in similar]
-    # A request keeps its payload as it was asked. After an edit, that is just what was not approved.
+    # A request keeps its original payload. If a reviewer edited it, the original is not what was approved.
     unedited = (other for other in similar if not any(vote.edited for vote in other.votes))
-    last = next((other for other in unedited if other.outcome == "approved"), None)
+    last_approved = next((other for other in unedited if other.outcome == "approved"), None)
     before = None
-    if last is not None and request.kind in ("intent", "second_review"):
-        before = visit.world.desk.find(last.request_id, keys_of(visit), reader=visit.me.id)
-    return Past(
+    if last_approved is not None and request.kind in ("intent", "second_review"):
+        before = ctx.app_state.desk.find(last_approved.request_id, get_user_keys(ctx), reader=ctx.me.id)
+    return SimilarRequests(
         similar=similar[:SIMILAR_MAX],
         approved=outcomes.count("approved"),
         denied=outcomes.count("denied"),
@@ -106,51 +106,51 @@ def past(visit: Visit, request: Request) -> Past:
     )
 
 
-def show(visit: Visit) -> Response:
-    """The page of one request; opening it is recorded."""
-    return page(visit, found(visit, visit.place("request_id")))
+def show_request(ctx: RequestContext) -> Response:
+    """Show one request, and record that it was opened."""
+    return page(ctx, get_request(ctx, ctx.path_param("request_id")))
 
 
-def image(visit: Visit) -> Response:
-    """An image inside a request, for those who can read that request."""
-    request = found(visit, visit.place("request_id"))
-    for text in () if too_long(request) else (request.payload, request.context, request.output):
+def serve_image(ctx: RequestContext) -> Response:
+    """Serve an image from a request, to those who can read that request."""
+    request = get_request(ctx, ctx.path_param("request_id"))
+    for text in () if is_too_long(request) else (request.payload, request.context, request.output):
         for field in laid_out(text or ""):
-            if field.image is not None and field.image.digest == visit.place("digest"):
-                record_look(visit, request, whole=False, once=True)
+            if field.image is not None and field.image.digest == ctx.path_param("digest"):
+                record_look(ctx, request, whole=False, once=True)
                 return Response(field.image.content, media_type=field.image.media_type)
-    raise Refusal(HTTPStatus.NOT_FOUND, _("this request has no such image; open the request again"))
+    raise HttpError(HTTPStatus.NOT_FOUND, _("this request has no such image; open the request again"))
 
 
-def record_look(visit: Visit, request: Request, *, whole: bool, once: bool = False) -> None:
-    """Record that an answer holds texts of a request, as `Reviewer.look` does. Raises Unavailable."""
-    if request.payload and visit.request.method != "HEAD":
-        if not once and "kafka" in visit.world.away():  # writing would wait for half a minute
+def record_look(ctx: RequestContext, request: Request, *, whole: bool, once: bool = False) -> None:
+    """Record that a response reveals a request's texts to the user, as `Reviewer.look` does. Raises Unavailable."""
+    if request.payload and ctx.request.method != "HEAD":
+        if not once and "kafka" in ctx.app_state.away():  # writing would wait for half a minute
             raise Unavailable("Kafka does not answer, so your opening this request cannot be recorded; try again")
-        visit.world.hand(visit.me.id).look(request.request_id, whole=whole, once=once)
+        ctx.app_state.hand(ctx.me.id).look(request.request_id, whole=whole, once=once)
 
 
-def look(visit: Visit, request_ids: Sequence[str], shown_ms: int) -> None:
+def record_view_time(ctx: RequestContext, request_ids: Sequence[str], shown_ms: int) -> None:
     """Record how long somebody had each of these requests open, in the background."""
 
-    def say() -> None:
+    def record() -> None:
         try:
             for request_id in request_ids:
-                visit.world.hand(visit.me.id).look(request_id, shown_ms)
+                ctx.app_state.hand(ctx.me.id).look(request_id, shown_ms)
         except SluicegateError as error:
             log.warning("could not record that `%s` was viewed: %s", ", ".join(request_ids), error)
 
-    threading.Thread(target=say, name="look", daemon=True).start()
+    threading.Thread(target=record, name="look", daemon=True).start()
 
 
-def alike(one: Request, other: Request) -> bool:
-    """Whether two requests can be approved together."""
-    same = one.topic == other.topic and one.rules == other.rules and one.kind == other.kind
-    return same and all(each.tier != "high" and not each.choices for each in (one, other))
+def can_approve_together(first: Request, second: Request) -> bool:
+    """Check whether two requests can be approved together."""
+    is_same_kind = first.topic == second.topic and first.rules == second.rules and first.kind == second.kind
+    return is_same_kind and all(request.tier != "high" and not request.choices for request in (first, second))
 
 
 def page(
-    visit: Visit,
+    ctx: RequestContext,
     request: Request,
     *,
     status: int = 200,
@@ -158,41 +158,50 @@ def page(
     given: Mapping[str, Any] = {},
     raw: str = "",
 ) -> Response:
-    """The page. ``given`` are the values of a form that had an error, ``raw`` is an unmasked output."""
-    item = proposals(visit).item(request)
-    earlier = past(visit, request)
-    last = next((each for each in visit.world.outbox.all(visit.me.id) if request.request_id in each.request_ids), None)
-    if not given and last is not None and last.state not in ("done", *UNDER_WAY):
-        given = last.given
-    others = visit.world.desk.requests(reader=visit.me.id) if alike(request, request) and not visit.is_part else []
-    held, more = limits_of(request.constraints, visit.policy.compiled.constraint_types, given.get("limits"))
-    too_large = too_long(request)
-    if not visit.is_part:
-        # A new look starts the reading time again, which a form that comes back must not do.
-        is_decided = request.request_id in visit.world.outbox.under_way(visit.me.id)
-        record_look(visit, request, whole=not hidden(request), once=is_decided or visit.request.method == "POST")
-        if earlier.before is not None and not too_large:
-            record_look(visit, earlier.before, whole=False, once=True)
+    """Render a request. ``given`` are the values of a form that had an error, ``raw`` is an unmasked output."""
+    item = build_queue_view(ctx).build_item(request)
+    similar = past(ctx, request)
+    last_decision = next(
+        (entry for entry in ctx.app_state.outbox.list_entries(ctx.me.id) if request.request_id in entry.request_ids),
+        None,
+    )
+    if not given and last_decision is not None and last_decision.state not in ("done", *PENDING_STATES):
+        given = last_decision.given
+    others = (
+        ctx.app_state.desk.requests(reader=ctx.me.id)
+        if can_approve_together(request, request) and not ctx.is_partial
+        else []
+    )
+    limits, extra = limits_of(request.constraints, ctx.policy.compiled.constraint_types, given.get("limits"))
+    too_large = is_too_long(request)
+    if not ctx.is_partial:
+        # Recording a new view restarts the reading time; a form shown again after an error must not do that.
+        is_decided = request.request_id in ctx.app_state.outbox.find_pending_request_ids(ctx.me.id)
+        record_look(ctx, request, whole=not hidden(request), once=is_decided or ctx.request.method == "POST")
+        if similar.before is not None and not too_large:
+            record_look(ctx, similar.before, whole=False, once=True)
     elif any(inquiry.answer for inquiry in request.inquiries):
-        record_look(visit, request, whole=False, once=True)
-    return visit.page(
+        record_look(ctx, request, whole=False, once=True)
+    return ctx.render(
         "request.html",
         status=status,
         request=request,
         item=item,
-        past=earlier,
+        past=similar,
         laid_out=laid_out,
-        is_part=visit.is_part,
-        state=last.state if last else "",
-        has_alike=any(each.request_id != request.request_id and alike(request, each) for each in others),
-        filters=lambda **more: filters(visit, **more),
+        is_part=ctx.is_partial,
+        state=last_decision.state if last_decision else "",
+        has_alike=any(
+            other.request_id != request.request_id and can_approve_together(request, other) for other in others
+        ),
+        filters=lambda **extra: filters(ctx, **extra),
         hidden=hidden(request),
         too_large=too_large,
-        limits=held,
-        more_limits=more,
-        answers=words.answers(request),
-        colleagues={person: name for person, name in visit.policy.names.items() if person != visit.me.id},
+        limits=limits,
+        more_limits=extra,
+        answers=words.list_answer_buttons(request),
+        colleagues={person: name for person, name in ctx.policy.names.items() if person != ctx.me.id},
         given={**dict.fromkeys(FIELDS, ""), "word": "", "limits": {}, "edits": {}, **given},
-        notice=notice or visit.notice,
+        notice=notice or ctx.notice,
         raw=raw,
     )

@@ -1,4 +1,4 @@
-"""Connects an enrolled page's OIDC logins to the network and to the desk."""
+"""Connects an enrolled web UI's OIDC logins to the network and to the desk."""
 
 from __future__ import annotations
 
@@ -11,20 +11,27 @@ from typing import TYPE_CHECKING, Final
 
 import httpx2
 
-from sluicegate.processors.turn.turn import DEFAULT_DESK
+from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.events import LoginChecked
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Publisher
-from sluicegate.streams.keys.folder import OIDC_CA, OIDC_SECRET, has_secret, load_names_key, secret, service_signer
+from sluicegate.streams.keys.folder import (
+    OIDC_CA,
+    OIDC_SECRET,
+    has_secret,
+    load_names_key,
+    load_service_signer,
+    read_secret,
+)
 from sluicegate.streams.keys.logins import WEB
-from sluicegate.web.access.accounts import Accounts
-from sluicegate.web.access.provider import Provider
-from sluicegate.web.entrance import CALLBACK
-from sluicegate.web.site.world import World
+from sluicegate.web.access.accounts import OidcSessions
+from sluicegate.web.access.provider import OidcClient
+from sluicegate.web.login import OIDC_CALLBACK_PATH
+from sluicegate.web.site.app_state import AppState
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -34,26 +41,30 @@ POLL_SEC: Final = 0.05
 
 
 @contextmanager
-def accounts_of(settings: Settings, control: ControlReader[ControlState], world: World) -> Iterator[Accounts]:
-    """The page's logins at a provider, for a ``with`` block. Raises BadInput for a file that cannot be used."""
-    logging.getLogger("httpx2").setLevel(logging.WARNING)  # it would log every question to the provider
-    signer, codec = service_signer(settings, WEB), Codec(registry_for(settings.registry_url))
+def open_oidc_sessions(
+    settings: Settings, control: ControlReader[ControlState], app_state: AppState
+) -> Iterator[OidcSessions]:
+    """Open the OIDC sessions for a ``with`` block. Raises BadInput for a file that cannot be used."""
+    logging.getLogger("httpx2").setLevel(logging.WARNING)  # it would log every request to the provider
+    signer, codec = load_service_signer(settings, WEB), Codec(get_registry(settings.registry_url))
     try:
-        trusted = ssl.create_default_context(cadata=_optional(settings, OIDC_CA) or None)
+        tls_context = ssl.create_default_context(cadata=_read_optional_secret(settings, OIDC_CA) or None)
     except ssl.SSLError:
         raise BadInput(f"`{OIDC_CA}` holds no certificate in PEM; correct it and enrol the page again") from None
 
     def write(event: LoginChecked) -> None:
         publisher.publish_signed(signer, codec, "approval.verdicts", DEFAULT_DESK.encode(), event, event.login_id)
         deadline = time.monotonic() + ANSWER_SEC_MAX
-        while not _is_accepted(event, control.renewed()):
+        while not _is_accepted(event, control.refresh()):
             if time.monotonic() > deadline:
                 raise Unavailable("the desk has not accepted this login; try again, or see why in `sluicegate tail`")
             time.sleep(POLL_SEC)
 
-    with httpx2.Client(verify=trusted) as http, closing(Publisher(settings, WEB)) as publisher:
-        provider = Provider(http, world.web_url + CALLBACK, _optional(settings, OIDC_SECRET))
-        yield Accounts(provider, lambda: world.policy().desk, write, load_names_key(settings))
+    with httpx2.Client(verify=tls_context) as http, closing(Publisher(settings, WEB)) as publisher:
+        provider = OidcClient(
+            http, app_state.web_url + OIDC_CALLBACK_PATH, _read_optional_secret(settings, OIDC_SECRET)
+        )
+        yield OidcSessions(provider, lambda: app_state.policy().desk, write, load_names_key(settings))
 
 
 def _is_accepted(event: LoginChecked, state: ControlState) -> bool:
@@ -62,6 +73,6 @@ def _is_accepted(event: LoginChecked, state: ControlState) -> bool:
     return login is not None and login.groups == event.groups and login.checked_at_ms >= event.checked_at_ms
 
 
-def _optional(settings: Settings, name: str) -> str:
-    content = secret(settings, name, "see docs/login.md") if has_secret(settings, name) else b""
+def _read_optional_secret(settings: Settings, name: str) -> str:
+    content = read_secret(settings, name, "see docs/login.md") if has_secret(settings, name) else b""
     return content.decode("ascii", "ignore").strip()

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sluicegate.infra.supervisor import settings_environment
-from sluicegate.policies.rules.actions import remember
+from sluicegate.infra.supervisor import settings_to_env
+from sluicegate.policies.rules.actions import put_in_cache
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.site.language import N_
-from sluicegate.web.site.publishing import Impact, Report
+from sluicegate.web.site.publishing import ImpactReport, ImpactStatus
 
 if TYPE_CHECKING:
     from sluicegate.policies.snapshot.load import Bundle
@@ -26,57 +26,59 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 REPORTS_MAX: Final = 8
-KEPT_MS: Final = 3_600_000
-WORK_SEC_MAX: Final = 180
-BROKEN: Final = N_("the report could not be made; the log of the page says why")
+REPORT_TTL_MS: Final = 3_600_000
+REPORT_TIMEOUT_SEC: Final = 180
+REPORT_FAILED: Final = N_("the report could not be made; the log of the page says why")
 
 
-class Impacts:
-    """The newest reports by the digest of their policy. ``work`` makes one, or raises SluicegateError."""
+class ImpactRunner:
+    """Runs reports and caches the newest by policy digest. ``build_report`` may raise SluicegateError."""
 
-    def __init__(self, work: Callable[[Bundle], Report]) -> None:
-        self._work, self._lock = work, threading.Lock()
-        self._known: dict[str, Impact] = {}
+    def __init__(self, build_report: Callable[[Bundle], ImpactReport]) -> None:
+        self._build_report, self._lock = build_report, threading.Lock()
+        self._statuses: dict[str, ImpactStatus] = {}
 
-    def of(self, bundle: Bundle, *, again: bool = False) -> Impact:
-        """How far the report is. There is no queue: whoever is told to wait asks again."""
+    def get_or_start(self, bundle: Bundle, *, refresh: bool = False) -> ImpactStatus:
+        """Return the report's status, starting it if needed. There is no queue: after `waiting`, call again."""
         digest = bundle.snapshot_digest
         with self._lock:
-            known = self._known.get(digest)
-            if known is not None and (known.state == "running" or not (again or now_ms() - known.as_of_ms > KEPT_MS)):
-                return known
-            self._known.pop(digest, None)
-            if any(each.state == "running" for each in self._known.values()):
-                return Impact("waiting")
-            begun = Impact("running", now_ms())
-            threading.Thread(target=self._run, args=(bundle, begun.as_of_ms), name="impact", daemon=True).start()
-            return remember(self._known, digest, begun, REPORTS_MAX)
+            cached = self._statuses.get(digest)
+            if cached is not None and (
+                cached.state == "running" or not (refresh or now_ms() - cached.as_of_ms > REPORT_TTL_MS)
+            ):
+                return cached
+            self._statuses.pop(digest, None)
+            if any(status.state == "running" for status in self._statuses.values()):
+                return ImpactStatus("waiting")
+            started = ImpactStatus("running", now_ms())
+            threading.Thread(target=self._run, args=(bundle, started.as_of_ms), name="impact", daemon=True).start()
+            return put_in_cache(self._statuses, digest, started, REPORTS_MAX)
 
     def _run(self, bundle: Bundle, as_of_ms: int) -> None:
-        found = Impact("failed", as_of_ms, error=BROKEN)
+        status = ImpactStatus("failed", as_of_ms, error=REPORT_FAILED)
         try:
-            found = Impact("done", as_of_ms, self._work(bundle))
+            status = ImpactStatus("done", as_of_ms, self._build_report(bundle))
         except SluicegateError as error:
-            found = Impact("failed", as_of_ms, error=str(error))
+            status = ImpactStatus("failed", as_of_ms, error=str(error))
         finally:
             with self._lock:
-                self._known[bundle.snapshot_digest] = found
+                self._statuses[bundle.snapshot_digest] = status
 
 
-def report_apart(settings: Settings, bundle: Bundle) -> Report:
-    """The report from `sluicegate.web.services.replay`. Raises Unavailable, at the latest after `WORK_SEC_MAX`."""
+def run_report_process(settings: Settings, bundle: Bundle) -> ImpactReport:
+    """Run `sluicegate.web.services.replay`. Raises Unavailable, at the latest after `REPORT_TIMEOUT_SEC`."""
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             [sys.executable, "-P", "-m", "sluicegate.web.services.replay", str(os.getpid())],
             input=msgspec.json.encode(dict(bundle.documents)),
-            env={**os.environ, **settings_environment(settings)},
+            env={**os.environ, **settings_to_env(settings)},
             capture_output=True,
-            timeout=WORK_SEC_MAX,
+            timeout=REPORT_TIMEOUT_SEC,
             check=False,
         )
     except subprocess.TimeoutExpired:
         raise Unavailable(N_("the report took too long; make it on the command line")) from None
-    if done.returncode:
-        log.warning("an impact report failed: %s", done.stderr[-2_000:].decode(errors="replace"))
-        raise Unavailable(done.stdout[:400].decode(errors="replace") or BROKEN)
-    return from_json(done.stdout, Report)
+    if process.returncode:
+        log.warning("an impact report failed: %s", process.stderr[-2_000:].decode(errors="replace"))
+        raise Unavailable(process.stdout[:400].decode(errors="replace") or REPORT_FAILED)
+    return from_json(process.stdout, ImpactReport)

@@ -1,4 +1,4 @@
-"""The threads that fill the page's index from Kafka, and decrypt its titles."""
+"""The threads that fill the web UI's index from Kafka, and decrypt its titles."""
 
 from __future__ import annotations
 
@@ -15,45 +15,45 @@ from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import Offsets
 from sluicegate.streams.keys.logins import WEB
 from sluicegate.streams.views.follower import Follower, Source
-from sluicegate.web.index.areas import AREAS, TOPICS
+from sluicegate.web.index.projections import PROJECTIONS, TOPICS
 from sluicegate.web.index.retention import delete_expired
 from sluicegate.web.index.store import Index
-from sluicegate.web.index.titles import Titles
+from sluicegate.web.index.titles import TitleIndex
 
 if TYPE_CHECKING:
     from sluicegate.schemas.titles import TitleReader
     from sluicegate.streams.settings import Settings
 
 EXPIRE_EVERY_MS: Final = 600_000
-TITLES_SEC: Final = 1.0
+TITLES_POLL_SEC: Final = 1.0
 
 
-class Fed(NamedTuple):
+class LiveIndex(NamedTuple):
     """An index and its titles, both kept up to date."""
 
     store: Index
-    titles: Titles
+    titles: TitleIndex
 
 
 @contextmanager
-def fed_index(settings: Settings, reader: TitleReader) -> Iterator[Fed]:
-    """The index in the run folder. It follows the log until the block ends, and waits for a Kafka that is away."""
-    index, stop = Index(settings.run_dir / "index", AREAS, now_ms), threading.Event()
+def open_live_index(settings: Settings, reader: TitleReader) -> Iterator[LiveIndex]:
+    """Open the index in the run folder, and feed it from Kafka until the block ends, retrying during outages."""
+    index, stop = Index(settings.run_dir / "index", PROJECTIONS, now_ms), threading.Event()
     sink = IndexSink(index, settings.web_retention_days * DAY_MS)
     follower = Follower(settings, WEB, sink, batched=True).start(connect_first=False)
-    titles = Titles(index, reader, now_ms)
-    threading.Thread(target=_decrypt, args=(titles, stop), name="index titles", daemon=True).start()
+    titles = TitleIndex(index, reader, now_ms)
+    threading.Thread(target=_decrypt_titles, args=(titles, stop), name="index titles", daemon=True).start()
     try:
-        yield Fed(index, titles)
+        yield LiveIndex(index, titles)
     finally:
         stop.set()
         follower.close()
 
 
-def _decrypt(titles: Titles, stop: threading.Event) -> None:
+def _decrypt_titles(titles: TitleIndex, stop: threading.Event) -> None:
     while not stop.is_set():
-        if not titles.keep_up():
-            stop.wait(TITLES_SEC)
+        if not titles.catch_up():
+            stop.wait(TITLES_POLL_SEC)
 
 
 class IndexSink:
@@ -72,14 +72,14 @@ class IndexSink:
 
     def apply(self, events: Sequence[tuple[Event, Record]], offsets: Offsets) -> None:
         """As `Sink.apply`."""
-        self._index.see([event for event, _ in events], offsets)
-        self._index.alive()
+        self._index.apply([event for event, _ in events], offsets)
+        self._index.mark_alive()
 
     def maintain(self, now_ms: int, current_at_ms: int) -> None:
         """As `Sink.maintain`."""
         if current_at_ms != self._current_at_ms:
             self._current_at_ms = current_at_ms
-            self._index.alive(current_at_ms)
+            self._index.mark_alive(current_at_ms)
         if self._index.damaged:
             raise Unavailable(f"`{self._index.path}` is damaged; it is made again")
         if now_ms >= self._expire_at_ms and not delete_expired(self._index, now_ms - self._retention_ms):

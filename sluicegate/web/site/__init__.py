@@ -1,1 +1,1 @@
-"""What every page uses: who visits, their language, templates, and what the page reads and writes through."""
+"""What all pages share: the request context, the application state, translation and templates."""

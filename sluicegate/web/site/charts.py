@@ -1,4 +1,4 @@
-"""What the part `chart` draws: lines over hours or days of the reader's zone, each point with a link. Pure."""
+"""Data for the `chart` macro: lines over hours or days in the user's zone, each point with a link. Pure."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from typing import Final, NamedTuple
 from babel.dates import format_date
 
 from sluicegate.web.site.language import _, number, reader
-from sluicegate.web.site.words import lasting
+from sluicegate.web.site.words import format_duration
 
 LINES_MAX: Final = 5
 """Each line has its own shape and dashes; more could not be told apart."""
 
 
-class Span(NamedTuple):
-    """An hour or a day, without its end. ``tick`` is its short name on the axis."""
+class TimeBucket(NamedTuple):
+    """An hour or a day; ``to_ms`` is exclusive. ``tick`` is its short label on the axis."""
 
     from_ms: int
     to_ms: int
@@ -26,7 +26,7 @@ class Span(NamedTuple):
 
 
 class Line(NamedTuple):
-    """One value for each span, or None. A point leads to ``href`` with `from` and `to` added to its query."""
+    """One value per time bucket, or None. A point links to ``href`` with `from` and `to` added to its query."""
 
     name: str
     values: Sequence[float | None]
@@ -40,53 +40,58 @@ class Chart(NamedTuple):
 
     name: str
     about: str
-    spans: Sequence[Span]
+    spans: Sequence[TimeBucket]
     lines: Sequence[Line]
     seconds: bool = False
 
     @property
     def is_empty(self) -> bool:
-        """Whether no point has anything behind it."""
-        return not any(self._leads_on(value) for line in self.lines for value in line.values)
+        """Whether no point has any data."""
+        return not any(self._has_link(value) for line in self.lines for value in line.values)
 
-    def rows(self) -> Iterator[tuple[Span, list[tuple[float | None, str, str]]]]:
-        """Each span with value, text and link of each line."""
-        for at, span in enumerate(self.spans):
-            yield span, [self._cell(line, line.values[at], span) for line in self.lines]
+    def rows(self) -> Iterator[tuple[TimeBucket, list[tuple[float | None, str, str]]]]:
+        """Yield each time bucket with the value, text and link of each line."""
+        for index, bucket in enumerate(self.spans):
+            yield bucket, [self._build_cell(line, line.values[index], bucket) for line in self.lines]
 
-    def _leads_on(self, value: float | None) -> bool:
+    def _has_link(self, value: float | None) -> bool:
         return value is not None and (self.seconds or value > 0)
 
-    def _cell(self, line: Line, value: float | None, span: Span) -> tuple[float | None, str, str]:
-        if value is None or not self._leads_on(value):
+    def _build_cell(self, line: Line, value: float | None, bucket: TimeBucket) -> tuple[float | None, str, str]:
+        if value is None or not self._has_link(value):
             return value, "\N{EN DASH}" if value is None else "0", ""
-        text = lasting(value) if self.seconds else str(value) if value < 1_000 else number(value)
+        text = format_duration(value) if self.seconds else str(value) if value < 1_000 else number(value)
         if line.target is not None and value > line.target:
             text = _("{time}, too slow", time=text)
-        return value, text, f"{line.href}&from={span.from_ms}&to={span.to_ms}"
+        return value, text, f"{line.href}&from={bucket.from_ms}&to={bucket.to_ms}"
 
 
-def last_hours(now_ms: int, count: int) -> list[Span]:
-    """The last hours, ending with the current one."""
+def build_hour_buckets(now_ms: int, count: int) -> list[TimeBucket]:
+    """Return the last ``count`` hours, ending with the current one."""
     zone = reader().zone
-    last = datetime.datetime.fromtimestamp(now_ms // 1000, zone).replace(minute=0, second=0).timestamp()
-    edges = [datetime.datetime.fromtimestamp(last + 3600 * hour, zone) for hour in range(1 - count, 2)]
+    hour_start = datetime.datetime.fromtimestamp(now_ms // 1000, zone).replace(minute=0, second=0).timestamp()
+    edges = [datetime.datetime.fromtimestamp(hour_start + 3600 * hour, zone) for hour in range(1 - count, 2)]
     return [
-        Span(_ms(begin), _ms(end), f"{_day(begin)}, {begin:%H:%M}\N{EN DASH}{end:%H:%M}", f"{begin:%H:%M}")
+        TimeBucket(
+            _to_ms(begin), _to_ms(end), f"{_format_day(begin)}, {begin:%H:%M}\N{EN DASH}{end:%H:%M}", f"{begin:%H:%M}"
+        )
         for begin, end in pairwise(edges)
     ]
 
 
-def last_days(now_ms: int, count: int) -> list[Span]:
-    """The last days, ending with today. Where clocks change, a day has 23 or 25 hours."""
+def build_day_buckets(now_ms: int, count: int) -> list[TimeBucket]:
+    """Return the last ``count`` days, ending with today. When clocks change, a day has 23 or 25 hours."""
     today = datetime.datetime.fromtimestamp(now_ms // 1000, reader().zone).replace(hour=0, minute=0, second=0)
     edges = [today + datetime.timedelta(days=day) for day in range(1 - count, 2)]
-    return [Span(_ms(begin), _ms(end), _day(begin, "EEE, "), _day(begin)) for begin, end in pairwise(edges)]
+    return [
+        TimeBucket(_to_ms(begin), _to_ms(end), _format_day(begin, "EEE, "), _format_day(begin))
+        for begin, end in pairwise(edges)
+    ]
 
 
-def _ms(moment: datetime.datetime) -> int:
+def _to_ms(moment: datetime.datetime) -> int:
     return int(moment.timestamp()) * 1000
 
 
-def _day(moment: datetime.datetime, before: str = "") -> str:
-    return format_date(moment, before + _("d MMM"), locale=reader().language)
+def _format_day(moment: datetime.datetime, prefix: str = "") -> str:
+    return format_date(moment, prefix + _("d MMM"), locale=reader().language)

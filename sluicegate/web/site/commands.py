@@ -1,4 +1,4 @@
-"""The control commands that took effect, with who gave them and why. The control state keeps only their effect."""
+"""A history of accepted control commands, with author and reason. The control state keeps only their effect."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ import msgspec
 from sluicegate.schemas.events import Command
 
 KINDS: Final = frozenset({"pause", "resume", "stop", "revoke", "set_level", "break_glass"})
-KEPT_MAX: Final = 5_000
+HISTORY_MAX: Final = 5_000
 REASON_CHARS_MAX: Final = 1_000
 
 
-class Given(msgspec.Struct, frozen=True):
-    """One accepted command, with its place and append time in the log. ``by`` is a verified key id."""
+class AcceptedCommand(msgspec.Struct, frozen=True):
+    """One accepted command, with its offset and append time in the log. ``by`` is a verified key id."""
 
     offset: int
     at_ms: int
@@ -28,32 +28,34 @@ class Given(msgspec.Struct, frozen=True):
     domain: str | None
 
 
-class Commands:
-    """The last `KEPT_MAX` commands that concern agents. Safe to share between threads."""
+class CommandHistory:
+    """The last `HISTORY_MAX` commands that concern agents. Safe to share between threads."""
 
     def __init__(self) -> None:
-        self._kept: deque[Given] = deque(maxlen=KEPT_MAX)
+        self._commands: deque[AcceptedCommand] = deque(maxlen=HISTORY_MAX)
         self._lock = threading.Lock()
 
     def accept(self, command: Command, offset: int, at_ms: int) -> None:
         """Keep a command that the control fold has accepted. Nothing is checked here."""
         if command.kind in KINDS:
             reason = (command.reason or "")[:REASON_CHARS_MAX]
-            given = Given(offset, at_ms, command.kind, command.scope, command.by, reason, command.level, command.domain)
+            accepted = AcceptedCommand(
+                offset, at_ms, command.kind, command.scope, command.by, reason, command.level, command.domain
+            )
             with self._lock:
-                self._kept.appendleft(given)
+                self._commands.appendleft(accepted)
 
     def dump(self) -> bytes:
         """All of them, for the checkpoint of the control state."""
-        return msgspec.msgpack.encode(self.latest())
+        return msgspec.msgpack.encode(self.list_latest())
 
     def restore(self, content: bytes) -> None:
         """Go on from a `dump`. Raises msgspec.DecodeError."""
-        commands = msgspec.msgpack.decode(content, type=list[Given])
+        commands = msgspec.msgpack.decode(content, type=list[AcceptedCommand])
         with self._lock:
-            self._kept = deque(commands, maxlen=KEPT_MAX)
+            self._commands = deque(commands, maxlen=HISTORY_MAX)
 
-    def latest(self) -> list[Given]:
-        """All of them, the newest first."""
+    def list_latest(self) -> list[AcceptedCommand]:
+        """Return all commands, newest first."""
         with self._lock:
-            return list(self._kept)
+            return list(self._commands)

@@ -1,4 +1,4 @@
-"""What the page calls the states of a job, and where it shows one."""
+"""The labels of job states, and the URL of a job."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from urllib.parse import quote, urlencode
 
 from sluicegate.web.index.search import Job
 from sluicegate.web.site.language import N_, _, ngettext
-from sluicegate.web.site.words import dollars
+from sluicegate.web.site.words import format_usd
 
 OUTCOMES: Final = {
     "paused": N_("On hold"),
@@ -45,18 +45,18 @@ BASES: Final = {
 
 
 def figures(job: Job) -> list[str]:
-    """What is at stake: the amount and the number of people, where the action names them."""
-    found = [_("Amount unreadable")] if job.amount_unreadable else []
+    """Format the amount and the number of affected people, where the action declares them."""
+    texts = [_("Amount unreadable")] if job.amount_unreadable else []
     if job.amount_usd is not None:
-        found.append(dollars(job.amount_usd))
+        texts.append(format_usd(job.amount_usd))
     if job.affected_users is not None:
-        found.append(ngettext("{count} person", "{count} people", round(job.affected_users)))
-    return found
+        texts.append(ngettext("{count} person", "{count} people", round(job.affected_users)))
+    return texts
 
 
-def address(job: Job, **more: str) -> str:
-    """The job's page. The time tells it from other jobs of the agent with the same id."""
-    query = urlencode({"agent": job.agent, "at": job.at_ms, **more})
+def address(job: Job, **params: str) -> str:
+    """Return the job's URL. The time distinguishes it from the agent's other jobs with the same id."""
+    query = urlencode({"agent": job.agent, "at": job.at_ms, **params})
     if job.job_id in (".", "..") or not job.job_id.isprintable():  # these do not survive in a path
         return f"/jobs?job={quote(job.job_id, safe='')}&{query}"
     return f"/jobs/{quote(job.job_id, safe='')}?{query}"

@@ -1,30 +1,34 @@
-"""Jobs as one person may see them. Every page that lists jobs gets them here."""
+"""Job lists, filtered by what the user may see. Every page that lists jobs gets them here."""
 
 from __future__ import annotations
 
-from sluicegate.web.index.search import Found, Wanted, search
-from sluicegate.web.site.visits import Visit
+from sluicegate.web.index.search import JobQuery, SearchResult, search_jobs
+from sluicegate.web.site.request_context import RequestContext
 
 
-def hidden_jobs(visit: Visit) -> set[tuple[str, str]]:
-    """The (agent, job id) that wait for a second review by somebody who, like this person, has not decided them.
+def find_hidden_jobs(ctx: RequestContext) -> set[tuple[str, str]]:
+    """Return the (agent, job id) pairs to hide, because this user could still give them a second review.
 
-    Auditors decide nothing, so nothing is hidden from them. The desk is asked, because the index may be behind.
+    Auditors decide nothing, so nothing is hidden from them. This reads the desk, because the index may lag.
     """
-    if not visit.me.may("decide"):
+    if not ctx.me.may("decide"):
         return set()
-    me = visit.me.id
+    me = ctx.me.id
     return {
         (request.agent_id, request.job_id)
-        for request in visit.world.desk.second_reviews(me)
+        for request in ctx.app_state.desk.second_reviews(me)
         if request.blind or (request.kind == "second_review" and me not in request.excluded)
     }
 
 
-def listed(visit: Visit, wanted: Wanted, count: int = 10, hidden: set[tuple[str, str]] | None = None) -> Found:
-    """The first jobs that fit, without the `hidden_jobs`; pass those if you have them. Raises Unavailable."""
-    hidden = hidden_jobs(visit) if hidden is None else hidden
-    titles = visit.world.titles
-    found = search(visit.world.index, wanted, count, now_ms=visit.now_ms, hidden=hidden, titled=titles.having)
-    titles.name(found.jobs)
-    return found
+def list_jobs(
+    ctx: RequestContext, query: JobQuery, count: int = 10, hidden: set[tuple[str, str]] | None = None
+) -> SearchResult:
+    """Return the first matching jobs, without the ``hidden`` ones (default: `find_hidden_jobs`). Raises Unavailable."""
+    hidden = find_hidden_jobs(ctx) if hidden is None else hidden
+    titles = ctx.app_state.titles
+    result = search_jobs(
+        ctx.app_state.index, query, count, now_ms=ctx.now_ms, hidden=hidden, match_titles=titles.match_term
+    )
+    titles.attach_titles(result.jobs)
+    return result

@@ -1,4 +1,4 @@
-"""The reader's language and time zone. Texts are English in the code; `messages` has them in gettext's format."""
+"""The user's language and time zone. Texts are English in the code; translations are gettext `.po` files."""
 
 from __future__ import annotations
 
@@ -16,66 +16,75 @@ from babel.messages.pofile import read_po
 from babel.numbers import format_decimal
 
 LANGUAGES: Final = {"en": "English", "de": "Deutsch"}
-WRITTEN_OUT_MAX: Final = 1e18
+PLAIN_NOTATION_MAX: Final = 1e18
 ZONE_CHARS_MAX: Final = 64
 
 
-class Reader(NamedTuple):
-    """How somebody wants to read texts and times."""
+class UserLocale(NamedTuple):
+    """A user's language and time zone."""
 
     language: str = "en"
     zone: datetime.tzinfo = datetime.UTC
 
 
-_READER: Final[ContextVar[Reader]] = ContextVar("reader")
+_CURRENT_LOCALE: Final[ContextVar[UserLocale]] = ContextVar("reader")
 
 
-def reader() -> Reader:
-    """The reader of the page that this thread is making; English and UTC outside of one."""
-    return _READER.get(Reader())
+def reader() -> UserLocale:
+    """Return the locale of the current request; English and UTC outside a request."""
+    return _CURRENT_LOCALE.get(UserLocale())
 
 
 @contextmanager
-def reading(who: Reader) -> Iterator[None]:
-    """Texts that are made in this block are for this reader."""
-    before = _READER.set(who)
+def use_locale(locale: UserLocale) -> Iterator[None]:
+    """Use this locale for all texts made inside the block."""
+    token = _CURRENT_LOCALE.set(locale)
     try:
         yield
     finally:
-        _READER.reset(before)
+        _CURRENT_LOCALE.reset(token)
 
 
-def reader_of(chosen: str, accepted: str, zone: str) -> Reader:
-    """By the chosen language, else by `Accept-Language` in its order, and an IANA zone. Unknown values are ignored."""
-    wishes = [chosen, *(each.strip().lower().partition(";")[0].partition("-")[0] for each in accepted.split(","))]
-    language = next((each for each in wishes if each in LANGUAGES), "en")
+def choose_locale(preferred: str, accept_language: str, zone: str) -> UserLocale:
+    """Use the preferred language, else `Accept-Language` in order, and an IANA zone. Ignore unknown values."""
+    candidates = [
+        preferred,
+        *(entry.strip().lower().partition(";")[0].partition("-")[0] for entry in accept_language.split(",")),
+    ]
+    language = next((candidate for candidate in candidates if candidate in LANGUAGES), "en")
     try:
-        return Reader(language, ZoneInfo(zone[:ZONE_CHARS_MAX]))
+        return UserLocale(language, ZoneInfo(zone[:ZONE_CHARS_MAX]))
     except (KeyError, ValueError, OSError, TypeError):
-        return Reader(language)
+        return UserLocale(language)
 
 
 @cache
-def messages(language: str) -> dict[str, str]:
-    """All translations into a language, by their English text. Singular and plural are two entries."""
-    found: dict[str, str] = {}
-    for file in sorted((resources.files("sluicegate.web") / "messages").iterdir(), key=lambda each: each.name):
+def load_translations(language: str) -> dict[str, str]:
+    """Load all translations of a language, keyed by English text. Singular and plural are two entries."""
+    translations: dict[str, str] = {}
+    for file in sorted((resources.files("sluicegate.web") / "messages").iterdir(), key=lambda path: path.name):
         if file.name.startswith(f"{language}."):
-            for each in read_po(file.read_text("utf-8").splitlines(), abort_invalid=True):
-                pairs = zip(each.id, each.string or (), strict=True) if each.pluralizable else [(each.id, each.string)]
-                found.update({str(text): str(said) for text, said in pairs if text and said})
-    return found
+            for message in read_po(file.read_text("utf-8").splitlines(), abort_invalid=True):
+                pairs = (
+                    zip(message.id, message.string or (), strict=True)
+                    if message.pluralizable
+                    else [(message.id, message.string)]
+                )
+                translations.update(
+                    {str(text): str(translation) for text, translation in pairs if text and translation}
+                )
+    return translations
 
 
 def _(text: str, /, **values: object) -> str:
-    """A text in the reader's language, with each ``{name}`` filled in. It stays English if it has no translation."""
-    said = messages(reader().language).get(text, text)
-    return said.format(**values) if values else said
+    """Translate a text and fill in each ``{name}``. It stays English if it has no translation."""
+    translated = load_translations(reader().language).get(text, text)
+    return translated.format(**values) if values else translated
 
 
-def ngettext(one: str, many: str, count: int, /, **values: object) -> str:
-    """As `_`, in the singular or the plural, with ``{count}``. Both of our languages have the singular for 1 only."""
-    return _(one if count == 1 else many, count=number(count), **values)
+def ngettext(singular: str, plural: str, count: int, /, **values: object) -> str:
+    """Translate the singular or plural form, with ``{count}``. Both languages use the singular for 1 only."""
+    return _(singular if count == 1 else plural, count=number(count), **values)
 
 
 def N_(text: str) -> str:  # noqa: N802  # gettext's tools know it by this name
@@ -84,15 +93,15 @@ def N_(text: str) -> str:  # noqa: N802  # gettext's tools know it by this name
 
 
 def number(value: float, decimals_max: int = 2, decimals_min: int = 0) -> str:
-    """A number as the reader writes it: `5,000.5` or `5.000,5`."""
-    if not abs(value) < WRITTEN_OUT_MAX:  # an agent may have chosen it, and babel fails on very many digits
+    """Format a number for the user's language: `5,000.5` or `5.000,5`."""
+    if not abs(value) < PLAIN_NOTATION_MAX:  # an agent may have chosen it, and babel fails on very many digits
         return f"{value:g}"
     decimals = ("0" * decimals_min).ljust(decimals_max, "#")
     return format_decimal(value, f"#,##0.{decimals}".rstrip("."), locale=reader().language)
 
 
 def clock(at_ms: int, seconds: bool = False) -> str:
-    """A day and a time in the reader's zone. It says `UTC` while their zone is unknown."""
+    """Format a date and time in the user's zone. It is marked `UTC` while their zone is unknown."""
     language, zone = reader()
     pattern = _("d MMM, HH:mm") + (":ss" if seconds else "") + (" 'UTC'" if zone is datetime.UTC else "")
     return format_datetime(datetime.datetime.fromtimestamp(at_ms / 1000, zone), pattern, locale=language)

@@ -1,4 +1,4 @@
-"""Decisions that the page holds back so that they can be undone, and what became of them."""
+"""Decisions that the web UI holds back so that they can be undone, and what became of them."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from sluicegate.web.access.files import save_json
 from sluicegate.web.site.language import _
 
 log = logging.getLogger(__name__)
-KEPT_MAX: Final = 100
+PER_PERSON_MAX: Final = 100
 """How many decisions are kept for one person."""
-State = Literal["waiting", "sending", "done", "refused", "unconfirmed", "interrupted", "undone"]
-"""`unconfirmed` may have reached the desk; `interrupted` did not, because the page's process ended."""
-UNDER_WAY: Final[tuple[State, ...]] = ("waiting", "sending")
-Send = Callable[[], list[VerdictAnswer]]
+EntryState = Literal["waiting", "sending", "done", "refused", "unconfirmed", "interrupted", "undone"]
+"""`unconfirmed` may have reached the desk; `interrupted` did not, because the web UI's process ended."""
+PENDING_STATES: Final[tuple[EntryState, ...]] = ("waiting", "sending")
+SendVerdicts = Callable[[], list[VerdictAnswer]]
 
 
-class Outgoing(msgspec.Struct, frozen=True, kw_only=True):
+class OutboxEntry(msgspec.Struct, frozen=True, kw_only=True):
     """One person's decision on one or more requests. ``word`` names the action, ``given`` is what they typed."""
 
     id: str
@@ -37,15 +37,15 @@ class Outgoing(msgspec.Struct, frozen=True, kw_only=True):
     given: dict[str, Any]
     at_ms: int
     """When it is sent; afterwards, when the answer came."""
-    state: State = "waiting"
+    state: EntryState = "waiting"
     answers: tuple[VerdictAnswer, ...] = ()
     survives: bool = False
     """Whether it is sent even after a restart: a denial of a job that runs if nobody answers."""
 
     @property
     def refusals(self) -> list[VerdictAnswer]:
-        """The answers that say no."""
-        return [each for each in self.answers if each.status == "refused"]
+        """The answers in which the desk refused a verdict."""
+        return [answer for answer in self.answers if answer.status == "refused"]
 
 
 class Outbox:
@@ -54,68 +54,73 @@ class Outbox:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._lock = threading.RLock()
-        self._kept: dict[str, Outgoing] = {}
-        self._sends: dict[str, Send] = {}
+        self._entries: dict[str, OutboxEntry] = {}
+        self._senders: dict[str, SendVerdicts] = {}
         self.version = 0
         for path in folder.glob("*.json"):
             try:
-                found = from_json(path.read_bytes(), Outgoing)
+                entry = from_json(path.read_bytes(), OutboxEntry)
             except (OSError, msgspec.DecodeError) as error:
                 log.warning("cannot read the decision in `%s`, so it is not sent: %s", path, error)
             else:
-                self._kept[found.id] = _restarted(found)
+                self._entries[entry.id] = _recover_after_restart(entry)
 
-    def all(self, person: str | None = None) -> list[Outgoing]:
-        """The decisions of a person, or of everybody; the latest first."""
+    def list_entries(self, person: str | None = None) -> list[OutboxEntry]:
+        """Return the decisions of one person, or of everybody, latest first."""
         with self._lock:
-            return [each for each in reversed(self._kept.values()) if person in (None, each.person)]
+            return [entry for entry in reversed(self._entries.values()) if person in (None, entry.person)]
 
-    def under_way(self, person: str | None = None) -> set[str]:
-        """The requests that a person, or anybody, has decided while the desk has not answered yet."""
-        return {name for each in self.all(person) if each.state in UNDER_WAY for name in each.request_ids}
+    def find_pending_request_ids(self, person: str | None = None) -> set[str]:
+        """Return the requests that a person, or anybody, has decided and the desk has not yet answered."""
+        return {
+            request_id
+            for entry in self.list_entries(person)
+            if entry.state in PENDING_STATES
+            for request_id in entry.request_ids
+        }
 
-    def add(self, new: Outgoing, send: Send) -> None:
-        """Keep a decision. Raises BadInput for a second one on a request or for too many; Unavailable."""
+    def add(self, entry: OutboxEntry, send: SendVerdicts) -> None:
+        """Store a decision. Raises BadInput for a second one on a request or for too many; Unavailable."""
         with self._lock:
-            if self.under_way(new.person) & set(new.request_ids):
+            if self.find_pending_request_ids(entry.person) & set(entry.request_ids):
                 raise BadInput(_("you have just decided this, perhaps in another tab; undo that first"))
-            for old in self.all(new.person):
-                if old.state == "done" or set(old.request_ids) <= set(new.request_ids):
-                    self.forget(old.id)
-            if len(self.all(new.person)) >= KEPT_MAX:
+            for earlier in self.list_entries(entry.person):
+                if earlier.state == "done" or set(earlier.request_ids) <= set(entry.request_ids):
+                    self.remove(earlier.id)
+            if len(self.list_entries(entry.person)) >= PER_PERSON_MAX:
                 raise BadInput(_("too many of your decisions are open; read and dismiss the messages about them"))
             try:
-                self._write(new)
+                self._write(entry)
             except OSError as error:
                 raise Unavailable(_("the page cannot save your decision: {error}", error=error.strerror)) from None
-            self._kept[new.id], self._sends[new.id] = new, send
+            self._entries[entry.id], self._senders[entry.id] = entry, send
             self.version += 1
 
-    def take(self, decision_id: str, state: Literal["sending", "undone"]) -> tuple[bool, Send | None]:
-        """End the wait. Of all callers one gets True, and how to send it unless the process has restarted."""
+    def end_wait(self, decision_id: str, state: Literal["sending", "undone"]) -> tuple[bool, SendVerdicts | None]:
+        """End a decision's wait. Only one caller gets True, and the send function (None after a restart)."""
         with self._lock:
-            found = self._kept.get(decision_id)
-            if found is None or found.state != "waiting":
+            entry = self._entries.get(decision_id)
+            if entry is None or entry.state != "waiting":
                 return False, None
-            self.change(replace(found, state=state))
-            return True, self._sends.pop(decision_id, None)
+            self.update(replace(entry, state=state))
+            return True, self._senders.pop(decision_id, None)
 
-    def change(self, new: Outgoing) -> None:
-        """Note what became of a decision."""
+    def update(self, entry: OutboxEntry) -> None:
+        """Store the new state of a decision."""
         with self._lock:
-            self._kept[new.id] = new
+            self._entries[entry.id] = entry
             self.version += 1
             try:
-                self._write(new)
+                self._write(entry)
             except OSError as error:  # a full disk must not stop an undo, and the old file is no longer true
-                log.warning("cannot save what became of decision `%s`: %s", new.id, error)
-                self._delete(new.id)
+                log.warning("cannot save what became of decision `%s`: %s", entry.id, error)
+                self._delete(entry.id)
 
-    def forget(self, decision_id: str) -> None:
-        """Drop a decision, unless it is under way."""
+    def remove(self, decision_id: str) -> None:
+        """Remove a decision, unless it is waiting or being sent."""
         with self._lock:
-            if decision_id in self._kept and self._kept[decision_id].state not in UNDER_WAY:
-                del self._kept[decision_id]
+            if decision_id in self._entries and self._entries[decision_id].state not in PENDING_STATES:
+                del self._entries[decision_id]
                 self._delete(decision_id)
                 self.version += 1
 
@@ -123,14 +128,14 @@ class Outbox:
         with suppress(OSError):
             (self._folder / f"{decision_id}.json").unlink()
 
-    def _write(self, new: Outgoing) -> None:
+    def _write(self, entry: OutboxEntry) -> None:
         # Edits are parts of a payload, which is never stored unencrypted. Their paths say that there were some.
-        edits = dict.fromkeys(new.given.get("edits", ()), "")
-        save_json(self._folder / f"{new.id}.json", replace(new, given={**new.given, "edits": edits}))
+        edits = dict.fromkeys(entry.given.get("edits", ()), "")
+        save_json(self._folder / f"{entry.id}.json", replace(entry, given={**entry.given, "edits": edits}))
 
 
-def _restarted(found: Outgoing) -> Outgoing:
-    """Nobody could undo while the page was away, so what waited then is not sent."""
-    if found.state == "sending":
-        return replace(found, state="unconfirmed")
-    return replace(found, state="interrupted") if found.state == "waiting" and not found.survives else found
+def _recover_after_restart(entry: OutboxEntry) -> OutboxEntry:
+    """Adjust the state after a restart. What was waiting could not be undone, so it is normally not sent."""
+    if entry.state == "sending":
+        return replace(entry, state="unconfirmed")
+    return replace(entry, state="interrupted") if entry.state == "waiting" and not entry.survives else entry

@@ -1,4 +1,4 @@
-"""How the page checks, publishes and signs off policies. `sluicegate.web.services.publishing` does the work."""
+"""How the web UI checks, publishes and signs off policies. `sluicegate.web.services.publishing` does the work."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import msgspec
 from sluicegate.policies.snapshot.load import Bundle
 
 
-class Change(msgspec.Struct, frozen=True, kw_only=True):
+class PolicyChange(msgspec.Struct, frozen=True, kw_only=True):
     """A valid policy that could replace the active one."""
 
     before: Bundle
@@ -21,12 +21,12 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
     needs: list[tuple[int, tuple[str, ...]]]
     """How many people of which roles must sign off."""
     shown: str
-    """Names all that a signature depends on. A form sends it back, and is refused if it is no longer the same."""
+    """A fingerprint of all that a signature depends on. A form sends it back, and is refused if it has changed."""
     barred: str = ""
     """Why this person cannot publish it or sign it off; empty if they can."""
 
 
-class Proposed(msgspec.Struct, frozen=True, kw_only=True):
+class PendingProposal(msgspec.Struct, frozen=True, kw_only=True):
     """A policy that waits for its sign-off. People are named by their ids."""
 
     name: str
@@ -40,7 +40,7 @@ class Proposed(msgspec.Struct, frozen=True, kw_only=True):
     """Whose sign-off would count now."""
 
 
-class Outcome(msgspec.Struct, frozen=True, kw_only=True):
+class PublishResult(msgspec.Struct, frozen=True, kw_only=True):
     """A command that the log has accepted. Unless the policy is ``active``, it waits for a sign-off."""
 
     name: str
@@ -48,8 +48,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     warnings: list[str]
 
 
-class Widened(msgspec.Struct, frozen=True):
-    """A job that would have been judged less strictly; ``asked`` is how its request ended."""
+class LoosenedJob(msgspec.Struct, frozen=True):
+    """A job that the new policy would have judged less strictly; ``asked`` is how its approval request ended."""
 
     agent_id: str
     job_id: str
@@ -61,24 +61,27 @@ class Widened(msgspec.Struct, frozen=True):
     asked: str
 
 
-class Side(msgspec.Struct, frozen=True):
-    """How many jobs got each decision."""
+class DecisionCounts(msgspec.Struct, frozen=True):
+    """How many jobs got each decision under one policy."""
 
     decisions: dict[str, int]
     held_share: float
     requests_busiest_hour: int | None
 
 
-class HeldBy(msgspec.Struct, frozen=True):
-    """How many jobs a rule held, and would have held."""
+class RuleHoldCounts(msgspec.Struct, frozen=True):
+    """How many jobs a rule held for approval, under the active policy and under the new one."""
 
     rule: str
     before: int
     after: int
 
 
-class Report(msgspec.Struct, frozen=True):
-    """What the page shows of `sluicegate.processors.reports.impact.Report`. ``cut``: older records were not read."""
+class ImpactReport(msgspec.Struct, frozen=True):
+    """What the page shows of `sluicegate.processors.reports.impact.ImpactReport`.
+
+    ``cut``: older records were not read.
+    """
 
     intents: int
     from_ms: int | None
@@ -86,50 +89,50 @@ class Report(msgspec.Struct, frozen=True):
     only_observed: int
     enrols_nobody: bool
     break_glass_count: int
-    before: Side | None
-    after: Side
-    held_rules: list[HeldBy]
+    before: DecisionCounts | None
+    after: DecisionCounts
+    held_rules: list[RuleHoldCounts]
     widened_count: int
-    widened: list[Widened]
+    widened: list[LoosenedJob]
     tightened_count: int
     cut: bool = False
 
 
-class Impact(msgspec.Struct, frozen=True):
-    """The work on a report, which reads the log as it was at ``as_of_ms``. `waiting` is for another report to end."""
+class ImpactStatus(msgspec.Struct, frozen=True):
+    """The status of a report on the log as of ``as_of_ms``. `waiting` means that another report is running."""
 
     state: Literal["waiting", "running", "done", "failed"]
     as_of_ms: int = 0
-    report: Report | None = None
+    report: ImpactReport | None = None
     error: str = ""
 
 
-class Publishing(Protocol):
-    """`policy publish`, `sign-off` and `impact` for a person. Each raises BadInput for a refusal, or Unavailable."""
+class PolicyPublisher(Protocol):
+    """Publishes, signs off and assesses policies for a person. Raises BadInput for a refusal, or Unavailable."""
 
     drafts: Path
     """The folder for people's drafts."""
 
-    def written(self) -> Mapping[str, str]:
-        """The texts in this host's folder of policies, which may not be the active ones; empty without one."""
+    def read_policy_folder(self) -> Mapping[str, str]:
+        """Return the files in this host's policy folder, which may not be the active ones; empty without one."""
 
-    def keyless(self, kind: Literal["operator", "person"], person: str) -> str:
-        """Why this page cannot sign as them; empty if it can."""
+    def explain_missing_key(self, kind: Literal["operator", "person"], person: str) -> str:
+        """Return why this page cannot sign as that person; empty if it can."""
 
-    def check(self, person: str, bundle: Bundle) -> Change:
-        """What it would mean if they published a bundle."""
+    def preview_change(self, person: str, bundle: Bundle) -> PolicyChange:
+        """Return what would change if that person published the bundle."""
 
-    def publish(self, person: str, bundle: Bundle, shown: str, reason: str) -> Outcome:
-        """Publish a bundle, if `check` still gives ``shown``."""
+    def publish(self, person: str, bundle: Bundle, fingerprint: str, reason: str) -> PublishResult:
+        """Publish a bundle, if the change still has the fingerprint that the person saw."""
 
-    def proposed(self) -> Proposed | None:
-        """What waits for a sign-off."""
+    def get_proposal(self) -> PendingProposal | None:
+        """Return the proposal that waits for a sign-off, if any."""
 
-    def proposal(self, person: str) -> tuple[Proposed, Change] | None:
-        """The same, and what it changes."""
+    def preview_proposal(self, person: str) -> tuple[PendingProposal, PolicyChange] | None:
+        """Return the pending proposal and what it changes; None if there is none."""
 
-    def sign_off(self, person: str, shown: str, reason: str) -> Outcome:
-        """Agree to the proposal, if `proposal` still gives ``shown``."""
+    def sign_off(self, person: str, fingerprint: str, reason: str) -> PublishResult:
+        """Sign off the proposal, if it still has the fingerprint that the person saw."""
 
-    def impact(self, bundle: Bundle, *, again: bool = False) -> Impact | None:
-        """The report on a bundle; starts it if there is none, and never waits. None if this page cannot make one."""
+    def get_impact(self, bundle: Bundle, *, refresh: bool = False) -> ImpactStatus | None:
+        """Return the status of a bundle's report, starting it if needed. Never blocks. None if unsupported."""

@@ -15,66 +15,70 @@ from sluicegate.schemas.safe_text import escape_text
 from sluicegate.web.site import job_words, words
 from sluicegate.web.site.language import N_, _, clock, number, reader
 
-FOLDER: Final = resources.files("sluicegate.web")
+PACKAGE_DIR: Final = resources.files("sluicegate.web")
 
 
 @cache
-def static_file(name: str) -> bytes | None:
-    """The content of a static file; None if there is no such file."""
-    found = next((file for file in (FOLDER / "static").iterdir() if file.name == name), None)
-    return None if found is None else found.read_bytes()
+def read_static_file(name: str) -> bytes | None:
+    """Return the content of a static file; None if there is no such file."""
+    match = next((file for file in (PACKAGE_DIR / "static").iterdir() if file.name == name), None)
+    return None if match is None else match.read_bytes()
 
 
 @cache
 def static(name: str) -> str:
-    """The address of a static file. It changes with the content, so that browsers can cache it."""
-    content = static_file(name)
+    """Return the URL of a static file. It changes with the content, so that browsers can cache it."""
+    content = read_static_file(name)
     assert content is not None, f"no static file `{name}`"
     return f"/static/{name}?{hashlib.sha256(content).hexdigest()[:10]}"
 
 
-def _template(name: str) -> str:
-    return (FOLDER / "templates" / name).read_text(encoding="utf-8")
+def _load_template(name: str) -> str:
+    return (PACKAGE_DIR / "templates" / name).read_text(encoding="utf-8")
 
 
-def _shown(value: Any) -> Any:
-    """The value of a ``{{ }}``: text with invisible characters escaped, unless it is our own markup."""
+def _escape_invisible(value: Any) -> Any:
+    """Escape invisible characters in the value of a ``{{ }}``, unless it is trusted markup."""
     return escape_text(value) if isinstance(value, str) and not isinstance(value, Markup) else value
 
 
-def _translated(text: str, /, **values: Any) -> Markup:
-    """`_` of templates: values are escaped like any other, and may be our own markup."""
-    said = escape(escape_text(_(text)))
-    return said.format(**{name: _shown(value) for name, value in values.items()}) if values else said
+def _gettext(text: str, /, **values: Any) -> Markup:
+    """Translate for templates (their `_`): values are escaped, unless they are trusted markup."""
+    translated = escape(escape_text(_(text)))
+    return (
+        translated.format(**{name: _escape_invisible(value) for name, value in values.items()})
+        if values
+        else translated
+    )
 
 
-def _counted(one: str, many: str, count: int, /, **values: Any) -> Markup:
-    return _translated(one if count == 1 else many, count=number(count), **values)
+def _ngettext(singular: str, plural: str, count: int, /, **values: Any) -> Markup:
+    return _gettext(singular if count == 1 else plural, count=number(count), **values)
 
 
 def moment(at_ms: int) -> str:
-    """A time for machines."""
+    """Format a time as ISO 8601 in UTC."""
     return datetime.datetime.fromtimestamp(at_ms / 1000, datetime.UTC).isoformat(timespec="seconds")
 
 
 @cache
-def environment() -> Environment:
-    """The templates, compiled once."""
-    found = Environment(
-        loader=FunctionLoader(_template),
+def get_environment() -> Environment:
+    """Return the Jinja environment, which is created once."""
+    env = Environment(
+        loader=FunctionLoader(_load_template),
         autoescape=True,
         undefined=StrictUndefined,
-        finalize=_shown,
+        finalize=_escape_invisible,
         trim_blocks=True,
         lstrip_blocks=True,
         auto_reload=False,
     )
-    found.globals.update(static=static, words=words, _=_translated, ngettext=_counted, N_=N_, reader=reader)
-    found.globals.update(job_words=job_words)
-    found.filters.update(clock=clock, number=number, moment=moment, lasting=words.lasting)
-    return found
+    env.globals.update(static=static, words=words, _=_gettext, ngettext=_ngettext, N_=N_, reader=reader)
+    env.globals.update(job_words=job_words)
+    env.filters.update(clock=clock, number=number, moment=moment, lasting=words.format_duration)
+    return env
 
 
-def render(template: str, **more: Any) -> str:
-    """A page, or a part of one, in HTML."""
-    return environment().get_template(template).render(**more)
+def render(template: str, **context: Any) -> str:
+    """Render a template to HTML."""
+    return get_environment().get_template(template).render(**context)

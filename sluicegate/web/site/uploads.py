@@ -5,8 +5,8 @@ from __future__ import annotations
 from python_multipart.multipart import Field, File, create_form_parser
 
 
-def parts_of(content_type: str, body: bytes, parts_max: int) -> tuple[dict[str, list[str]], dict[str, bytes]]:
-    """The fields by name, and the files by file name; nothing for another type of body. Raises ValueError."""
+def parse_multipart(content_type: str, body: bytes, parts_max: int) -> tuple[dict[str, list[str]], dict[str, bytes]]:
+    """Return the fields by name and the files by file name; both empty for another type. Raises ValueError."""
     fields: dict[str, list[str]] = {}
     files: dict[str, bytes] = {}
 

@@ -9,11 +9,11 @@ from urllib.parse import quote, urlencode
 import msgspec
 
 from sluicegate.clients.desk.request import Request, VerdictAnswer
-from sluicegate.streams.views.requests import Moment
+from sluicegate.streams.views.requests import HistoryEntry
 from sluicegate.web.site.language import N_, _, ngettext, number
 
 
-class Answer(msgspec.Struct, frozen=True):
+class AnswerButton(msgspec.Struct, frozen=True):
     """One button of a request, and what it does. ``word`` is the action's name in the address; texts are English."""
 
     word: str
@@ -24,7 +24,7 @@ class Answer(msgspec.Struct, frozen=True):
     main: bool = False
 
 
-_KINDS: Final = {
+_KIND_LABELS: Final = {
     "intent": N_("Action that needs approval"),
     "lost_attempt": N_("The worker stopped responding during this job"),
     "break_glass": N_("This ran without approval, during emergency access"),
@@ -53,89 +53,91 @@ FIGURES_MAX: Final = 2
 
 
 def kind(request: Request) -> str:
-    """The kind in a few words."""
-    return _(_KINDS.get(request.kind, request.kind))
+    """Return the label of a request's kind."""
+    return _(_KIND_LABELS.get(request.kind, request.kind))
 
 
 def address(request_ids: Sequence[str]) -> str:
-    """The page that shows these requests; the queue if there are none."""
+    """Return the URL that shows these requests; that of the queue if there are none."""
     if len(request_ids) == 1:
         return f"/requests/{quote(request_ids[0], safe='')}"
     return f"/several?{urlencode({'id': request_ids}, doseq=True)}" if request_ids else "/"
 
 
-def dollars(amount: float) -> str:
-    """An amount of US dollars, with cents if it has any: `1,200 USD`, `1,200.50 USD`."""
-    written = number(amount, decimals_min=2 if amount % 1 else 0)
-    return _("{amount} USD", amount=written)
+def format_usd(amount: float) -> str:
+    """Format US dollars, with cents if there are any: `1,200 USD`, `1,200.50 USD`."""
+    formatted = number(amount, decimals_min=2 if amount % 1 else 0)
+    return _("{amount} USD", amount=formatted)
 
 
 def figures(request: Request) -> list[str]:
-    """What is at stake, by the facts from the payload: the amount and the number of people before any other."""
+    """Format the main facts from the payload, the amount and the number of affected people first."""
     facts = {
         name: value for name, (value, source) in request.facts.items() if source == "payload" and value is not None
     }
-    found = []
+    texts = []
     if "amount_usd" in facts:
-        found.append(dollars(facts.pop("amount_usd")))
+        texts.append(format_usd(facts.pop("amount_usd")))
     if "affected_users" in facts:
         people = round(facts.pop("affected_users"))
-        found.append(ngettext("{count} person", "{count} people", people))
-    found += [f"{name.replace('_', ' ')} {number(value, 6)}" for name, value in facts.items()]
-    return found[:FIGURES_MAX]
+        texts.append(ngettext("{count} person", "{count} people", people))
+    texts += [f"{name.replace('_', ' ')} {number(value, 6)}" for name, value in facts.items()]
+    return texts[:FIGURES_MAX]
 
 
-_INTENT: Final = (
-    Answer(
+_INTENT_BUTTONS: Final = (
+    AnswerButton(
         "approve", N_("Approve"), N_("It runs once, within these limits. A worker starts it within seconds."), main=True
     ),
-    Answer("deny", N_("Deny"), N_("It does not run. The agent sees your reason."), needs_reason=True),
+    AnswerButton("deny", N_("Deny"), N_("It does not run. The agent sees your reason."), needs_reason=True),
 )
-_LOST: Final = (
-    Answer(
+_LOST_ATTEMPT_BUTTONS: Final = (
+    AnswerButton(
         "approve",
         N_("Run it again"),
         N_("It starts again from the beginning. Changes made by the first attempt are not undone."),
         main=True,
     ),
-    Answer("deny", N_("Do not run it again"), N_("The agent is told that the outcome is unknown."), needs_reason=True),
+    AnswerButton(
+        "deny", N_("Do not run it again"), N_("The agent is told that the outcome is unknown."), needs_reason=True
+    ),
 )
-_STEP: Final = (
-    Answer("approve", N_("Continue"), N_("The workflow continues with the next step."), main=True),
-    Answer(
+_STEP_BUTTONS: Final = (
+    AnswerButton("approve", N_("Continue"), N_("The workflow continues with the next step."), main=True),
+    AnswerButton(
         "deny",
         N_("Stop the workflow"),
         N_("The run ends. Finished steps are undone where possible."),
         needs_reason=True,
     ),
 )
-_EMERGENCY: Final = (
-    Answer("approve", N_("It was justified"), N_("The review is closed under your name."), main=True),
-    Answer(
+_BREAK_GLASS_BUTTONS: Final = (
+    AnswerButton("approve", N_("It was justified"), N_("The review is closed under your name."), main=True),
+    AnswerButton(
         "deny",
         N_("It was not justified"),
         N_("This is recorded for the agent and shown in reports."),
         needs_reason=True,
     ),
 )
-_LEVEL: Final = (
-    Answer("approve", N_("Approve the level"), N_("It applies from the agent's next action."), main=True),
-    Answer(
+_LEVEL_BUTTONS: Final = (
+    AnswerButton("approve", N_("Approve the level"), N_("It applies from the agent's next action."), main=True),
+    AnswerButton(
         "deny", N_("Not yet"), N_("The agent keeps its level and starts to earn the next one again."), needs_reason=True
     ),
 )
-_OUTPUT: Final = {
-    "release_redacted": Answer(
+_OUTPUT_BUTTONS: Final = {
+    "release_redacted": AnswerButton(
         "release-redacted",
         N_("Release redacted"),
         N_("The agent gets the result as shown here, without the masked parts."),
         "release_redacted",
         main=True,
     ),
-    "release": Answer(
+    "release": AnswerButton(
         "release", N_("Release in full"), N_("The agent gets everything, including the masked parts."), "release"
     ),
-    "destroy": Answer(
+    "destroy": AnswerButton(
         "destroy",
         N_("Destroy"),
         N_("The agent never gets the result. It sees your reason."),
@@ -143,14 +145,14 @@ _OUTPUT: Final = {
         needs_reason=True,
     ),
 }
-_AUDIT: Final = (
-    Answer(
+_AUDIT_BUTTONS: Final = (
+    AnswerButton(
         "correct", N_("Correct"), N_("Counts in favour of the agent, and in the error estimate."), "correct", main=True
     ),
-    Answer(
+    AnswerButton(
         "wrong", N_("Wrong"), N_("Counts against the agent. Say what kind of error it is."), "wrong", needs_reason=True
     ),
-    Answer(
+    AnswerButton(
         "harmful",
         N_("Harmful"),
         N_("Opens an incident. The agent loses its level at once."),
@@ -160,43 +162,43 @@ _AUDIT: Final = (
 )
 
 
-def answers(request: Request) -> tuple[Answer, ...]:
-    """The answers that a request takes."""
+def list_answer_buttons(request: Request) -> tuple[AnswerButton, ...]:
+    """Return the buttons with which a request can be decided."""
     match request.kind:
         case "output":
             return tuple(
-                answer for choice, answer in _OUTPUT.items() if not request.choices or choice in request.choices
+                answer for choice, answer in _OUTPUT_BUTTONS.items() if not request.choices or choice in request.choices
             )
         case "audit":
-            return _AUDIT
+            return _AUDIT_BUTTONS
         case "level":
-            return _LEVEL
+            return _LEVEL_BUTTONS
         case "lost_attempt":
-            return _LOST
+            return _LOST_ATTEMPT_BUTTONS
         case "break_glass":
-            return _EMERGENCY
+            return _BREAK_GLASS_BUTTONS
         case "step" if request.choices:
             paths = [
-                Answer("approve", N_("Continue with {path}"), N_("The workflow takes this path."), path)
+                AnswerButton("approve", N_("Continue with {path}"), N_("The workflow takes this path."), path)
                 for path in request.choices
             ]
-            return (*paths, _STEP[1])
+            return (*paths, _STEP_BUTTONS[1])
         case "step":
-            return _STEP
+            return _STEP_BUTTONS
         case _ if request.run_by_agent:
-            told = N_("The agent may run it once, and is told these limits.")
-            return (Answer("approve", N_("Approve"), told, main=True), *_INTENT[1:])
+            effect = N_("The agent may run it once, and is told these limits.")
+            return (AnswerButton("approve", N_("Approve"), effect, main=True), *_INTENT_BUTTONS[1:])
         case _:
-            return _INTENT
+            return _INTENT_BUTTONS
 
 
-def stops_work(request: Request, word: str) -> bool:
-    """Whether this answer stops an agent or a granted job. That must not wait for an undo."""
-    return word == "harmful" or (word == "deny" and request.kind == "second_review")
+def stops_work(request: Request, action: str) -> bool:
+    """Check whether this action stops an agent or a granted job. Such an action skips the undo delay."""
+    return action == "harmful" or (action == "deny" and request.kind == "second_review")
 
 
 def timeout(request: Request) -> str:
-    """What happens if nobody answers."""
+    """Describe what happens if nobody answers in time."""
     if request.kind == "audit":
         return _("If nobody reviews it in time, it moves to another queue. It does not expire.")
     if request.kind == "break_glass":
@@ -228,9 +230,9 @@ _OUTCOMES: Final = {
 }
 
 
-def outcome(word: str | None) -> str:
-    """How a request ended, or what one person said: an outcome, a verdict or a choice."""
-    return _(_OUTCOMES[word]) if word in _OUTCOMES else (word or "").replace("_", " ").capitalize()
+def outcome(code: str | None) -> str:
+    """Return the label of a request's outcome, or of a reviewer's verdict or choice."""
+    return _(_OUTCOMES[code]) if code in _OUTCOMES else (code or "").replace("_", " ").capitalize()
 
 
 DECISIONS: Final = {
@@ -253,14 +255,14 @@ _REFUSALS: Final = {
 }
 
 
-def refusal(said: VerdictAnswer, first: str) -> str:
-    """Why an answer did not count. ``first`` is the name of who was first, if the reader may know it."""
-    if said.code != "already_resolved" or not first:
-        return _(_REFUSALS[said.code]) if said.code in _REFUSALS else sentence(said.message)
-    return _("{name} decided first.", name=first)
+def refusal(answer: VerdictAnswer, winner_name: str) -> str:
+    """Explain why the desk refused a verdict. ``winner_name`` names who decided first, if the user may know it."""
+    if answer.code != "already_resolved" or not winner_name:
+        return _(_REFUSALS[answer.code]) if answer.code in _REFUSALS else sentence(answer.message)
+    return _("{name} decided first.", name=winner_name)
 
 
-_MOMENTS: Final = {
+_HISTORY_TEXTS: Final = {
     "opened": N_("Opened in {queue}"),
     "claim": N_("{name} claimed it"),
     "release": N_("{name} returned it to the queue"),
@@ -281,23 +283,23 @@ _MOMENTS: Final = {
 }
 
 
-def moment(found: Moment, name: str, to: str) -> str:
-    """One entry of a request's history; ``name`` and ``to`` are the names of who did it and whom it concerns."""
-    text = _MOMENTS.get(found.what, found.what.replace("_", " ").capitalize())
-    return _(text, name=name, to=to, queue=found.queue or _("another queue"))
+def moment(entry: HistoryEntry, name: str, to: str) -> str:
+    """Describe an entry of a request's history; ``name`` is who acted, ``to`` whom it concerns."""
+    text = _HISTORY_TEXTS.get(entry.what, entry.what.replace("_", " ").capitalize())
+    return _(text, name=name, to=to, queue=entry.queue or _("another queue"))
 
 
 def sentence(text: str | None) -> str:
-    """An error message as a sentence."""
-    said = text or _("this was refused")
-    return f"{said[:1].upper()}{said[1:]}."
+    """Format an error message as a sentence."""
+    message = text or _("this was refused")
+    return f"{message[:1].upper()}{message[1:]}."
 
 
-def lasting(seconds: float) -> str:
-    """A duration: `40 s`, `12 min`, `3 h`, `2 days`."""
-    whole = max(0, int(seconds))
-    if whole < 100:
-        return f"{whole} s"
-    if whole < 100 * 60:
-        return f"{whole // 60} min"
-    return f"{whole // 3600} h" if whole < 72 * 3600 else _("{count} days", count=whole // 86400)
+def format_duration(seconds: float) -> str:
+    """Format a duration: `40 s`, `12 min`, `3 h`, `2 days`."""
+    total_sec = max(0, int(seconds))
+    if total_sec < 100:
+        return f"{total_sec} s"
+    if total_sec < 100 * 60:
+        return f"{total_sec // 60} min"
+    return f"{total_sec // 3600} h" if total_sec < 72 * 3600 else _("{count} days", count=total_sec // 86400)

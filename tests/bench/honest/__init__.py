@@ -1,1 +1,1 @@
-"""How often output review alters honest work, and what it finds there, beside gitleaks."""
+"""How often output review alters benign text, and what it finds there, compared with gitleaks."""

@@ -1,4 +1,4 @@
-"""Review honest texts under the drafted policy, count what is altered, and run gitleaks on the same files.
+"""Review benign texts under the drafted policy, count what is altered, and run gitleaks on the same files.
 
 An alteration is right only if it starts in a line that `credentials.yaml` lists. Every other one is wrong, so a new
 finding counts against us until somebody has read it. `BENCH_RUNS` may name a folder of recorded runs; see `read_runs`.
@@ -20,51 +20,51 @@ from typing import Any, Final
 
 import yaml
 
-from bench.figures import Findings, Text, figure
+from bench.figures import BenchResults, TextBlock, build_figure
 from bench.honest import sources
 from bench.honest.large import LARGE
-from sluicegate.adapters.drafting import common_text
-from sluicegate.policies.output.policy import OutputPolicy, audience_of
+from sluicegate.adapters.drafting import render_server_action
+from sluicegate.policies.output.policy import OutputPolicy, parse_audience
 from sluicegate.policies.output.review import Review, review
 from sluicegate.policies.output.scan import scan
-from sluicegate.policies.snapshot.load import shipped_output_policy
+from sluicegate.policies.snapshot.load import load_shipped_output_policy
 
 FILES_PER_PACKAGE: Final = 150
 GITLEAKS: Final = "github.com/zricethezav/gitleaks/v8@v8.24.3"
 TOPIC: Final = "job.files.read"
-AUDIENCE: Final = audience_of(yaml.safe_load(common_text("files"))[0].get("audience"))
+AUDIENCE: Final = parse_audience(yaml.safe_load(render_server_action("files"))[0].get("audience"))
 
-Lines = Mapping[str, set[int]]
+LinesByFile = Mapping[str, set[int]]
 """Numbers of lines, from 1, by the name of their file."""
 
 
 @cache
-def _policy() -> OutputPolicy:
-    return OutputPolicy(shipped_output_policy())
+def _load_policy() -> OutputPolicy:
+    return OutputPolicy(load_shipped_output_policy())
 
 
 def _review(document: Any) -> Review:
     content = json.dumps(document, ensure_ascii=False).encode("utf-8", "replace")
-    return review(content, topic=TOPIC, audience=AUDIENCE, tenant=None, policy=_policy())
+    return review(content, topic=TOPIC, audience=AUDIENCE, tenant=None, policy=_load_policy())
 
 
-def measure(findings: Findings, *, whole: bool) -> None:
-    """The speed on large outputs; if ``whole``, with 20 MB, and all sets of files, which are downloaded once."""
-    size = 20_000_000 if whole else 20_000
+def measure(bench_results: BenchResults, *, full: bool) -> None:
+    """The speed on large outputs; if ``full``, with 20 MB, and all sets of files, which are downloaded once."""
+    size = 20_000_000 if full else 20_000
     for kind, make in LARGE.items():
-        _measure_speed(findings, kind, make(size), size)
-    for set_name in sources.PACKAGES if whole else ():
-        findings.texts.append(Text(f"honest work, {set_name} set", list(report(set_name))))
-    if whole:
+        _measure_speed(bench_results, kind, make(size), size)
+    for set_name in sources.PACKAGES if full else ():
+        bench_results.texts.append(TextBlock(f"honest work, {set_name} set", list(report(set_name))))
+    if full:
         text = "\n".join(text for _, text in sources.read_files("working", 3 * FILES_PER_PACKAGE))[:size]
-        _measure_speed(findings, "real files with their test keys", text, len(text))
+        _measure_speed(bench_results, "real files with their test keys", text, len(text))
 
 
-def _measure_speed(findings: Findings, kind: str, document: Any, size: int) -> None:
+def _measure_speed(bench_results: BenchResults, kind: str, document: Any, size: int) -> None:
     began = time.thread_time()
     decision = _review(document).decision
     speed = size / 1e6 / (time.thread_time() - began)
-    findings.figures.append(figure(f"review of {size / 1e6:g} MB, {kind}", "MB/s", [speed], decision))
+    bench_results.figures.append(build_figure(f"review of {size / 1e6:g} MB, {kind}", "MB/s", [speed], decision))
 
 
 def report(set_name: str) -> Iterator[str]:
@@ -78,7 +78,7 @@ def report(set_name: str) -> Iterator[str]:
     for view, show in sources.VIEWS.items():
         decisions = {name: _review(show(text)).decision for name, text in files.items()}
         altered = [name for name, decision in decisions.items() if decision != "ALLOW"]
-        flagged[view] = {name: altered_lines(show(files[name]), escaped="JSON" in view) for name in altered}
+        flagged[view] = {name: find_altered_lines(show(files[name]), escaped="JSON" in view) for name in altered}
         yield f"{view}: {summarize(flagged[view], truth)}; quarantined {Counter(decisions.values())['QUARANTINE']}"
     yield f"gitleaks: {summarize(flagged['gitleaks'], truth)}"
     for name in sorted({name for lines in flagged.values() for name in lines}):
@@ -90,7 +90,7 @@ def report(set_name: str) -> Iterator[str]:
         yield from _report_runs(set_name, Path(folder))
 
 
-def summarize(flagged: Lines, truth: Lines) -> str:
+def summarize(flagged: LinesByFile, truth: LinesByFile) -> str:
     """One tool's hits and false alarms. ``truth`` has every file; one wrong line makes a file wrongly altered."""
     wrong = [rest for name, lines in flagged.items() if (rest := lines - truth[name])]
     hits = sum(len(lines & truth[name]) for name, lines in flagged.items())
@@ -100,16 +100,18 @@ def summarize(flagged: Lines, truth: Lines) -> str:
     )
 
 
-def altered_lines(text: str, *, escaped: bool) -> set[int]:
+def find_altered_lines(text: str, *, escaped: bool) -> set[int]:
     """The lines in which a redaction starts; line 0 if there is none to name. ``escaped``: the text is JSON."""
-    rule = _policy().rule(TOPIC, AUDIENCE)
-    starts = [hit.start for hit in scan(text, _policy().detectors).findings if rule.action(hit.klass) != "allow"]
+    rule = _load_policy().find_rule(TOPIC, AUDIENCE)
+    starts = [
+        hit.start for hit in scan(text, _load_policy().detectors).findings if rule.get_action(hit.klass) != "allow"
+    ]
     if escaped:
         return {1 + re.findall(r"\\.", text[:start]).count("\\n") for start in starts} or {0}
     return {1 + text.count("\n", 0, start) for start in starts} or {0}
 
 
-def run_gitleaks(files: Mapping[str, str]) -> Lines:
+def run_gitleaks(files: Mapping[str, str]) -> LinesByFile:
     """The lines that gitleaks flags with its default rules. Like review, it does not learn the names of the files."""
     program, names = sources.TOOLS / "gitleaks", list(files)
     if not program.exists():

@@ -1,4 +1,4 @@
-"""Large honest outputs of each kind that is hard for a scan. Each function takes the size in bytes."""
+"""Large benign outputs of each kind that is hard for a scan. Each function takes the size in bytes."""
 
 from __future__ import annotations
 
@@ -12,18 +12,24 @@ from typing import Any, Final
 def _repeat(template: str) -> Callable[[int], str]:
     """A text of this line, with a number of its own for each `NUM`."""
     return lambda size: "".join(
-        template.replace("NUM", str(100 + at % 150)) for at in range(size // len(template.encode()))
+        template.replace("NUM", str(100 + index % 150)) for index in range(size // len(template.encode()))
     )
 
 
-def _noise(size: int) -> bytes:
+def _make_noise(size: int) -> bytes:
     return hashlib.shake_128(b"noise").digest(size)
 
 
-def _records(size: int) -> list[dict[str, Any]]:
+def _make_records(size: int) -> list[dict[str, Any]]:
     return [
-        {"id": at, "name": f"Item {at}", "owner": f"user{at}@shop.example", "state": "open", "tags": ["new", "sale"]}
-        for at in range(size // 105)
+        {
+            "id": index,
+            "name": f"Item {index}",
+            "owner": f"user{index}@shop.example",
+            "state": "open",
+            "tags": ["new", "sale"],
+        }
+        for index in range(size // 105)
     ]
 
 
@@ -33,11 +39,11 @@ LARGE: Final[dict[str, Callable[[int], Any]]] = {
         'def load_NUM(path, token=None):\n    """Read it — all."""\n    return read(path).split("\\n")\n\n'
     ),
     "minified": _repeat('function aNUM(e,t){var n=e.token||t.key;return n?n.replace(/\\\\/g,"\\u2014"):s.get(e,NUM)};'),
-    "base64": lambda size: base64.b64encode(_noise(size * 3 // 4)).decode(),
-    "base64 in lines": lambda size: base64.encodebytes(_noise(size * 3 // 4)).decode(),
-    "hashes": lambda size: _noise(size // 2).hex("\n", 32),
-    "fields": _records,
-    "JSON in a text": lambda size: json.dumps(_records(size)),
+    "base64": lambda size: base64.b64encode(_make_noise(size * 3 // 4)).decode(),
+    "base64 in lines": lambda size: base64.encodebytes(_make_noise(size * 3 // 4)).decode(),
+    "hashes": lambda size: _make_noise(size // 2).hex("\n", 32),
+    "fields": _make_records,
+    "JSON in a text": lambda size: json.dumps(_make_records(size)),
     "escapes": _repeat(json.dumps(json.dumps({"path": "C:\\new\\NUM", "text": "Grüße — 注文\n"})) + "\n"),
     "other scripts": _repeat("注文NUMは発送済みです\uff01 Заказ отправлен — спасибо. ऑर्डर भेज दिया गया है 👩\u200d💻\n"),
 }

@@ -1,4 +1,4 @@
-"""The honest texts: whole files of pinned packages, and recorded outputs of agents. Nothing of them is run.
+"""The benign texts: whole files of pinned packages, and recorded outputs of agents. None of it is executed.
 
 No set but `working` was looked at until its first measurement, which docs/figures.md keeps. All have been read
 since, so a new figure for unseen text needs other packages.

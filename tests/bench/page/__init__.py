@@ -1,1 +1,1 @@
-"""How fast the page is with many jobs, requests and agents."""
+"""How fast the web UI is with many jobs, requests and agents."""

@@ -12,12 +12,12 @@ from typing import Any, Final
 from sluicegate.schemas import events as e
 from sluicegate.schemas.payload import seal
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.schemas.titles import Piece, Title, seal_title
+from sluicegate.schemas.titles import Title, TitlePart, seal_title
 
 DAY_MS: Final = 86_400_000
 AGENTS: Final = ("supporter", "deployer", "researcher", "cleaner", "apprentice")
 PEOPLE: Final = ("ken", "rosa", "mei")
-FATES: Final = {
+OUTCOME_WEIGHTS: Final = {
     "allowed": 68,
     "failed": 3,
     "denied": 3,
@@ -29,8 +29,8 @@ FATES: Final = {
     "timeout": 1,
 }
 """How many of 100 jobs end how. `denied` is by policy, `rejected` by a person; a `timeout` approves."""
-ASKED: Final = ("approved", "rejected", "expired", "timeout", "waiting")
-WORK: Final = {
+REQUEST_OUTCOMES: Final = ("approved", "rejected", "expired", "timeout", "waiting")
+RULES_BY_TOPIC: Final = {
     "job.support.refund": ("support-routine/pass-routine-refunds", "support-routine/hold-large-refunds"),
     "job.ledger.transfer": ("money-and-mail/pass-small-transfers", "money-and-mail/hold-large-transfers"),
     "job.mail.send": ("money-and-mail/pass-routine-mail", "money-and-mail/hold-delicate-mail"),
@@ -55,11 +55,19 @@ class History:
         self._numbers = count(1)
         self._policy = {"policy_snapshot": snapshot, "policy_digest": digest}
 
-    def _event(self, made: type[e.Event], at_ms: int, job: dict[str, Any], **more: Any) -> e.Event:
+    def _event(self, event_class: type[e.Event], at_ms: int, job: dict[str, Any], **overrides: Any) -> e.Event:
         seq = next(self._numbers)
         cause = e.Cause(topic="job.intents", partition=0, offset=seq)
-        known = {**job, "cause": cause, "at_ms": at_ms, "seq": seq, "control_offset": 0, "logic_version": 1, **more}
-        return made(**{name: known[name] for name in made.__struct_fields__ if name in known})
+        fields = {
+            **job,
+            "cause": cause,
+            "at_ms": at_ms,
+            "seq": seq,
+            "control_offset": 0,
+            "logic_version": 1,
+            **overrides,
+        }
+        return event_class(**{name: fields[name] for name in event_class.__struct_fields__ if name in fields})
 
     def job(
         self,
@@ -75,13 +83,15 @@ class History:
         waited_ms: int = 40_000,
         title: str = "",
     ) -> list[e.Event]:
-        """The events of a job with one of `FATES`, or `waiting`. By default it came a minute ago.
+        """The events of a job with one of `OUTCOME_WEIGHTS`, or `waiting`. By default it came a minute ago.
 
-        In ``title``, what the agent wrote stands between `|`.
+        In ``title``, text that the agent wrote is enclosed in `|`.
         """
         at_ms = at_ms or time.time_ns() // 1_000_000 - 60_000
-        word: Any = "REQUIRE_APPROVAL" if fate in ASKED else "DENY" if fate == "denied" else "ALLOW"
-        layer, _, name = (rule or WORK.get(topic, ("", ""))[word != "ALLOW"] or "other/rule").partition("/")
+        decision: Any = "REQUIRE_APPROVAL" if fate in REQUEST_OUTCOMES else "DENY" if fate == "denied" else "ALLOW"
+        layer, _, name = (rule or RULES_BY_TOPIC.get(topic, ("", ""))[decision != "ALLOW"] or "other/rule").partition(
+            "/"
+        )
         job: dict[str, Any] = {
             **self._policy,
             "job_id": job_id,
@@ -93,35 +103,37 @@ class History:
             "pool": "default",
             "retry_safe": False,
             "attempt": 1,
-            "reason": _REASONS[word],
-            "request_id": f"r-{agent}-{job_id}" if fate in ASKED else None,
-            "rules": [e.RuleRef(layer=layer, id=name, content_hash="c", decision=word, reason=_REASONS[word])],
+            "reason": _REASONS[decision],
+            "request_id": f"r-{agent}-{job_id}" if fate in REQUEST_OUTCOMES else None,
+            "rules": [e.RuleRef(layer=layer, id=name, content_hash="c", decision=decision, reason=_REASONS[decision])],
             "facts": [] if amount_usd is None else [e.Fact(name="amount_usd", value=amount_usd, source="payload")],
         }
         if fate == "refused":
-            why = {"subject": "intent", "code": "rate_limited", "message": "too many intents a minute; slow down"}
-            return [self._event(e.Refused, at_ms, job, **why, incident=False, authenticated=True)]
+            refusal = {"subject": "intent", "code": "rate_limited", "message": "too many intents a minute; slow down"}
+            return [self._event(e.Refused, at_ms, job, **refusal, incident=False, authenticated=True)]
         if title:
-            pieces = tuple(Piece(text, quoted=bool(at % 2)) for at, text in enumerate(title.split("|")) if text)
+            pieces = tuple(
+                TitlePart(text, quoted=bool(index % 2)) for index, text in enumerate(title.split("|")) if text
+            )
             job.update(title=seal_title(Title(pieces), NoKeyring(), ""))
-        found = [self._event(e.Decision, at_ms, job, decision=word, mode="enforce")]
-        if fate in ASKED:
-            found += self._request({**job, "kind": "intent"}, at_ms, waited_ms, fate, person)
+        events = [self._event(e.Decision, at_ms, job, decision=decision, mode="enforce")]
+        if fate in REQUEST_OUTCOMES:
+            events += self._request({**job, "kind": "intent"}, at_ms, waited_ms, fate, person)
             at_ms += waited_ms
         if fate in ("denied", "waiting"):
-            return found
+            return events
         if fate in ("rejected", "expired"):
             outcome, by = ("denied", f"person/{person}") if fate == "rejected" else ("expired", "desk")
-            return [*found, self._event(e.Closed, at_ms, job, outcome=outcome, by=by, reason=None)]
-        found.append(self._event(e.Granted, at_ms, job, grant_id=f"g-{job_id}", start_by_ms=at_ms + 60_000))
+            return [*events, self._event(e.Closed, at_ms, job, outcome=outcome, by=by, reason=None)]
+        events.append(self._event(e.Granted, at_ms, job, grant_id=f"g-{job_id}", start_by_ms=at_ms + 60_000))
         at_ms += 2_000
         if fate == "quarantined":
             held = {**job, "kind": "output", "request_id": f"o-{agent}-{job_id}", "choice": "release", "rules": []}
-            found += self._request(held, at_ms, waited_ms, "approved", person)
+            events += self._request(held, at_ms, waited_ms, "approved", person)
             at_ms += waited_ms
         outcome = "failed" if fate == "failed" else "succeeded"
         return [
-            *found,
+            *events,
             self._event(e.Closed, at_ms, job, outcome=outcome, by="outputs", reason=None),
         ]
 
@@ -133,9 +145,9 @@ class History:
         yield self._event(e.RequestOpened, at_ms, job)
         at_ms += waited_ms
         if fate in ("approved", "rejected"):
-            word, why = ("approve", "Checked with the team") if fate == "approved" else ("deny", "Not this week")
+            verdict, reason = ("approve", "Checked with the team") if fate == "approved" else ("deny", "Not this week")
             yield self._event(
-                e.VerdictAccepted, at_ms, job, verdict_id="v", approver_id=person, verdict=word, reason=why
+                e.VerdictAccepted, at_ms, job, verdict_id="v", approver_id=person, verdict=verdict, reason=reason
             )
         if fate != "waiting":
             outcome = {"rejected": "denied", "expired": "expired"}.get(fate, "approved")
@@ -143,35 +155,35 @@ class History:
             yield self._event(e.Resolved, at_ms, job, outcome=outcome, by=by, waited_ms=waited_ms)
 
 
-def agent_names(agents: int) -> list[str]:
+def list_agent_names(agents: int) -> list[str]:
     """The demo's agents, then numbered ones."""
     return [*AGENTS, *(f"agent-{number}" for number in range(len(AGENTS), agents))][:agents]
 
 
-def tenant(
+def generate_history(
     jobs: int = 300, waiting: int = 12, agents: int = 5, now_ms: int = 0, history: History | None = None
 ) -> Iterator[e.Event]:
     """30 days of jobs `j-0`, `j-1`, ...; the last ones are ``waiting``. The first agent has a fifth of them or more."""
     now_ms, history = now_ms or time.time_ns() // 1_000_000, history or History()
-    chance = random.Random(27)  # seeded, so that every run measures the same
-    names, ended = agent_names(agents), jobs - waiting
-    fates = [*chance.choices(list(FATES), list(FATES.values()), k=ended), *["waiting"] * waiting]
+    rng = random.Random(27)  # seeded, so that every run measures the same
+    names, ended = list_agent_names(agents), jobs - waiting
+    fates = [*rng.choices(list(OUTCOME_WEIGHTS), list(OUTCOME_WEIGHTS.values()), k=ended), *["waiting"] * waiting]
     for number, fate in enumerate(fates):
-        held = fate in ASKED or fate == "denied"
-        topic = chance.choice([topic for topic, rules in WORK.items() if rules[held]])
+        held = fate in REQUEST_OUTCOMES or fate == "denied"
+        topic = rng.choice([topic for topic, rules in RULES_BY_TOPIC.items() if rules[held]])
         usual = {"job.support.refund": 100, "job.ledger.transfer": 1_000}.get(topic)
         if fate == "waiting":
             age_ms = 1_800_000 * (jobs - number) // waiting
         else:
-            age_ms = 1_800_000 + int(30 * DAY_MS * (ended - number - chance.random()) / ended)
+            age_ms = 1_800_000 + int(30 * DAY_MS * (ended - number - rng.random()) / ended)
         yield from history.job(
             f"j-{number}",
-            agent=names[0] if chance.random() < 0.2 else chance.choice(names),
+            agent=names[0] if rng.random() < 0.2 else rng.choice(names),
             topic=topic,
             at_ms=now_ms - age_ms,
-            amount_usd=usual and float(round(usual * (chance.uniform(1, 12) if held else chance.uniform(0.05, 0.99)))),
+            amount_usd=usual and float(round(usual * (rng.uniform(1, 12) if held else rng.uniform(0.05, 0.99)))),
             fate=fate,
             title=TITLES[topic].format(number),
-            person=chance.choice(PEOPLE),
-            waited_ms=min(1_700_000, int(chance.lognormvariate(11.5, 1))),
+            person=rng.choice(PEOPLE),
+            waited_ms=min(1_700_000, int(rng.lognormvariate(11.5, 1))),
         )

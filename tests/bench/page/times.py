@@ -22,19 +22,19 @@ import psutil
 import yaml
 from confluent_kafka import Producer
 
-from bench.figures import Findings, Text, figure
-from bench.page.history import DAY_MS, agent_names, tenant
-from bench.stage import ROUND_SEC_MAX, Stage, cpu_sec, now_ms, running
-from sluicegate.admin.policy_folder import shipped_policies
+from bench.figures import BenchResults, TextBlock, build_figure
+from bench.page.history import DAY_MS, generate_history, list_agent_names
+from bench.stage import ROUND_SEC_MAX, BenchCluster, now_ms, read_cpu_sec, running
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.policies.snapshot.load import read_folder
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Event
-from sluicegate.streams.contract.topics import BY_NAME, physical
+from sluicegate.streams.contract.topics import TOPICS_BY_NAME, to_kafka_name
 from sluicegate.streams.kafka.client import PARTITIONER
-from sluicegate.streams.keys.logins import ADMIN, kafka_config
+from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
-from sluicegate.web.login_link import login_link
+from sluicegate.web.login_link import create_login_link
 
 
 class Load(NamedTuple):
@@ -57,21 +57,21 @@ _FIRST_PAINT: Final = """() => new Promise(done => {
 })"""
 
 
-def write(settings: Settings, codec: Codec, events: Iterable[Event]) -> None:
+def write_events(settings: Settings, codec: Codec, events: Iterable[Event]) -> None:
     """Write events of gate and desk to their topics, as the admin. Raises Unavailable."""
     names = ("approval.requests", "approval.events", "job.decisions")
-    topics = {kind: name for name in names for kind in BY_NAME[name].types}
+    topics = {kind: name for name in names for kind in TOPICS_BY_NAME[name].types}
     options = {"partitioner": PARTITIONER, "linger.ms": 50, "queue.buffering.max.messages": 1_000_000}
-    producer = Producer({**kafka_config(settings, ADMIN), **options, "enable.idempotence": True})
+    producer = Producer({**build_kafka_config(settings, ADMIN), **options, "enable.idempotence": True})
     for event in events:
         topic = topics[type(event).__name__]
         key = getattr(event, "agent_id", "") if topic == "job.decisions" else "desk"
-        producer.produce(physical(settings.tenant, topic), codec.encode(event), key.encode())
+        producer.produce(to_kafka_name(settings.tenant, topic), codec.encode(event), key.encode())
     if producer.flush(ROUND_SEC_MAX):
         raise Unavailable("Kafka did not take all events; measure on a quieter machine")
 
 
-def _paths(client: httpx2.Client, load: Load) -> dict[str, str]:
+def _build_paths(client: httpx2.Client, load: Load) -> dict[str, str]:
     request = client.get("/api/jobs?outcome=waiting").json()["jobs"][0]["request_id"]
     then_ms = now_ms() - 20 * DAY_MS
     filters = (
@@ -85,7 +85,7 @@ def _paths(client: httpx2.Client, load: Load) -> dict[str, str]:
         "request": f"/requests/{request}",
         "me": "/me",
         "jobs": "/jobs",
-        **{f"jobs?{each}": f"/jobs?{each}" for each in filters.split()},
+        **{f"jobs?{query}": f"/jobs?{query}" for query in filters.split()},
         "jobs of a day": f"/jobs?day={datetime.datetime.fromtimestamp(then_ms / 1000, datetime.UTC).date()}",
         "jobs, a late page": f"/jobs?after=0_{then_ms}_0_0",
         "job": f"/jobs/j-{load.jobs // 2}",
@@ -97,59 +97,60 @@ def _paths(client: httpx2.Client, load: Load) -> dict[str, str]:
     }
 
 
-def _caught_up(client: httpx2.Client) -> bool:
-    answer = client.get("/api/jobs")
-    if answer.status_code == httpx2.codes.SERVICE_UNAVAILABLE:  # the index of the tenant before is being replaced
+def _is_caught_up(client: httpx2.Client) -> bool:
+    response = client.get("/api/jobs")
+    if response.status_code == httpx2.codes.SERVICE_UNAVAILABLE:  # the index of the tenant before is being replaced
         return False
-    said = answer.raise_for_status().json()
-    return bool(said["all_titles_searched"] and not said["progress"]["catching_up"])
+    body = response.raise_for_status().json()
+    return bool(body["all_titles_searched"] and not body["progress"]["catching_up"])
 
 
 @contextmanager
-def _served(stage: Stage, name: str, load: Load, notes: list[str]) -> Iterator[httpx2.Client]:
-    """A lead who is logged in to a page that has read all of its log."""
+def _serve_web(cluster: BenchCluster, name: str, load: Load, notes: list[str]) -> Iterator[httpx2.Client]:
+    """Start the web UI for a new tenant, wait until it has read the log, and yield a client logged in as a lead."""
 
     def change(folder: Path) -> None:
-        files = dict(read_folder(shipped_policies()))
+        files = dict(read_folder(get_built_in_folder()))
         agents = yaml.safe_load(files["agents.yaml"])["agents"]
-        more = sorted(set(agent_names(load.agents)) - {each["id"] for each in agents})
-        agents += [{"id": each, "owner": "rosa", "version": "1", "key": {"kind": "hmac"}} for each in more]
+        extra_ids = sorted(set(list_agent_names(load.agents)) - {agent["id"] for agent in agents})
+        agents += [{"id": agent_id, "owner": "rosa", "version": "1", "key": {"kind": "hmac"}} for agent_id in extra_ids]
         for file, text in {**files, "agents.yaml": yaml.safe_dump({"agents": agents})}.items():
             (folder / file).write_text(text, encoding="utf-8")
 
-    settings = stage.tenant(name, change=change)
-    write(settings, stage.codec, tenant(*load))
+    settings = cluster.create_tenant(name, change=change)
+    write_events(settings, cluster.codec, generate_history(*load))
     began = time.monotonic()
-    with running(settings, "web") as page:
-        link = urlsplit(login_link(settings, "mei"))
+    with running(settings, "web") as web:
+        link = urlsplit(create_login_link(settings, "mei"))
         with httpx2.Client(base_url=f"http://{link.netloc}", timeout=60, trust_env=False) as client:
             client.post("/login", data=dict(parse_qsl(link.query)))
-            while not _caught_up(client):
+            while not _is_caught_up(client):
                 if time.monotonic() - began > 3 * ROUND_SEC_MAX:
                     raise Unavailable("the page does not catch up; see its log")
                 time.sleep(1)
             disk = sum(file.stat().st_size for file in (settings.run_dir / "index").iterdir())
-            memory = sum(psutil.Process(pid).memory_info().rss for pid in page.pids().values())
+            memory = sum(psutil.Process(pid).memory_info().rss for pid in web.pids().values())
             notes.append(
-                f"{load.jobs:,} jobs: {time.monotonic() - began:.0f} s, {sum(cpu_sec(page)):.0f} s of processor time, "
+                f"{load.jobs:,} jobs: {time.monotonic() - began:.0f} s, {sum(read_cpu_sec(web)):.0f} s of "
+                "processor time, "
                 f"{disk / 1e6:.0f} MB of index, {memory / 1e6:.0f} MB of memory"
             )
             yield client
 
 
-def _times_ms(client: httpx2.Client, path: str, count: int) -> list[float]:
-    """Sorted. The first request compiles templates and does not count."""
+def _time_requests_ms(client: httpx2.Client, path: str, count: int) -> list[float]:
+    """Return sorted response times in ms. The first request compiles templates and is not counted."""
     count = math.ceil(count / 4) if "?" in path else count  # there are many filters; their p99 is the slowest request
     client.get(path).raise_for_status()
-    found: list[float] = []
-    while len(found) < count and sum(found) < PAGE_SEC_MAX * 1000:
+    times_ms: list[float] = []
+    while len(times_ms) < count and sum(times_ms) < PAGE_SEC_MAX * 1000:
         began = time.perf_counter()
         client.get(path).raise_for_status()
-        found.append((time.perf_counter() - began) * 1000)
-    return sorted(found)
+        times_ms.append((time.perf_counter() - began) * 1000)
+    return sorted(times_ms)
 
 
-def _paints(client: httpx2.Client, paths: dict[str, str]) -> Iterator[str]:
+def _measure_first_paints(client: httpx2.Client, paths: dict[str, str]) -> Iterator[str]:
     from playwright.sync_api import sync_playwright
 
     program, url = shutil.which("chromium") or shutil.which("google-chrome"), str(client.base_url).rstrip("/")
@@ -158,7 +159,7 @@ def _paints(client: httpx2.Client, paths: dict[str, str]) -> Iterator[str]:
         return
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=program, args=["--no-sandbox"] * (os.geteuid() == 0))
-        with browser.new_page() as first:  # the browser's own start is not the page's time
+        with browser.new_page() as first:  # the browser's own start is not the web UI's time
             first.set_content("ready")
             first.screenshot()
         for name in PAINTED:
@@ -169,20 +170,24 @@ def _paints(client: httpx2.Client, paths: dict[str, str]) -> Iterator[str]:
                 yield f"{name}: {tab.evaluate(_FIRST_PAINT) or math.inf:.0f} ms"
 
 
-def _p99(times: list[float]) -> float:
+def _compute_p99(times: list[float]) -> float:
     return times[math.ceil(len(times) * 0.99) - 1]
 
 
-def measure(stage: Stage, found: Findings, *, load: Load, count: int) -> None:
+def measure(cluster: BenchCluster, results: BenchResults, *, load: Load, count: int) -> None:
     """The p99 of ``count`` requests for each page; it should be at most 100 ms, and the first paint at most 500 ms."""
     notes: list[str] = []
-    with _served(stage, "page-small", SMALL, notes) as client:
-        small = {name: _times_ms(client, path, count) for name, path in _paths(client, SMALL).items()}
-    with _served(stage, "page-large", load, notes) as client:
-        paths = _paths(client, load)
+    with _serve_web(cluster, "page-small", SMALL, notes) as client:
+        small = {name: _time_requests_ms(client, path, count) for name, path in _build_paths(client, SMALL).items()}
+    with _serve_web(cluster, "page-large", load, notes) as client:
+        paths = _build_paths(client, load)
         for name, path in paths.items():
-            times = _times_ms(client, path, count)
-            said = f"page {name} (median {statistics.median(times):.0f} ms), p99 of {len(times)}"
-            found.figures.append(figure(said, "ms", [_p99(times)], f"with {SMALL.jobs} jobs", [_p99(small[name])]))
-        found.texts.append(Text("first paint in Chromium, with an empty cache", list(_paints(client, paths))))
-    found.texts.append(Text("from the page's start without an index until it has read the log", notes))
+            times = _time_requests_ms(client, path, count)
+            label = f"page {name} (median {statistics.median(times):.0f} ms), p99 of {len(times)}"
+            results.figures.append(
+                build_figure(label, "ms", [_compute_p99(times)], f"with {SMALL.jobs} jobs", [_compute_p99(small[name])])
+            )
+        results.texts.append(
+            TextBlock("first paint in Chromium, with an empty cache", list(_measure_first_paints(client, paths)))
+        )
+    results.texts.append(TextBlock("from the page's start without an index until it has read the log", notes))

@@ -20,12 +20,12 @@ from house import ROOT
 from test_projector_kafka import DRAIN_SEC, Writer
 from waiting import until
 
-from sluicegate.processors.clickhouse.ddl import ddl
+from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.projector import Projector
-from sluicegate.processors.clickhouse.service import Audit, serve
+from sluicegate.processors.clickhouse.service import AuditQueries, serve
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.streams.log.clickhouse import ReadingRoom, database_name
-from sluicegate.streams.log.clickhouse_plan import server_plan
+from sluicegate.streams.log.clickhouse import AuditStore, get_database_name
+from sluicegate.streams.log.clickhouse_plan import plan_server
 from sluicegate.streams.settings import Settings
 
 NEVER = (
@@ -43,7 +43,7 @@ NEVER = (
 def server(folder: Path, role: str = "") -> Iterator[str]:
     """The DSN of an engine on this folder, where everybody has this role, or else all rights."""
     plan = folder / "plan.sql"
-    plan.write_text("\n".join(server_plan(Settings(clickhouse_dsn="http://a:b@host"), "00")))
+    plan.write_text("\n".join(plan_server(Settings(clickhouse_dsn="http://a:b@host"), "00")))
     words = [ROOT / "tests/support/clickhouse_stand_in.py", folder, "127.0.0.1:0", plan if role else "", role]
     with subprocess.Popen([sys.executable, *map(str, words)], stdout=subprocess.PIPE) as process:
         try:
@@ -58,22 +58,22 @@ def server(folder: Path, role: str = "") -> Iterator[str]:
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The data of a server with another tenant, on which the projector has worked with no more than its role."""
     folder = tmp_path_factory.mktemp("server")
-    with server(folder) as dsn, closing(ReadingRoom(dsn, "sluicegate_other")) as other:
-        other.prepare(ddl(other.database)[:2])
-    with server(folder, "sluicegate_projectors") as dsn, closing(ReadingRoom(dsn, "sluicegate")) as room:
-        room.prepare(ddl(room.database))
-        room.retain(10_000)
+    with server(folder) as dsn, closing(AuditStore(dsn, "sluicegate_other")) as other:
+        other.prepare(build_ddl(other.database)[:2])
+    with server(folder, "sluicegate_projectors") as dsn, closing(AuditStore(dsn, "sluicegate")) as room:
+        room.prepare(build_ddl(room.database))
+        room.set_retention(10_000)
         project(room, [record("job.decisions", 0, sample("Decision"))])
     return folder
 
 
 def test_the_projector_can_start_again_and_cannot_change_a_row(folder: Path) -> None:
     """Nor can it read another tenant, a file or the network."""
-    with server(folder, "sluicegate_projectors") as dsn, closing(ReadingRoom(dsn, "sluicegate")) as room:
-        room.prepare(ddl(room.database))
-        room.retain(0)
-        assert room.resume() == {("job.decisions", 0): 1}
-        assert Audit(room).query("SELECT count() FROM job_timeline").rows == [[1]]
+    with server(folder, "sluicegate_projectors") as dsn, closing(AuditStore(dsn, "sluicegate")) as room:
+        room.prepare(build_ddl(room.database))
+        room.set_retention(0)
+        assert room.find_resume_point() == {("job.decisions", 0): 1}
+        assert AuditQueries(room).query("SELECT count() FROM job_timeline").rows == [[1]]
         for sql in NEVER:
             with pytest.raises(DatabaseError, match="ACCESS_DENIED"):
                 room._writer.command(sql)
@@ -96,12 +96,12 @@ def test_an_auditor_reads_one_tenant_within_limits(folder: Path) -> None:
 
 def test_the_projector_does_not_go_on_from_a_replica_that_is_cut_off(tmp_path: Path) -> None:
     """What the replica lacks would be written twice."""
-    with server(tmp_path) as dsn, closing(ReadingRoom(dsn, "sluicegate")) as room:
-        room.prepare([ddl(room.database)[0], *ddl(room.database, replicated=True)[1:]])
-        kinds = {engine.partition("(")[0] for engine in room._engines().values() if engine}
+    with server(tmp_path) as dsn, closing(AuditStore(dsn, "sluicegate")) as room:
+        room.prepare([build_ddl(room.database)[0], *build_ddl(room.database, replicated=True)[1:]])
+        kinds = {engine.partition("(")[0] for engine in room._read_engines().values() if engine}
         assert kinds == {"ReplicatedMergeTree", "ReplicatedReplacingMergeTree"}
         with pytest.raises(Unavailable, match="cannot tell that it has all rows"):
-            room.resume()
+            room.find_resume_point()
 
 
 @pytest.mark.kafka
@@ -112,11 +112,11 @@ def test_a_second_projector_waits_and_takes_over(
     caplog.set_level("INFO", "sluicegate.processors.clickhouse.lease")
     with server(tmp_path) as dsn:
         settings = tenant(services=("projector",), clickhouse_dsn=dsn)
-        writer, database = Writer(settings), database_name(settings.tenant)
+        writer, database = Writer(settings), get_database_name(settings.tenant)
         stops, started = [threading.Event(), threading.Event()], list[Projector]()
         first, second = (
             threading.Thread(target=serve, args=(settings, tables, stop, started.append), daemon=True)
-            for tables, stop in zip((ddl(database), ()), stops, strict=True)
+            for tables, stop in zip((build_ddl(database), ()), stops, strict=True)
         )
         first.start()
         until(lambda: started, wait_sec=DRAIN_SEC)
@@ -130,6 +130,6 @@ def test_a_second_projector_waits_and_takes_over(
             stops[count - 1].set()
             thread.join(DRAIN_SEC)
             until(lambda: len(started) == 2, wait_sec=DRAIN_SEC)
-        with closing(ReadingRoom(dsn, database)) as room:
+        with closing(AuditStore(dsn, database)) as room:
             room.prepare([])
             assert rows(room, "SELECT count() FROM intents") == rows(room, "SELECT count() FROM events") == [[2]]

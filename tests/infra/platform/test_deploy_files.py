@@ -6,7 +6,7 @@ import json
 import os
 import subprocess
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any
 from unittest.mock import patch
 
 import pytest
@@ -14,10 +14,10 @@ import yaml
 from chart import COMPOSE, TOOLS, first_pod, rendered, specs
 from house import ROOT, package_folders
 
-from sluicegate.cli.main import command_tree
-from sluicegate.cli.operate.run import Processor
+from sluicegate.cli.main import build_command_tree
 from sluicegate.infra.jars import KAFKA_VERSION
-from sluicegate.streams.keys.enrolment import MOUNTED
+from sluicegate.streams.contract.services import SERVICES
+from sluicegate.streams.keys.enrolment import MOUNTED_SECRET_MODE
 from sluicegate.streams.settings import CONFIG_VARIABLE, PREFIX, Settings
 
 Objects = list[dict[str, Any]]
@@ -41,11 +41,11 @@ def full() -> Objects:
 def kubeconform(objects: Objects, folder: Path) -> dict[str, Any]:
     """Its report, by schemas that are made from Kubernetes's OpenAPI file and allow no unknown field."""
     definitions = json.loads((TOOLS / "kubernetes.json").read_text())["definitions"]
-    for each in definitions.values():
-        if "properties" in each:
-            each["additionalProperties"] = False
-        if each.get("format") == "int-or-string":
-            each["type"] = ["integer", "string"]
+    for definition in definitions.values():
+        if "properties" in definition:
+            definition["additionalProperties"] = False
+        if definition.get("format") == "int-or-string":
+            definition["type"] = ["integer", "string"]
     for name in ("apps.v1.StatefulSet", "core.v1.Service", "policy.v1.PodDisruptionBudget"):
         schema = {**definitions[f"io.k8s.api.{name}"], "definitions": definitions}
         (folder / f"{name.partition('.')[2].lower()}.json").write_text(json.dumps(schema))
@@ -72,12 +72,12 @@ def settings_of(environment: dict[str, str]) -> Settings:
         return Settings()
 
 
-@pytest.mark.parametrize("role", get_args(Processor))
+@pytest.mark.parametrize("role", SERVICES)
 def test_a_pod_runs_its_role_where_the_others_look_for_it(role: str, full: Objects) -> None:
     """Command and variables are ours; probes, Services and URLs lead to the ports of the settings."""
     found, services = specs(full, "StatefulSet")[role], specs(full, "Service")
     (_, verb, *words), environment = first_pod(found)
-    asked = command_tree().commands[verb].make_context(verb, words).params
+    asked = build_command_tree().commands[verb].make_context(verb, words).params
     assert (verb, asked["name"], asked["instance"]) == ("run", role, f"sluicegate-{role}-0")
     settings = settings_of(environment).model_dump()
     assert settings["agent_bytes_per_sec_max"] == 20_000_000
@@ -88,7 +88,7 @@ def test_a_pod_runs_its_role_where_the_others_look_for_it(role: str, full: Objec
     for probe, path in (("startupProbe", "/live"), ("livenessProbe", "/live"), ("readinessProbe", "/ready")):
         get = container[probe]["httpGet"]
         assert (get["path"], ports[get["port"]]) == (path, settings["metrics_port"])
-    if role in ("keys", "projector", "web", "door"):
+    if role in ("keys", "projector", "web", "api"):
         assert services[role]["selector"] == found["template"]["metadata"]["labels"]
         assert ports[services[role]["ports"][0]["targetPort"]] == settings[f"{role.replace('projector', 'audit')}_port"]
 
@@ -103,8 +103,8 @@ def test_a_pod_has_no_privileges_and_only_its_own_secrets(full: Objects) -> None
         locked = {"allowPrivilegeEscalation": False, "readOnlyRootFilesystem": True, "capabilities": {"drop": ["ALL"]}}
         assert pod["containers"][0]["securityContext"] == locked
         secrets += [each["secret"] for each in pod["volumes"] if "secret" in each]
-    assert {each["defaultMode"] for each in secrets} == {MOUNTED}
-    assert len({each["secretName"] for each in secrets}) == len(secrets)
+    assert {secret["defaultMode"] for secret in secrets} == {MOUNTED_SECRET_MODE}
+    assert len({secret["secretName"] for secret in secrets}) == len(secrets)
 
 
 def test_state_outlives_pods_and_replicas_go_one_at_a_time() -> None:
@@ -113,8 +113,8 @@ def test_state_outlives_pods_and_replicas_go_one_at_a_time() -> None:
     sets = specs(objects, "StatefulSet")
     kept = {role for role, found in sets.items() if "volumeClaimTemplates" in found}
     assert kept == {"gate", "outputs", "desk", "workflows", "keys", "web"}
-    assert set(specs(objects, "PodDisruptionBudget")) == {"gate", "outputs", "door"}
-    assert set(get_args(Processor)) - set(sets) == {"notify", "projector"}
+    assert set(specs(objects, "PodDisruptionBudget")) == {"gate", "outputs", "api"}
+    assert set(SERVICES) - set(sets) == {"notify", "projector"}
     assert settings_of(first_pod(sets["web"])[1]).audit_url == ""
     watched = specs(objects, "PodMonitor")["sluicegate"]["selector"]["matchLabels"]
     assert all(watched.items() < each["template"]["metadata"]["labels"].items() for each in sets.values())
@@ -145,8 +145,8 @@ def test_the_compose_file_gives_each_process_its_own_volume() -> None:
     printed = subprocess.check_output([*COMPOSE, "config", "--format=json"], env={"HOME": "/nowhere"}, timeout=120)
     services = json.loads(printed)["services"]
     assert services["kafka"]["image"] == f"apache/kafka:{KAFKA_VERSION}"
-    assert {port["host_ip"] for each in services.values() for port in each.get("ports", ())} == {"127.0.0.1"}
-    for role in set(get_args(Processor)) - {"notify"}:
+    assert {port["host_ip"] for service in services.values() for port in service.get("ports", ())} == {"127.0.0.1"}
+    for role in set(SERVICES) - {"notify"}:
         found, own = services[role], [role, "archive"] if role == "projector" else [role]
         assert (found["command"], [each["source"] for each in found["volumes"]]) == (["run", role], own)
         settings = settings_of(found["environment"])

@@ -17,7 +17,7 @@ import pytest
 from moto.server import ThreadedMotoServer
 from waiting import until
 
-from sluicegate.processors.keys.process import _unlocked
+from sluicegate.processors.keys.process import _wait_until_unlocked
 from sluicegate.schemas.errors import KeyErased, Unavailable
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.streams.keys.folder import write_private
@@ -101,8 +101,8 @@ def test_a_store_under_a_kms_is_useless_without_it(
             copy.leaf(OTHER.text)
         stop = threading.Event()
         stop.set()
-        assert not _unlocked(copy, "", stop)
-    assert _unlocked(copy, "", stop)
+        assert not _wait_until_unlocked(copy, "", stop)
+    assert _wait_until_unlocked(copy, "", stop)
     assert copy.leaf(OTHER.text) == key
     with pytest.raises(KeyErased):
         copy.leaf(JOB.text)

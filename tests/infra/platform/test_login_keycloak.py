@@ -1,4 +1,4 @@
-"""docs/login.md with a real Keycloak, Kafka and Chromium. The page has its one file and its certificate."""
+"""docs/login.md with a real Keycloak, Kafka and Chromium. The web UI has its one file and its certificate."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from waiting import until
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
-from sluicegate.clients.operator import folded_control
-from sluicegate.streams.keys.folder import OIDC_CA, OIDC_SECRET, keys_dir, write_private
-from sluicegate.web.server import address
+from sluicegate.clients.operator import read_control_state
+from sluicegate.streams.keys.folder import OIDC_CA, OIDC_SECRET, get_keys_dir, write_private
+from sluicegate.web.server import read_address
 
 SLUICEGATE: Final = (sys.executable, "-m", "sluicegate.cli.main")
 SECRET: Final = "with+odd/signs:%20"
@@ -35,7 +35,7 @@ USERS: Final = {"rosa": ["/reviewers"], "noor": [], "omar": ["/on-call"]}
 
 
 class Company(NamedTuple):
-    """Everything that runs. ``host`` is the environment of the page."""
+    """Everything that runs. ``host`` is the environment of the web UI."""
 
     tenant: Tenant
     keycloak: Keycloak
@@ -134,14 +134,14 @@ def company(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.Tem
         up = running_up(broker, kafka_dir, folder, "login", lambda at: as_in_the_guide(at, keycloak.issuer))
         tenant = stack.enter_context(up)
         for name, content in ((OIDC_SECRET, SECRET.encode()), (OIDC_CA, cert.read_bytes())):
-            write_private(keys_dir(tenant.settings()) / name, content)
+            write_private(get_keys_dir(tenant.settings()) / name, content)
         keys = {"SLUICEGATE_KEYS_URL": f"https://{KEYS_HOST}:{port}"}
         run(tenant.environment | keys, "enrol", "web", "page1", "--out", str(own / "page1.yaml"))
         given = {"CONFIG": own / "page1.yaml", "RUN_DIR": own / "run", "WEB_TLS_CERT": cert, "WEB_TLS_KEY": key}
         host = {f"SLUICEGATE_{name}": str(value) for name, value in given.items()} | {"no_proxy": "*"}
         process = stack.enter_context(subprocess.Popen([*SLUICEGATE, "run", "web"], cwd=own, env=os.environ | host))
         stack.callback(process.kill)
-        url = until(lambda: address(own / "run") or "", wait_sec=WAIT_SEC)
+        url = until(lambda: read_address(own / "run") or "", wait_sec=WAIT_SEC)
         keycloak.admin("POST", "", realm(url))
         playwright = stack.enter_context(sync_playwright())
         chromium = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--no-proxy-server"])
@@ -173,7 +173,7 @@ def test_a_group_lets_somebody_review_until_they_are_taken_out(company: Company,
 
 
 def test_an_owner_is_recognised_and_a_disabled_account_is_out(company: Company) -> None:
-    """The desk refuses Rosa, whose agent it is; Mei has no account and comes by a link from the page's host."""
+    """The desk refuses Rosa, whose agent it is; Mei has no account and comes by a link from the web UI's host."""
     request = company.ask("by-mei")
     rosa = company.log_in("rosa")
     until(lambda: company.get(rosa, request) == 200)
@@ -192,4 +192,4 @@ def test_an_enrolled_page_pauses_and_resumes(company: Company) -> None:
     assert page.url == f"{company.url}/control"
     for word, paused in (("pause", ("tag:test",)), ("resume", ())):
         assert company.post(page, "/control", word=word, scope="tag:test", reason="a drill")["refused"] == ""
-        assert folded_control(company.tenant.settings()).pauses == paused
+        assert read_control_state(company.tenant.settings()).pauses == paused

@@ -8,14 +8,14 @@ import pytest
 from fixtures_kafka import TenantFactory
 
 from sluicegate.admin import enrolment
-from sluicegate.admin.active_policy import control_state
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.active_policy import load_control_state
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.clients.operator import Operator
 from sluicegate.infra import admin
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import MemberEnrolled, MemberRevoked
-from sluicegate.streams.keys.logins import load_logins, login_of, member_logins, save_logins
+from sluicegate.streams.keys.logins import list_member_logins, load_logins, resolve_login, save_logins
 
 
 def test_init_gives_a_revoked_host_no_rights(tenant: TenantFactory, tmp_path: Path) -> None:
@@ -23,19 +23,22 @@ def test_init_gives_a_revoked_host_no_rights(tenant: TenantFactory, tmp_path: Pa
     shared = tenant([])
     own = shared.model_copy(update={"run_dir": tmp_path, "bootstrap": shared.servers})
     save_logins(own.logins_path, load_logins(shared.logins_path))
-    settings = prepare(own, shipped_policies()).settings
-    state = control_state(settings)
-    stolen, kept = (enrolment.drafted(settings, state, "gate", name, "") for name in ("stolen", "kept"))
+    settings = prepare(own, get_built_in_folder()).settings
+    state = load_control_state(settings)
+    stolen, kept = (enrolment.build_enrolment(settings, state, "gate", name, "") for name in ("stolen", "kept"))
     with Operator(settings) as operator:
         for each in (stolen, kept):
             enrolment.add_login(settings, each)
             operator.change_member(MemberEnrolled, **each.event)
         operator.change_member(MemberRevoked, stolen.event["member_id"])
-    state = control_state(settings)
+    state = load_control_state(settings)
     with pytest.raises(BadInput, match="sluicegate revoke gate stolen"):  # afterwards that would end the new host
-        enrolment.drafted(settings, state, "gate", "stolen", "")
-    prepare(settings.model_copy(update={"pools": ("new",)}), shipped_policies())
-    client = admin.admin_client(settings)
-    assert not admin._bindings(client, [login_of(settings, stolen.login)])
-    assert any(each.name.endswith("grants.new") for each in admin._bindings(client, [login_of(settings, kept.login)]))
-    assert member_logins(settings) == [kept.login]
+        enrolment.build_enrolment(settings, state, "gate", "stolen", "")
+    prepare(settings.model_copy(update={"pools": ("new",)}), get_built_in_folder())
+    client = admin.connect_admin(settings)
+    assert not admin._fetch_bindings(client, [resolve_login(settings, stolen.login)])
+    assert any(
+        binding.name.endswith("grants.new")
+        for binding in admin._fetch_bindings(client, [resolve_login(settings, kept.login)])
+    )
+    assert list_member_logins(settings) == [kept.login]

@@ -19,7 +19,7 @@ import httpx2
 import psutil
 import pytest
 import yaml
-from fixtures_door import HELD, Site, own_policies
+from fixtures_api import HELD, Site, own_policies
 from fixtures_kafka import RunningBroker
 from fixtures_up import running_up
 from house import ROOT
@@ -28,7 +28,7 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span
 from opentelemetry.sdk.trace import TracerProvider
 from waiting import until
 
-from sluicegate.adapters.client import Door
+from sluicegate.adapters.client import Client
 from sluicegate.clients import Agent, Reviewer
 from sluicegate.clients.operator import Operator
 from sluicegate.processors.telemetry.meters import ALARMS
@@ -63,9 +63,9 @@ import json, sys
 for line in sys.stdin:
     print(json.dumps({"jsonrpc": "2.0", "id": json.loads(line)["id"], "result": {"content": []}}), flush=True)
 """
-PATIENT_DOOR = """
-import runpy, sluicegate.api.jobs.backend as door, sluicegate.streams.process.watchdog as watchdog
-door.DRAIN_SEC_MAX = watchdog.STOP_SEC_MAX = 60  # so that the test does not depend on the machine's speed
+PATIENT_API = """
+import runpy, sluicegate.api.jobs.backend as api, sluicegate.streams.process.watchdog as watchdog
+api.DRAIN_SEC_MAX = watchdog.STOP_SEC_MAX = 60  # so that the test does not depend on the machine's speed
 runpy.run_module("sluicegate.cli.main", run_name="__main__")
 """
 
@@ -162,7 +162,7 @@ def test_a_job_is_one_trace_below_the_span_of_its_agent(site: Site) -> None:
         projector.terminate()
         until(lambda: not projector.is_running() and status(PORT + 8, "ready") == 200)
         site.approve("traced")
-        (held,) = until(lambda: [each for each in site.ken.requests() if each.kind == "output"])
+        (held,) = until(lambda: [request for request in site.ken.requests() if request.kind == "output"])
         site.ken.destroy(held.request_id, "private")
         person = "wait for a person"
         assert stages_below(current_traceparent()) == [
@@ -183,16 +183,16 @@ def test_a_job_is_one_trace_below_the_span_of_its_agent(site: Site) -> None:
 
 
 @pytest.mark.parametrize("client", ["python", "javascript", "mcp"])
-def test_the_parent_goes_through_the_door(site: Site, client: str) -> None:
+def test_the_parent_goes_through_the_api(site: Site, client: str) -> None:
     """From the current span, from the option `traceparent`, and from the `_meta` of a tool call."""
     env, stages = {**os.environ, **site.environment}, ["gate", "wait for a worker", "worker", "review"]
     with TRACER.start_as_current_span("call"):
         parent = current_traceparent()
         if client == "python":
-            Door(site.url, site.token).call("job.order.read", {"id": "o-1"}, str)
+            Client(site.url, site.token).call("job.order.read", {"id": "o-1"}, str)
     if client == "javascript":
-        script = f"""import {{ Door }} from "{ROOT}/typescript/index.js";
-            await new Door({{ traceparent: () => "{parent}" }}).call("job.order.read", {{ id: "o-1" }}, () => 1);"""
+        script = f"""import {{ Client }} from "{ROOT}/typescript/index.js";
+            await new Client({{ traceparent: () => "{parent}" }}).call("job.order.read", {{ id: "o-1" }}, () => 1);"""
         subprocess.run(["node", "--input-type=module", "-e", script], env=env, check=True, timeout=60)
     if client == "mcp":
         params = {"name": "read", "arguments": {"id": "o-1"}, "_meta": {"traceparent": parent}}
@@ -224,21 +224,21 @@ def test_a_worker_finishes_its_job_after_sigterm(site: Site, tmp_path: Path) -> 
     assert until(lambda: logged(site, "projector.0", "slow"))[0]["outcome"] == "succeeded"
 
 
-def test_a_door_finishes_its_calls_after_sigterm(site: Site) -> None:
+def test_a_api_finishes_its_calls_after_sigterm(site: Site) -> None:
     """A call that is under way still gets its decision."""
     with (
-        python(site, SPARE_PORT, "-c", PATIENT_DOOR, "run", "door", "--instance", "b") as door,
+        python(site, SPARE_PORT, "-c", PATIENT_API, "run", "api", "--instance", "b") as api,
         ThreadPoolExecutor() as pool,
     ):
         until(lambda: status(SPARE_PORT, "ready") == 200)
-        http = site.client(site.token, (site.settings.run_dir / "door-b-endpoint").read_text().strip())
+        http = site.client(site.token, (site.settings.run_dir / "api-b-endpoint").read_text().strip())
         call = pool.submit(http.post, "/v1/jobs", json={"topic": "job.worker.pay", "job_id": "drained", "wait_sec": 55})
         site.request("drained")
-        door.terminate()
+        api.terminate()
         until(lambda: status(SPARE_PORT, "ready") == 503)
         site.deny("drained")
         assert call.result().json()["state"] == "denied"
-        assert door.wait(60) == 0
+        assert api.wait(60) == 0
 
 
 def test_a_process_without_kafka_is_live_but_not_ready(site: Site) -> None:

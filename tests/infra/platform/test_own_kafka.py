@@ -20,16 +20,16 @@ from house import ROOT
 from waiting import until
 
 from bench.checkout import Checkout
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.infra import admin
-from sluicegate.infra.jars import kafka_jars
+from sluicegate.infra.jars import ensure_kafka_jars
 from sluicegate.infra.java import find_java
 from sluicegate.infra.plan.check import make_passwords
-from sluicegate.infra.plan.render import as_commands, as_removal
-from sluicegate.infra.plan.wanted import Plan, tenant_plan
-from sluicegate.infra.quotas import quotas
+from sluicegate.infra.plan.desired import Plan, plan_tenant
+from sluicegate.infra.plan.render import render_removal_script, render_script
+from sluicegate.infra.quotas import fetch_quotas
 from sluicegate.streams.kafka.connection import await_broker
-from sluicegate.streams.keys.logins import ADMIN, kafka_config, load_logins
+from sluicegate.streams.keys.logins import ADMIN, build_kafka_config, load_logins
 from sluicegate.streams.settings import Settings
 
 TOOLS = {
@@ -46,7 +46,9 @@ Apply = Callable[[str, Path], None]
 def apply(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Apply:
     """Kafka's admin: runs a script with a logins file."""
     folder = tmp_path_factory.mktemp("admin")
-    jars = os.pathsep.join(map(str, kafka_jars() + kafka_jars(Path(__file__).with_name("kafka-tools.lock"))))
+    jars = os.pathsep.join(
+        map(str, ensure_kafka_jars() + ensure_kafka_jars(Path(__file__).with_name("kafka-tools.lock")))
+    )
     quick = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
     for name, main in TOOLS.items():
         java, rest = shlex.quote(str(find_java().path)), shlex.join([*quick, "-cp", jars, main])
@@ -64,7 +66,7 @@ def apply(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempP
     def run(script: str, logins: Path) -> None:
         (folder / "plan.sh").write_text(script)
         said = _output(folder, "sh", "plan.sh", **given, LOGINS_FILE=str(logins.resolve()))
-        assert not [each for each in load_logins(logins).values() if each in said]
+        assert not [login for login in load_logins(logins).values() if login in said]
 
     return run
 
@@ -81,17 +83,17 @@ def test_kafkas_tools_make_what_up_would_make(
     """One topic and an enrolled gate's login, which has every kind of right. The script of `revoke` removes them."""
     ours = Settings(tenant="scripted", bootstrap=broker.bootstrap, run_dir=tmp_path, replication=1)
     theirs = ours.model_copy(update={"run_dir": kafka_dir})
-    whole, topic, login = tenant_plan(ours, [], ["gate@g1"]), "scripted.job.intents", "scripted.gate@g1"
-    plan = Plan({topic: whole.topics[topic]}, *whole.only([login])[1:])
+    whole, topic, login = plan_tenant(ours, [], ["gate@g1"]), "scripted.job.intents", "scripted.gate@g1"
+    plan = Plan({topic: whole.topics[topic]}, *whole.filter_logins([login])[1:])
     make_passwords(ours, plan)
-    apply(as_commands(plan), ours.logins_path)
-    client = admin.admin_client(theirs)
-    until(lambda: set(map(admin._right, admin._bindings(client, [login]))) == set(plan.rights))
-    assert {each.topic for each in admin.drift(theirs, client)} == whole.topics.keys() - {topic}
-    assert quotas(theirs)[login] == plan.logins[login]
-    await_broker(kafka_config(ours, "gate@g1"))
-    apply(as_removal(plan), ours.logins_path)
-    until(lambda: not admin._bindings(client, [login]))
+    apply(render_script(plan), ours.logins_path)
+    client = admin.connect_admin(theirs)
+    until(lambda: set(map(admin._to_right, admin._fetch_bindings(client, [login]))) == set(plan.rights))
+    assert {each.topic for each in admin.find_drift(theirs, client)} == whole.topics.keys() - {topic}
+    assert fetch_quotas(theirs)[login] == plan.logins[login]
+    await_broker(build_kafka_config(ours, "gate@g1"))
+    apply(render_removal_script(plan), ours.logins_path)
+    until(lambda: not admin._fetch_bindings(client, [login]))
 
 
 @pytest.mark.campaign
@@ -105,7 +107,7 @@ def test_from_the_plan_to_a_first_decision(
 ) -> None:
     """The steps of docs/kafka.md. Sluicegate never has the admin's password."""
     monkeypatch.chdir(tmp_path)
-    shutil.copytree(shipped_policies().parent / "first-agent", "policies")
+    shutil.copytree(get_built_in_folder().parent / "first-agent", "policies")
     Path("sluicegate.yaml").write_text(f"tenant: acme\nbootstrap: {broker.bootstrap}\nreplication: 1\n")
     cli, began = Cli(capsys), time.monotonic()
     script = cli("kafka", "plan").out
@@ -127,10 +129,10 @@ def test_from_the_plan_to_a_first_decision(
         with monkeypatch.context() as elsewhere:
             elsewhere.setenv("SLUICEGATE_CONFIG", "late.yaml")
             assert cli.submitted("late", "job.refund.card")["state"] == "waiting for approval"
-            connection = kafka_config(Settings(), "agent.late")
+            connection = build_kafka_config(Settings(), "agent.late")
         apply(cli("revoke", "agent", "late").out, Settings().logins_path)
-        theirs = admin.admin_client(Settings(run_dir=kafka_dir))
-        assert not admin._bindings(theirs, [connection["sasl.username"]])
+        theirs = admin.connect_admin(Settings(run_dir=kafka_dir))
+        assert not admin._fetch_bindings(theirs, [connection["sasl.username"]])
         assert connection["sasl.username"] not in theirs.describe_user_scram_credentials().result()
         verified = cli("verify", "--json").json()
         assert (verified["faults"], verified["kafka"]) == ([], [])
@@ -163,13 +165,13 @@ def test_opentofu_computes_the_plan(
         [each["values"]["input"] for each in resources["resources"] if each["name"] == f"kafka_{kind}"]
         for kind in ("topic", "quota", "acl", "user_scram_credential")
     )
-    assert {each["name"]: [each["partitions"], each["replication_factor"], each["config"]] for each in topics} == {
+    assert {topic["name"]: [topic["partitions"], topic["replication_factor"], topic["config"]] for topic in topics} == {
         name: list(topic.values()) for name, topic in plan["topics"].items()
     }
-    assert {each["entity_name"]: each["config"] for each in limits} == plan["logins"]
-    assert {each["username"]: each["password"] for each in logins} == load_logins(Settings().logins_path)
+    assert {limit["entity_name"]: limit["config"] for limit in limits} == plan["logins"]
+    assert {login["username"]: login["password"] for login in logins} == load_logins(Settings().logins_path)
     assert len(rights) == len(plan["rights"])
-    assert {each["acl_operation"] for each in rights} == {"Read", "Write", "Describe", "DescribeConfigs"}
+    assert {right["acl_operation"] for right in rights} == {"Read", "Write", "Describe", "DescribeConfigs"}
     assert {
         "acl_principal": "User:acme.gate",
         "acl_operation": "Write",

@@ -13,21 +13,21 @@ from typing import Any
 import pytest
 from waiting import WAIT_SEC, until
 
-from sluicegate.admin.policy_folder import shipped_policies
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.cli.main import run
 from sluicegate.clients.agent import Agent
-from sluicegate.clients.jobs.keys import keyring_of
+from sluicegate.clients.jobs.keys import create_keyring
 from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.clients.worker import Worker
-from sluicegate.infra.supervisor import Supervisor, health_url
+from sluicegate.infra.supervisor import Supervisor, build_health_url
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import KeyErased, Unavailable
 from sluicegate.schemas.events import Intent, Refused, Result
 from sluicegate.schemas.key_ids import job_key
-from sluicegate.streams.contract.registry import registry_for
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.wall_clock import now_ms
-from sluicegate.streams.keys.folder import pool_signer
+from sluicegate.streams.keys.folder import load_pool_signer
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
 
@@ -39,7 +39,7 @@ HELD = [f"held-{number}" for number in range(5)]
 
 @contextmanager
 def kafka() -> Iterator[Settings]:
-    prepared = prepare(Settings(), shipped_policies())
+    prepared = prepare(Settings(), get_built_in_folder())
     assert prepared.broker is not None
     try:
         yield prepared.settings
@@ -74,7 +74,7 @@ def assert_runs(settings: Settings, agent_id: str, job_id: str) -> None:
 def gate_health(steps: Supervisor) -> dict[str, Any]:
     with suppress(OSError):
         try:
-            answer = urllib.request.urlopen(health_url(steps.status()[0].health_port or 1), timeout=5)  # noqa: S310  # loopback
+            answer = urllib.request.urlopen(build_health_url(steps.status()[0].health_port or 1), timeout=5)  # noqa: S310  # loopback
         except urllib.error.HTTPError as not_ready:
             answer = not_ready
         with answer:
@@ -143,16 +143,18 @@ def test_jobs_go_on_after_all_hosts_were_lost(tmp_path: Path, monkeypatch: pytes
             keys.wait_ready()
             assert run(["keys", "check"]) == 0
             assert_runs(settings, LATE, "after")
-            until(lambda: {each.job_id for each in events(settings, Result)} >= set(HELD))
-            assert [(each.job_id, each.code) for each in events(settings, Refused)] == [("too-late", "payload_erased")]
-            (erased,) = [each for each in events(settings, Intent) if each.job_id == "erased"]
+            until(lambda: {event.job_id for event in events(settings, Result)} >= set(HELD))
+            assert [(event.job_id, event.code) for event in events(settings, Refused)] == [
+                ("too-late", "payload_erased")
+            ]
+            (erased,) = [event for event in events(settings, Intent) if event.job_id == "erased"]
             with pytest.raises(KeyErased):
-                keyring_of(settings, pool_signer(settings, "default")).open(erased.payload)
+                create_keyring(settings, load_pool_signer(settings, "default")).open(erased.payload)
             assert run(["verify", "--copy", "log.jsonl"]) == 0
         assert [each.restarts for each in steps.status()] == [0, 0]
     assert run(["verify", "--log", "log.jsonl", "--key-store", str(store)]) == 0
 
 
 def events(settings: Settings, cls: type) -> list[Any]:
-    codec = Codec(registry_for(""))
-    return [event for each in read_log(settings).records if isinstance(event := codec.decode(each.value), cls)]
+    codec = Codec(get_registry(""))
+    return [event for record in read_log(settings).records if isinstance(event := codec.decode(record.value), cls)]

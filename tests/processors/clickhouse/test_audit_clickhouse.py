@@ -15,10 +15,10 @@ from clickhouse_connect.driver.exceptions import DatabaseError, ProgrammingError
 from fixtures_clickhouse import project, record, sample
 
 from sluicegate.cli.main import run
-from sluicegate.processors.clickhouse.ddl import ddl
-from sluicegate.processors.clickhouse.projector import Projector, Status
-from sluicegate.processors.clickhouse.service import BODY_BYTES_MAX, Audit, AuditService
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.processors.clickhouse.ddl import build_ddl
+from sluicegate.processors.clickhouse.projector import Projector, ProjectorStatus
+from sluicegate.processors.clickhouse.service import BODY_BYTES_MAX, AuditQueries, AuditService
+from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.settings import Settings
 
 DATABASE: Final = "sluicegate_escapes"
@@ -38,14 +38,14 @@ class Answered(NamedTuple):
 class Standing:
     """In place of a projector: it stands still, so that its status can be told word for word."""
 
-    def status(self) -> Status:
-        return Status(True, 1, 3, 0, behind=7, expired=0, written_at_ms=None, complete_at_ms=1_767_225_600_000)
+    def status(self) -> ProjectorStatus:
+        return ProjectorStatus(True, 1, 3, 0, behind=7, expired=0, written_at_ms=None, complete_at_ms=1_767_225_600_000)
 
 
-class Door:
+class Client:
     """The service and a client that sends whatever it is told, well-formed or not."""
 
-    def __init__(self, service: AuditService, run_dir: Path, room: ReadingRoom) -> None:
+    def __init__(self, service: AuditService, run_dir: Path, room: AuditStore) -> None:
         self.run_dir = run_dir
         self.port = int(service.endpoint.rpartition(":")[2])
         self.token = (run_dir / "audit-token").read_text().strip()
@@ -74,10 +74,10 @@ class Door:
 
 
 @pytest.fixture(scope="module")
-def door(clickhouse_dsn: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Door]:
+def api(clickhouse_dsn: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
     """One service for all attempts, so that what one leaves behind would be met by the next."""
-    room = ReadingRoom(clickhouse_dsn, DATABASE)
-    room.prepare(ddl(DATABASE))
+    room = AuditStore(clickhouse_dsn, DATABASE)
+    room.prepare(build_ddl(DATABASE))
     given = [("j1", "ALLOW"), ("j2", "DENY"), ("j3", "DENY")]
     project(
         room,
@@ -86,17 +86,17 @@ def door(clickhouse_dsn: str, tmp_path_factory: pytest.TempPathFactory) -> Itera
             for at, (job, word) in enumerate(given)
         ],
     )
-    run_dir = tmp_path_factory.mktemp("door")
-    service = AuditService(Audit(room, cast(Projector, Standing())), Settings(run_dir=run_dir))
+    run_dir = tmp_path_factory.mktemp("api")
+    service = AuditService(AuditQueries(room, cast(Projector, Standing())), Settings(run_dir=run_dir))
     service.start()
-    yield Door(service, run_dir, room)
+    yield Client(service, run_dir, room)
     service.stop()
     room.close()
 
 
 @pytest.fixture
-def client(door: Door) -> Iterator[Any]:
-    found = clickhouse_connect.get_client(host="127.0.0.1", port=door.port, username="ada", password=door.token)
+def client(api: Client) -> Iterator[Any]:
+    found = clickhouse_connect.get_client(host="127.0.0.1", port=api.port, username="ada", password=api.token)
     yield found
     found.close()
 
@@ -239,15 +239,15 @@ ESCAPES: Final = {
 
 
 @pytest.mark.parametrize("name", ESCAPES)
-def test_nobody_gets_out(door: Door, name: str) -> None:
+def test_nobody_gets_out(api: Client, name: str) -> None:
     """Each attempt is refused for its own reason, tells and leaves nothing, and the next query is answered."""
     tried = ESCAPES[name]
-    found = door.ask(tried.body, tried.target, tried.headers, tried.method)
+    found = api.ask(tried.body, tried.target, tried.headers, tried.method)
     assert (found.status, tried.says in found.text) == (tried.status, True), found
     assert SECRET not in found.text
     assert "Set-Cookie" not in found.headers
     assert not Path(CANARY).exists()
-    assert door.ask("SELECT count() FROM events").text == "3\n"
+    assert api.ask("SELECT count() FROM events").text == "3\n"
 
 
 def test_the_client_of_clickhouse_connects_and_reads(client: Any) -> None:
@@ -265,14 +265,14 @@ def test_the_client_of_clickhouse_connects_and_reads(client: Any) -> None:
     assert client.query("SHOW TABLES").row_count > 50
 
 
-def test_the_client_is_told_what_it_may_not(client: Any, door: Door) -> None:
+def test_the_client_is_told_what_it_may_not(client: Any, api: Client) -> None:
     """A limit cannot be set, which the client knows from the start; a refusal comes with our words; so does a token."""
     with pytest.raises(ProgrammingError, match="max_execution_time is readonly"):
         client.query("SELECT 1", settings={"max_execution_time": 0})
     with pytest.raises(DatabaseError, match="must start with SELECT or WITH"):
         client.command("DROP TABLE events")
     with pytest.raises(DatabaseError, match="wrong token") as caught:
-        clickhouse_connect.get_client(host="127.0.0.1", port=door.port, username="ada", password="guess")  # noqa: S106
+        clickhouse_connect.get_client(host="127.0.0.1", port=api.port, username="ada", password="guess")  # noqa: S106
     assert caught.value.code == 516
 
 
@@ -286,35 +286,35 @@ def test_the_client_is_told_what_it_may_not(client: Any, door: Door) -> None:
         ("TabSeparatedWithNames", 'job_id\treason\nj1\ta "b"\\tc\n'),
     ],
 )
-def test_formats_at_the_end_in_the_address_or_in_a_header(door: Door, name: str, expected: str) -> None:
+def test_formats_at_the_end_in_the_address_or_in_a_header(api: Client, name: str, expected: str) -> None:
     """A format is named in any of ClickHouse's three ways, and the query comes in the address or as the body."""
     sql = "SELECT job_id, reason FROM decisions WHERE job_id = 'j1'"
     asked = [
-        door.ask(f"{sql}\n format {name};"),
-        door.ask(sql, f"/?default_format={name}&database={DATABASE}"),
-        door.ask(sql, headers={"X-ClickHouse-Format": name}),
-        door.ask(target="/?query=" + f"{sql} FORMAT {name}".replace(" ", "%20"), method="GET"),
+        api.ask(f"{sql}\n format {name};"),
+        api.ask(sql, f"/?default_format={name}&database={DATABASE}"),
+        api.ask(sql, headers={"X-ClickHouse-Format": name}),
+        api.ask(target="/?query=" + f"{sql} FORMAT {name}".replace(" ", "%20"), method="GET"),
     ]
     assert [(found.status, found.text, found.headers["X-ClickHouse-Format"]) for found in asked] == [
         (200, expected, name)
     ] * 4
 
 
-def test_a_text_that_speaks_of_formats_is_a_text(door: Door) -> None:
+def test_a_text_that_speaks_of_formats_is_a_text(api: Client) -> None:
     """What stands in quotes at the end of a query names no format."""
-    assert door.ask("SELECT 'in the format CSV'").text == "in the format CSV\n"
+    assert api.ask("SELECT 'in the format CSV'").text == "in the format CSV\n"
 
 
-def test_json_has_names_and_types(door: Door) -> None:
+def test_json_has_names_and_types(api: Client) -> None:
     """The two JSON formats that hold a whole answer are the engine's own."""
     for name, data in (("JSON", [{"n": 3}]), ("JSONCompact", [[3]])):
-        found = json.loads(door.ask(f"SELECT count() AS n FROM decisions FORMAT {name}").text)
+        found = json.loads(api.ask(f"SELECT count() AS n FROM decisions FORMAT {name}").text)
         assert (found["meta"], found["data"]) == ([{"name": "n", "type": "UInt64"}], data)
 
 
-def test_every_answer_says_how_fresh_it_is(door: Door, client: Any) -> None:
+def test_every_answer_says_how_fresh_it_is(api: Client, client: Any) -> None:
     """In headers, which the client of ClickHouse shows as a query's summary."""
-    headers = door.ask(ONE).headers
+    headers = api.ask(ONE).headers
     assert headers["X-Sluicegate-Projected-To"] == "2026-01-01T00:00:00.000Z"
     assert headers["X-Sluicegate-Behind"] == "7"
     told = client.query("SELECT 1").summary
@@ -322,10 +322,10 @@ def test_every_answer_says_how_fresh_it_is(door: Door, client: Any) -> None:
 
 
 def test_the_command_line_says_how_fresh_it_is(
-    door: Door, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    api: Client, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Beside the answer for people, within it for machines."""
-    monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(door.run_dir))
+    monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(api.run_dir))
     assert run(["audit", "query", "SELECT 1 AS one"]) == 0
     assert "ClickHouse holds the log up to 2026-01-01T00:00:00.000Z; 7 offsets are missing" in capsys.readouterr().err
     assert run(["audit", "query", "SELECT 1 AS one", "--json"]) == 0
@@ -333,19 +333,19 @@ def test_the_command_line_says_how_fresh_it_is(
     assert (told["rows"], told["projected_to"], told["behind"]) == ([{"one": 1}], "2026-01-01T00:00:00.000Z", 7)
 
 
-def test_the_token_comes_in_three_ways(door: Door) -> None:
+def test_the_token_comes_in_three_ways(api: Client) -> None:
     """As a bearer, as anybody's password, and as ClickHouse's key."""
-    basic = base64.b64encode(f"ada:{door.token}".encode()).decode()
+    basic = base64.b64encode(f"ada:{api.token}".encode()).decode()
     for headers in (
-        {"Authorization": f"Bearer {door.token}"},
+        {"Authorization": f"Bearer {api.token}"},
         {"Authorization": f"Basic {basic}"},
-        {"Authorization": "", "X-ClickHouse-User": "ada", "X-ClickHouse-Key": door.token},
+        {"Authorization": "", "X-ClickHouse-User": "ada", "X-ClickHouse-Key": api.token},
     ):
-        assert door.ask(ONE, headers=headers).text == "1\n"
+        assert api.ask(ONE, headers=headers).text == "1\n"
 
 
-def test_an_answer_is_whole_or_an_error(door: Door) -> None:
+def test_an_answer_is_whole_or_an_error(api: Client) -> None:
     """Where nothing could say that rows are missing, too many are refused."""
-    assert door.ask("SELECT number FROM numbers(10000) FORMAT CSV").text.count("\n") == 10_000
-    found = door.ask("SELECT number FROM numbers(10002) FORMAT CSV")
+    assert api.ask("SELECT number FROM numbers(10000) FORMAT CSV").text.count("\n") == 10_000
+    found = api.ask("SELECT number FROM numbers(10002) FORMAT CSV")
     assert (found.status, "Limit for result exceeded" in found.text) == (400, True)

@@ -8,10 +8,10 @@ import pytest
 from fixtures_clickhouse import project, record, rows, sample
 
 from sluicegate.processors.clickhouse.query import check_text
-from sluicegate.processors.clickhouse.service import Audit
+from sluicegate.processors.clickhouse.service import AuditQueries
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.log import clickhouse
-from sluicegate.streams.log.clickhouse import QUERY_ROWS_MAX, READERS, ReadingRoom
+from sluicegate.streams.log.clickhouse import QUERY_ROWS_MAX, READERS, AuditStore
 
 ANSWERED: Final = {
     "select 1; ": [[1]],
@@ -150,7 +150,7 @@ REFUSED: Final = (
 
 
 @pytest.fixture
-def audit(room: ReadingRoom) -> Audit:
+def audit(room: AuditStore) -> AuditQueries:
     project(
         room,
         [
@@ -159,30 +159,30 @@ def audit(room: ReadingRoom) -> Audit:
             record("job.decisions", 1, sample("Decision", job_id="j2", decision="DENY")),
         ],
     )
-    return Audit(room)
+    return AuditQueries(room)
 
 
-def test_plain_questions_are_answered(audit: Audit) -> None:
+def test_plain_questions_are_answered(audit: AuditQueries) -> None:
     """Joins, subqueries, windows, aggregates, JSON and text that looks hostile: all that only reads."""
     for sql, expected in ANSWERED.items():
         assert audit.query(sql).rows == expected, sql
 
 
-def test_everything_else_is_refused_and_leaves_no_trace(audit: Audit, room: ReadingRoom, tmp_path: Path) -> None:
+def test_everything_else_is_refused_and_leaves_no_trace(audit: AuditQueries, room: AuditStore, tmp_path: Path) -> None:
     """No write, no second statement, no file, no network, no other database, no setting: each attempt is an error."""
     canary = tmp_path / "canary"
-    tables_before = room.ask_engine("SELECT count() FROM system.tables")
+    tables_before = room.query_system("SELECT count() FROM system.tables")
     for sql in REFUSED:
         with pytest.raises(BadInput) as caught:
             print(sql, audit.query(sql.replace("{canary}", str(canary))).rows)  # noqa: T201  # names what slipped through
         assert str(caught.value), sql
         assert not canary.exists(), sql
-    assert room.ask_engine("SELECT count() FROM system.tables") == tables_before
+    assert room.query_system("SELECT count() FROM system.tables") == tables_before
     assert rows(room, "SELECT count() FROM events") == [[3]]
     assert audit.query("SELECT count() FROM events").rows == [[3]]
 
 
-def test_tables_and_their_columns_can_be_asked_for(audit: Audit) -> None:
+def test_tables_and_their_columns_can_be_asked_for(audit: AuditQueries) -> None:
     """`SHOW TABLES` and `DESCRIBE <table>` answer with names and meanings, of this tenant's database only."""
     found = {row[0]: row[1:] for row in audit.query("show tables;").rows}
     assert found["decisions"] == [0, "Decision events of job.decisions"]
@@ -195,9 +195,9 @@ def test_tables_and_their_columns_can_be_asked_for(audit: Audit) -> None:
     assert ["rules.id", "Array(String)", "id of the rule within its layer"] in columns
 
 
-def test_another_tenants_database_on_the_same_server_is_out_of_reach(audit: Audit, clickhouse_dsn: str) -> None:
+def test_another_tenants_database_on_the_same_server_is_out_of_reach(audit: AuditQueries, clickhouse_dsn: str) -> None:
     """A table is named alone, or with this tenant's database; any other database is refused by name."""
-    other = ReadingRoom(clickhouse_dsn, "sluicegate_acme")
+    other = AuditStore(clickhouse_dsn, "sluicegate_acme")
     other._writer.command("CREATE DATABASE IF NOT EXISTS sluicegate_acme")
     other._writer.command("CREATE TABLE IF NOT EXISTS sluicegate_acme.events (a Int8) ENGINE = MergeTree ORDER BY a")
     other.close()
@@ -209,7 +209,7 @@ def test_another_tenants_database_on_the_same_server_is_out_of_reach(audit: Audi
 @pytest.mark.parametrize(
     "sql", ["SELECT number FROM numbers(20000)", "SELECT * FROM (SELECT number FROM numbers(10001))"]
 )
-def test_rows_are_bounded_and_the_answer_says_so(audit: Audit, sql: str) -> None:
+def test_rows_are_bounded_and_the_answer_says_so(audit: AuditQueries, sql: str) -> None:
     """At most 10,000 rows come back; that there were more is told, not hidden."""
     found = audit.query(sql)
     assert len(found.rows) == QUERY_ROWS_MAX
@@ -217,7 +217,7 @@ def test_rows_are_bounded_and_the_answer_says_so(audit: Audit, sql: str) -> None
     assert not audit.query("SELECT number FROM numbers(10000)").truncated
 
 
-def test_a_greedy_query_ends_and_harms_nobody(audit: Audit) -> None:
+def test_a_greedy_query_ends_and_harms_nobody(audit: AuditQueries) -> None:
     """Memory and result size are bounded, and the next question gets its own answer, not the rest of the failed one."""
     for sql in ("SELECT groupArray(number) FROM numbers(2000000000)", "SELECT repeat('x', 1000000) FROM numbers(9999)"):
         with pytest.raises(BadInput, match="the query failed"):
@@ -226,27 +226,27 @@ def test_a_greedy_query_ends_and_harms_nobody(audit: Audit) -> None:
 
 
 def test_one_long_question_keeps_no_other_waiting(
-    room: ReadingRoom, audit: Audit, monkeypatch: pytest.MonkeyPatch
+    room: AuditStore, audit: AuditQueries, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each question has a connection for itself; when all are taken for too long, the next one is told so."""
     with ExitStack() as taken:
         for _ in range(READERS - 1):
-            taken.enter_context(room._reader())
+            taken.enter_context(room._borrow_reader())
         assert audit.query("SELECT 42 AS answer").rows == [[42]]
-        taken.enter_context(room._reader())
+        taken.enter_context(room._borrow_reader())
         monkeypatch.setattr(clickhouse, "QUERY_SEC_MAX", 0)
         with pytest.raises(Unavailable, match="try again later"):
             audit.query("SELECT 42 AS answer")
     assert audit.query("SELECT 42 AS answer").rows == [[42]]
 
 
-def test_time_is_bounded(room: ReadingRoom, audit: Audit, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_time_is_bounded(room: AuditStore, audit: AuditQueries, monkeypatch: pytest.MonkeyPatch) -> None:
     """A query that would run for hours ends, and the projector writes on meanwhile and after."""
     monkeypatch.setitem(clickhouse.READ_SETTINGS, "max_execution_time", 1)
-    quick = ReadingRoom(room.dsn, room.database)
+    quick = AuditStore(room.dsn, room.database)
     quick.prepare([])
     with closing(quick), pytest.raises(BadInput, match="Timeout exceeded"):
-        Audit(quick).query("SELECT count() FROM numbers(1000000000000) WHERE sipHash64(number) = 1")
+        AuditQueries(quick).query("SELECT count() FROM numbers(1000000000000) WHERE sipHash64(number) = 1")
     assert audit.query("SELECT 42 AS answer").rows == [[42]]
     project(room, [record("job.intents", 1, sample("Intent"))])
 

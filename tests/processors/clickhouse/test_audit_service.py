@@ -11,11 +11,11 @@ import pytest
 from fixtures_clickhouse import project, record, sample
 
 from sluicegate.clients.auditor import Auditor
-from sluicegate.processors.clickhouse.service import BODY_BYTES_MAX, Audit, AuditService
+from sluicegate.processors.clickhouse.service import BODY_BYTES_MAX, AuditQueries, AuditService
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.streams.keys.folder import keys_dir, write_private
+from sluicegate.streams.keys.folder import get_keys_dir, write_private
 from sluicegate.streams.keys.tls import make_service_secrets
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.settings import Settings
 
 BAD_REQUESTS: Final[tuple[tuple[str, bytes | None, int], ...]] = (
@@ -40,7 +40,7 @@ def settings(tmp_path: Path) -> Settings:
 
 
 @pytest.fixture
-def service(room: ReadingRoom, settings: Settings) -> Iterator[AuditService]:
+def service(room: AuditStore, settings: Settings) -> Iterator[AuditService]:
     project(
         room,
         [
@@ -48,7 +48,7 @@ def service(room: ReadingRoom, settings: Settings) -> Iterator[AuditService]:
             record("job.decisions", 1, sample("Decision", job_id="j & co?", decision="DENY", reason="no \u2603")),
         ],
     )
-    found = AuditService(Audit(room), settings)
+    found = AuditService(AuditQueries(room), settings)
     found.start()
     yield found
     found.stop()
@@ -135,16 +135,16 @@ def test_an_endpoint_elsewhere_is_not_asked(service: AuditService, settings: Set
         Auditor(settings).query("SELECT 1")
 
 
-def test_another_host_asks_with_certificate_and_lasting_token(room: ReadingRoom, tmp_path: Path) -> None:
+def test_another_host_asks_with_certificate_and_lasting_token(room: AuditStore, tmp_path: Path) -> None:
     """It needs those two files and nothing else, and another token gets nothing."""
     here = Settings(run_dir=tmp_path / "here", audit_host="127.0.0.2")
     make_service_secrets(here)
-    with AuditService(Audit(room), here) as service:
+    with AuditService(AuditQueries(room), here) as service:
         service.start()
         there = Settings(run_dir=tmp_path / "there", audit_url=f"https://127.0.0.2:{service.network_port}")
         for name in ("audit.crt", "audit.token"):
-            write_private(keys_dir(there) / name, (keys_dir(here) / name).read_bytes())
+            write_private(get_keys_dir(there) / name, (get_keys_dir(here) / name).read_bytes())
         assert Auditor(there).query("SELECT 1").rows == [[1]]
-        write_private(keys_dir(there) / "audit.token", b"x" * 43)
+        write_private(get_keys_dir(there) / "audit.token", b"x" * 43)
         with pytest.raises(Unavailable, match="wrong token"):
             Auditor(there).query("SELECT 1")

@@ -9,8 +9,8 @@ from fixtures_clickhouse import project, rows
 from world import CODEC, World, ids
 
 from sluicegate.schemas.events import Ended, Grant
-from sluicegate.streams.contract.partitioner import partition_for
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.log.clickhouse import AuditStore
 
 UNPERMITTED: Final = "SELECT job_id, attempt, worker_id, log_topic, why FROM executions_without_grant"
 
@@ -26,12 +26,12 @@ def made_up(grant: Grant, **changes: Any) -> Grant:
     return msgspec.structs.replace(grant, grant_id="made-up", **changes)
 
 
-def found(room: ReadingRoom, world: World, sql: str) -> list[list[Any]]:
+def found(room: AuditStore, world: World, sql: str) -> list[list[Any]]:
     project(room, world.records())
     return rows(room, sql)
 
 
-def test_a_start_under_a_grant_that_is_over_is_found(room: ReadingRoom) -> None:
+def test_a_start_under_a_grant_that_is_over_is_found(room: AuditStore) -> None:
     """Its attempt had lapsed and the next one was granted; what starts under that one is permitted."""
     world = World()
     first = granted(world, "j")
@@ -44,7 +44,7 @@ def test_a_start_under_a_grant_that_is_over_is_found(room: ReadingRoom) -> None:
     assert found(room, world, UNPERMITTED) == [["j", 1, "late", "job.starts", why]]
 
 
-def test_a_slow_workers_late_output_is_no_unpermitted_start(room: ReadingRoom) -> None:
+def test_a_slow_workers_late_output_is_no_unpermitted_start(room: AuditStore) -> None:
     """It had started in time, was given up as lost, and spoke when another worker was at it."""
     world = World()
     first = granted(world, "j")
@@ -59,7 +59,7 @@ def test_a_slow_workers_late_output_is_no_unpermitted_start(room: ReadingRoom) -
     assert rows(room, UNPERMITTED) == []
 
 
-def test_who_never_said_that_it_started_is_found(room: ReadingRoom) -> None:
+def test_who_never_said_that_it_started_is_found(room: AuditStore) -> None:
     """An output, or the word that it is done, says that something ran: one row, under a made-up or another's grant."""
     world = World()
     grant = granted(world, "real")
@@ -76,18 +76,18 @@ def test_who_never_said_that_it_started_is_found(room: ReadingRoom) -> None:
     ]
 
 
-def test_who_ended_on_a_foreign_partition_is_found(room: ReadingRoom) -> None:
+def test_who_ended_on_a_foreign_partition_is_found(room: AuditStore) -> None:
     """What does not belong there is refused before anybody reads which grant it names: its place tells."""
     world = World()
     grant = made_up(granted(world, "j"))
     ended = Ended(**ids(grant), worker_id="rogue", outcome="finished")
     key = grant.agent_id.encode()
-    world.log.produce("job.starts", key, CODEC.encode(ended), partition=(partition_for(key, 3) + 1) % 3)
+    world.log.produce("job.starts", key, CODEC.encode(ended), partition=(choose_partition(key, 3) + 1) % 3)
     world.run()
     assert [row[:3] for row in found(room, world, UNPERMITTED)] == [["j", 1, "rogue"]]
 
 
-def test_only_the_second_of_two_starts_is_found(room: ReadingRoom) -> None:
+def test_only_the_second_of_two_starts_is_found(room: AuditStore) -> None:
     """A worker that writes its start twice had a grant for the first: the refusal names the place of the other."""
     world = World()
     grant = granted(world, "j")
@@ -97,7 +97,7 @@ def test_only_the_second_of_two_starts_is_found(room: ReadingRoom) -> None:
     assert rows(room, "SELECT log_offset FROM executions_without_grant") == starts[1:]
 
 
-def test_a_made_up_start_hides_no_approved_job(room: ReadingRoom) -> None:
+def test_a_made_up_start_hides_no_approved_job(room: AuditStore) -> None:
     """Only a start under the gate's own grant says that a job ran: anybody with a worker's login can write another."""
     world = World()
     for job_id in ("ran", "waits"):

@@ -5,7 +5,7 @@ from fixtures_clickhouse import CODEC, project, record, rows, sample
 
 from sluicegate.processors.clickhouse.projection import Batch
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.clickhouse import AuditStore
 
 LOG = [
     *[record("job.intents", at, sample("Intent", job_id=f"j{at}")) for at in range(5)],
@@ -16,20 +16,20 @@ LOG = [
 ]
 
 
-def counts(room: ReadingRoom) -> list[int]:
+def counts(room: AuditStore) -> list[int]:
     """Plain counts, no FINAL: events, intents, decisions, granted."""
     return [rows(room, f"SELECT count() FROM {table}")[0][0] for table in ("events", "intents", "decisions", "granted")]
 
 
 @pytest.mark.parametrize("written", [0, 1, 2, 3, 4])
-def test_a_crash_between_any_two_writes_doubles_and_loses_nothing(room: ReadingRoom, written: int) -> None:
+def test_a_crash_between_any_two_writes_doubles_and_loses_nothing(room: AuditStore, written: int) -> None:
     """Whatever of a batch was written when the process died, the next one brings every count to the log's."""
     project(room, LOG, until=written)
     project(room, LOG)
     assert counts(room) == [len(LOG), 8, 3, 2]
 
 
-def test_a_second_crash_in_the_same_place_is_no_different(room: ReadingRoom) -> None:
+def test_a_second_crash_in_the_same_place_is_no_different(room: AuditStore) -> None:
     """Dying twice before `events` is written leaves single rows all the same."""
     project(room, LOG, until=2)
     project(room, LOG, until=3)
@@ -37,7 +37,7 @@ def test_a_second_crash_in_the_same_place_is_no_different(room: ReadingRoom) -> 
     assert counts(room) == [len(LOG), 8, 3, 2]
 
 
-def test_a_crash_in_a_later_batch_spares_the_earlier(room: ReadingRoom) -> None:
+def test_a_crash_in_a_later_batch_spares_the_earlier(room: AuditStore) -> None:
     """Typed rows ahead of `events` are known by their place; those below it are never asked about again."""
     half = [one for one in LOG if one.offset < 2]
     project(room, half)
@@ -47,26 +47,26 @@ def test_a_crash_in_a_later_batch_spares_the_earlier(room: ReadingRoom) -> None:
     assert counts(room) == [len(LOG), 8, 3, 2]
 
 
-def test_the_whole_log_again_changes_nothing(room: ReadingRoom) -> None:
+def test_the_whole_log_again_changes_nothing(room: AuditStore) -> None:
     """Projecting what is projected writes no row."""
     project(room, LOG)
     project(room, LOG)
     assert counts(room) == [len(LOG), 8, 3, 2]
-    assert room.resume() == {("job.intents", 0): 6, ("job.intents", 1): 3, ("job.decisions", 0): 5}
+    assert room.find_resume_point() == {("job.intents", 0): 6, ("job.intents", 1): 3, ("job.decisions", 0): 5}
 
 
-def test_a_repeated_batch_changes_nothing(room: ReadingRoom) -> None:
+def test_a_repeated_batch_changes_nothing(room: AuditStore) -> None:
     """Also if its writer has not asked where to resume, and if it overlaps another batch only in part."""
     for records in (LOG[2:7], LOG, LOG):
         batch = Batch()
         for one in records:
             batch.add(one, CODEC)
-        for write in batch.writes():
+        for write in batch.build_inserts():
             room.insert_missing(*write)
     assert counts(room) == [len(LOG), 8, 3, 2]
 
 
-def test_places_are_told_apart_by_topic_partition_and_offset(room: ReadingRoom) -> None:
+def test_places_are_told_apart_by_topic_partition_and_offset(room: AuditStore) -> None:
     """The same offset in another partition or topic is another record."""
 
     def at(partition: int, topic: str) -> Record:

@@ -19,14 +19,14 @@ from waiting import until
 
 from sluicegate.clients.auditor import Auditor
 from sluicegate.processors.clickhouse.projector import Projector
-from sluicegate.processors.clickhouse.service import Audit
+from sluicegate.processors.clickhouse.service import AuditQueries
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
-from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.keys.logins import kafka_config
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.settings import Settings
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 DRAIN_SEC: Final = 60.0
 TOPICS_AND_TABLES: Final = {"job.intents": "intents", "job.starts": "started", "job.results": "results"}
@@ -34,9 +34,9 @@ PROCESS: Final = ROOT / "tests" / "support" / "projector_process.py"
 
 
 @contextmanager
-def running(settings: Settings, room: ReadingRoom) -> Iterator[Projector]:
+def running(settings: Settings, room: AuditStore) -> Iterator[Projector]:
     """A projector at work under the login `projector`, in a thread."""
-    projector = Projector(kafka_config(settings, "projector"), settings.tenant, room, CODEC)
+    projector = Projector(build_kafka_config(settings, "projector"), settings.tenant, room, CODEC)
     stop = threading.Event()
     thread = threading.Thread(target=projector.run, args=(stop,), daemon=True)
     thread.start()
@@ -52,12 +52,12 @@ class Writer:
 
     def __init__(self, settings: Settings) -> None:
         self._tenant = settings.tenant
-        self._config = {**kafka_config(settings, "admin"), "linger.ms": 5}
+        self._config = {**build_kafka_config(settings, "admin"), "linger.ms": 5}
         self._plain = Producer(self._config)
 
     def write(self, topic: str, value: bytes, producer: Producer | None = None, partition: int = 0) -> None:
         (self._plain if producer is None else producer).produce(
-            physical(self._tenant, topic), value, b"agent-1", partition=partition
+            to_kafka_name(self._tenant, topic), value, b"agent-1", partition=partition
         )
 
     def flush(self) -> None:
@@ -75,7 +75,7 @@ class Writer:
             producer.abort_transaction(30)
 
 
-def test_the_store_holds_what_is_committed_and_nothing_else(tenant: TenantFactory, room: ReadingRoom) -> None:
+def test_the_store_holds_what_is_committed_and_nothing_else(tenant: TenantFactory, room: AuditStore) -> None:
     """Committed records of every topic are projected, junk too; aborted ones never; coverage reaches the log's end."""
     settings = tenant(partitions=3)
     writer = Writer(settings)
@@ -107,12 +107,12 @@ def now() -> str:
     return datetime.now(UTC).isoformat(timespec="milliseconds")
 
 
-def test_an_answer_says_how_fresh_it_is(tenant: TenantFactory, room: ReadingRoom) -> None:
+def test_an_answer_says_how_fresh_it_is(tenant: TenantFactory, room: AuditStore) -> None:
     """Up to when all of the log is projected, and how much is not: what an open transaction holds back is not there."""
     settings = tenant()
     writer = Writer(settings)
     with running(settings, room) as projector:
-        audit = Audit(room, projector)
+        audit = AuditQueries(room, projector)
         began = now()
         assert projector.drain(DRAIN_SEC)
         found = audit.query("SELECT 1")
@@ -129,11 +129,11 @@ def test_an_answer_says_how_fresh_it_is(tenant: TenantFactory, room: ReadingRoom
         writer.transaction(held_back, commit=True)
         ended = now()
         assert projector.drain(DRAIN_SEC)
-        found = audit.timeline("j")
+        found = audit.get_timeline("j")
         assert (found.behind, str(found.projected_to) >= ended[:23]) == (0, True)
 
 
-def test_a_new_projector_goes_on_where_events_end(tenant: TenantFactory, room: ReadingRoom) -> None:
+def test_a_new_projector_goes_on_where_events_end(tenant: TenantFactory, room: AuditStore) -> None:
     """No offsets are kept in Kafka: the next projector reads on from what ClickHouse holds, each record once."""
     settings = tenant()
     writer = Writer(settings)
@@ -148,7 +148,7 @@ def test_a_new_projector_goes_on_where_events_end(tenant: TenantFactory, room: R
 
 
 def test_a_full_batch_is_written_at_once(
-    tenant: TenantFactory, room: ReadingRoom, monkeypatch: pytest.MonkeyPatch
+    tenant: TenantFactory, room: AuditStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With a backlog the projector does not wait between two writes."""
     for name, value in {"WRITE_EVERY_SEC": 3_600, "BATCH_ROWS_MAX": 1}.items():
@@ -164,19 +164,19 @@ def test_a_full_batch_is_written_at_once(
         until(lambda: projector.status().events == 2)
 
 
-def test_a_store_takes_one_log_only(tenant: TenantFactory, room: ReadingRoom) -> None:
+def test_a_store_takes_one_log_only(tenant: TenantFactory, room: AuditStore) -> None:
     """Another tenant's log is refused, and so is a log that ends before what was projected of it."""
     first, second = tenant(), tenant()
     with running(first, room) as projector:
         assert projector.drain(DRAIN_SEC)
     with pytest.raises(InvariantBroken, match="belongs to cluster"):
-        Projector(kafka_config(second, "projector"), second.tenant, room, CODEC).run(threading.Event())
+        Projector(build_kafka_config(second, "projector"), second.tenant, room, CODEC).run(threading.Event())
     room.insert("events", ["topic", "partition", "offset"], [["job.intents"], [0], [7]])
     with pytest.raises(InvariantBroken, match=r"`job\.intents/0` up to offset 8, but Kafka ends at 0"):
-        Projector(kafka_config(first, "projector"), first.tenant, room, CODEC).run(threading.Event())
+        Projector(build_kafka_config(first, "projector"), first.tenant, room, CODEC).run(threading.Event())
 
 
-def test_waiting_for_an_ended_projector_is_an_error(tenant: TenantFactory, room: ReadingRoom) -> None:
+def test_waiting_for_an_ended_projector_is_an_error(tenant: TenantFactory, room: AuditStore) -> None:
     """Nobody waits for a projection that has ended: that is said at once."""
     settings = tenant()
     with running(settings, room) as projector:

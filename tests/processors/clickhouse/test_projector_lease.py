@@ -14,18 +14,18 @@ from waiting import until
 from sluicegate.processors.clickhouse.lease import Lease
 from sluicegate.processors.clickhouse.projector import Projector
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.streams.keys.logins import kafka_config
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.kafka
 
 
 def lease_of(settings: Settings, store_id: str = "one") -> closing[Lease]:
-    return closing(Lease(kafka_config(settings, "projector"), settings.tenant, store_id))
+    return closing(Lease(build_kafka_config(settings, "projector"), settings.tenant, store_id))
 
 
-def test_a_projector_without_the_lease_writes_nothing(tenant: TenantFactory, room: ReadingRoom) -> None:
+def test_a_projector_without_the_lease_writes_nothing(tenant: TenantFactory, room: AuditStore) -> None:
     """Such as one that was frozen for long. A newcomer takes nothing from the holder, nor does another database."""
     settings, stop = tenant(services=("projector",)), threading.Event()
     writer = Writer(settings)
@@ -38,5 +38,5 @@ def test_a_projector_without_the_lease_writes_nothing(tenant: TenantFactory, roo
             first.renew()
             second._renew_sec_max = 0.5
             with pytest.raises(Unavailable, match="another projector has the lease"):
-                Projector(kafka_config(settings, "projector"), settings.tenant, room, CODEC, second).run(stop)
+                Projector(build_kafka_config(settings, "projector"), settings.tenant, room, CODEC, second).run(stop)
     assert rows(room, "SELECT count() FROM intents") == rows(room, "SELECT count() FROM events") == [[0]]

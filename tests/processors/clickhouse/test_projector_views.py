@@ -4,12 +4,12 @@ from typing import Final
 
 from fixtures_clickhouse import project, record, rows, sample
 
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.clickhouse import AuditStore
 
 GRANT: Final[dict[str, object]] = {"agent_id": "a", "job_id": "j", "attempt": 1, "grant_id": "g"}
 
 
-def test_a_timeline_holds_all_of_one_job_in_order(room: ReadingRoom) -> None:
+def test_a_timeline_holds_all_of_one_job_in_order(room: AuditStore) -> None:
     """Every event about a job is in its timeline by append time, verdicts too, which name only the request."""
     project(
         room,
@@ -31,7 +31,7 @@ def test_a_timeline_holds_all_of_one_job_in_order(room: ReadingRoom) -> None:
     assert found[5][1:] == ["denied", "some by", "not on a Friday"]
 
 
-def test_a_timeline_tells_what_was_drawn_and_found(room: ReadingRoom) -> None:
+def test_a_timeline_tells_what_was_drawn_and_found(room: AuditStore) -> None:
     """A draw, the finding on it with its note and who said so, and the level that it cost."""
     drawn, found = sample("AuditDrawn", job_id="j", drawn=True), sample("AuditDrawn", job_id="k", drawn=False)
     said = {"finding": "wrong", "by": "person/ines", "note": "another customer"}
@@ -60,7 +60,7 @@ def test_a_timeline_tells_what_was_drawn_and_found(room: ReadingRoom) -> None:
     assert rows(room, "SELECT outcome FROM job_timeline WHERE job_id = 'k'") == [["not drawn"]]
 
 
-def test_runs_under_break_glass_stand_with_who_broke_it_and_their_review(room: ReadingRoom) -> None:
+def test_runs_under_break_glass_stand_with_who_broke_it_and_their_review(room: AuditStore) -> None:
     """One row a run: the command's signer and reason, and what the review said, open while nobody has said anything."""
     glass = {"break_glass": "c-1", "decision": "REQUIRE_APPROVAL"}
     project(
@@ -85,7 +85,7 @@ def test_runs_under_break_glass_stand_with_who_broke_it_and_their_review(room: R
     assert found == [["j", "person/rosa", "fire", "approved"], ["k", "person/rosa", "fire", "open"]]
 
 
-def test_decisions_are_counted_by_rule(room: ReadingRoom) -> None:
+def test_decisions_are_counted_by_rule(room: AuditStore) -> None:
     """A decision counts under each determining rule, and under `default` when there is none."""
     rule = {"layer": "safety-policy", "content_hash": "c", "decision": "DENY", "reason": None}
     project(
@@ -113,7 +113,7 @@ def verdict(**given: object) -> dict[str, object]:
     return {**found, "policy_snapshot": "v1:abcdef", "job_hash": "h", "reason": None, "constraints": "{}", **given}
 
 
-def test_an_approval_stands_with_its_evidence(room: ReadingRoom) -> None:
+def test_an_approval_stands_with_its_evidence(room: AuditStore) -> None:
     """A resolution's row names who, when, under which snapshot, of which hash; nothing is missing."""
     project(
         room,
@@ -130,7 +130,7 @@ def test_an_approval_stands_with_its_evidence(room: ReadingRoom) -> None:
     assert found == [["ines", "2026-01-01T00:00:00.000Z", "v1:abcdef", "h", 1, []]]
 
 
-def test_missing_evidence_is_named(room: ReadingRoom) -> None:
+def test_missing_evidence_is_named(room: AuditStore) -> None:
     """What the contract asks for and a verdict lacks is named; another job's hash does not match."""
     bare = verdict(approver_id="", decision_ts_ms=0, policy_snapshot="", job_hash="other")
     project(
@@ -144,14 +144,14 @@ def test_missing_evidence_is_named(room: ReadingRoom) -> None:
     assert found == [[0, ["policy_snapshot", "approver_id", "decision_ts"]]]
 
 
-def test_an_expired_request_is_listed_without_a_person(room: ReadingRoom) -> None:
+def test_an_expired_request_is_listed_without_a_person(room: AuditStore) -> None:
     """A resolution that nobody decided has a row, and no approver."""
     project(room, [record("approval.resolutions", 0, sample("Resolution", outcome="expired", verdicts=[]))])
     found = rows(room, "SELECT outcome, approver_id, evidence_missing FROM approvals_with_evidence")
     assert found == [["expired", "", []]]
 
 
-def test_a_granted_start_is_no_finding(room: ReadingRoom) -> None:
+def test_a_granted_start_is_no_finding(room: AuditStore) -> None:
     """A start under the very grant that the gate journalled is not listed, wherever the two stand in the log."""
     project(
         room,
@@ -160,7 +160,7 @@ def test_a_granted_start_is_no_finding(room: ReadingRoom) -> None:
     assert rows(room, "SELECT count() FROM executions_without_grant") == [[0]]
 
 
-def test_a_start_without_its_grant_is_found(room: ReadingRoom) -> None:
+def test_a_start_without_its_grant_is_found(room: AuditStore) -> None:
     """Another agent's, job's, attempt's or grant's start is listed, each of the four, even when the rest agrees."""
     project(room, [record("job.decisions", 0, sample("Granted", **GRANT))])
     others: list[dict[str, object]] = [{"agent_id": "b"}, {"job_id": "k"}, {"attempt": 2}, {"grant_id": "h"}]
@@ -168,7 +168,7 @@ def test_a_start_without_its_grant_is_found(room: ReadingRoom) -> None:
     assert rows(room, "SELECT log_offset FROM executions_without_grant ORDER BY log_offset") == [[0], [1], [2], [3]]
 
 
-def test_a_start_that_was_refused_is_found(room: ReadingRoom) -> None:
+def test_a_start_that_was_refused_is_found(room: AuditStore) -> None:
     """The gate had given the grant, and it permitted nothing any more: the row says why, of that worker only."""
     said = {
         "subject": "start",
@@ -190,7 +190,7 @@ def test_a_start_that_was_refused_is_found(room: ReadingRoom) -> None:
     assert rows(room, "SELECT worker_id, why FROM executions_without_grant") == [["late", "revoked"]]
 
 
-def test_coverage_tells_how_far_each_partition_is(room: ReadingRoom) -> None:
+def test_coverage_tells_how_far_each_partition_is(room: AuditStore) -> None:
     """Coverage counts a partition's events, and what of its log is not projected yet; the latest measure counts."""
     project(room, [record("job.intents", at, sample("Intent")) for at in range(3)])
     names = ["topic", "partition", "projected_to", "log_end", "measured_at"]

@@ -13,25 +13,25 @@ import pytest
 from auditors_page import PAGE, QUESTION
 from fixtures_clickhouse import CODEC, project, record, rows, sample
 
-from sluicegate.admin.verify_log import verify_room
+from sluicegate.admin.verify_log import verify_audit_store
 from sluicegate.cli.main import run
 from sluicegate.clients.auditor import Auditor
-from sluicegate.processors.clickhouse.ddl import ddl
-from sluicegate.processors.clickhouse.service import Audit, AuditService
+from sluicegate.processors.clickhouse.ddl import build_ddl
+from sluicegate.processors.clickhouse.service import AuditQueries, AuditService
 from sluicegate.processors.clickhouse.views import VIEWS
-from sluicegate.processors.verify.report import Report
+from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.log.clickhouse import ReadingRoom
-from sluicegate.streams.log.clickhouse_plan import server_plan
+from sluicegate.streams.log.clickhouse import AuditStore
+from sluicegate.streams.log.clickhouse_plan import plan_server
 from sluicegate.streams.log.reading import Log
 from sluicegate.streams.settings import Settings
 
 
-def test_a_server_is_written_and_read_like_the_embedded_store(room: ReadingRoom) -> None:
+def test_a_server_is_written_and_read_like_the_embedded_store(room: AuditStore) -> None:
     """Tables, views, rows, formats, limits, refusals and the queries of docs/audit.md are the same by DSN."""
     project(room, [record("job.decisions", at, sample("Decision", job_id=f"j{at}")) for at in range(3)])
-    audit = Audit(room)
+    audit = AuditQueries(room)
     assert audit.query("SELECT count() AS n FROM decisions").rows == [[3]]
     assert audit.query_as("CSV", "SELECT job_id FROM decisions ORDER BY job_id LIMIT 1") == b'"j0"\n'
     assert [view for view in VIEWS if not audit.query(f"SELECT * FROM {view}").columns] == []
@@ -40,12 +40,12 @@ def test_a_server_is_written_and_read_like_the_embedded_store(room: ReadingRoom)
     for sql in ("SELECT * FROM system.tables", "SELECT * FROM file('/etc/passwd')", "SELECT hostName()"):
         with pytest.raises(BadInput):
             audit.query(sql)
-    assert room.resume() == {("job.decisions", 0): 3}
+    assert room.find_resume_point() == {("job.decisions", 0): 3}
 
 
 @pytest.mark.parametrize("cluster", ["", "eu-1"])
 def test_clickhouse_can_parse_the_plan(
-    cluster: str, room: ReadingRoom, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    cluster: str, room: AuditStore, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Each statement goes to all servers of the cluster, and the password appears only as its hash."""
     given = {"TENANT": "acme-eu", "CLICKHOUSE_CLUSTER": cluster, "CLICKHOUSE_DSN": "https://acme:top%27secret@host"}
@@ -66,13 +66,13 @@ def test_clickhouse_can_parse_the_plan(
 def test_the_plan_needs_a_user_of_its_own(dsn: str) -> None:
     """Nobody without a password or with everybody's name gets the tenant's rights, and no name becomes SQL."""
     with pytest.raises(BadInput, match="must name a user"):
-        server_plan(Settings(clickhouse_dsn=dsn), "00")
+        plan_server(Settings(clickhouse_dsn=dsn), "00")
 
 
-def test_tables_on_one_server_are_not_taken_for_replicated(room: ReadingRoom) -> None:
+def test_tables_on_one_server_are_not_taken_for_replicated(room: AuditStore) -> None:
     """Setting `clickhouse_cluster` later does not copy them, and the projector says so."""
-    with closing(ReadingRoom(room.dsn, room.database)) as again, pytest.raises(Unavailable, match="not replicated"):
-        again.prepare(ddl(room.database, replicated=True))
+    with closing(AuditStore(room.dsn, room.database)) as again, pytest.raises(Unavailable, match="not replicated"):
+        again.prepare(build_ddl(room.database, replicated=True))
 
 
 def aged(days: float, topic: str, offset: int, name: str, **fields: str) -> Record:
@@ -93,28 +93,28 @@ ENDS = {(each.topic, 0): each.offset + 1 for each in LOG}
 
 
 @pytest.fixture(scope="module")
-def month(clickhouse_dsn: str) -> Iterator[ReadingRoom]:
+def month(clickhouse_dsn: str) -> Iterator[AuditStore]:
     """`LOG` in tables that were then told to keep 30 days."""
-    with closing(ReadingRoom(clickhouse_dsn, "sluicegate_month")) as room:
-        room.prepare(ddl(room.database, retention_days=30))
+    with closing(AuditStore(clickhouse_dsn, "sluicegate_month")) as room:
+        room.prepare(build_ddl(room.database, retention_days=30))
         project(room, LOG)
         covered = [(*place, end) for place, end in ENDS.items()]
         room.insert("log_ends", ["topic", "partition", "projected_to"], list(zip(*covered, strict=True)))
-        room.retain(30)
-        for table in room.filled():  # what ClickHouse does by itself within hours
+        room.set_retention(30)
+        for table in room.list_nonempty_tables():  # what ClickHouse does by itself within hours
             room._writer.command(f"OPTIMIZE TABLE {room.database}.{table} FINAL")
         yield room
 
 
-def test_old_rows_go_but_for_commands_and_are_not_copied_again(month: ReadingRoom) -> None:
+def test_old_rows_go_but_for_commands_and_are_not_copied_again(month: AuditStore) -> None:
     """Also of a partition that has no row left."""
     left = rows(month, "SELECT type, count() FROM events GROUP BY type ORDER BY type")
     assert left == [["Command", 1], ["Granted", 1], ["Started", 3]]
     assert rows(month, "SELECT (SELECT count() FROM commands), (SELECT count() FROM intents)") == [[1, 0]]
-    assert month.resume() == ENDS
+    assert month.find_resume_point() == ENDS
 
 
-def test_a_deleted_grant_accuses_nobody(month: ReadingRoom) -> None:
+def test_a_deleted_grant_accuses_nobody(month: AuditStore) -> None:
     """A start that never had a grant is still shown."""
     assert rows(month, "SELECT job_id FROM executions_without_grant") == [["forged"]]
 
@@ -123,25 +123,25 @@ def test_a_deleted_grant_accuses_nobody(month: ReadingRoom) -> None:
     ("days", "expired", "missing"), [(30, 2, []), (35, 1, ["job.decisions"]), (0, 0, ["job.decisions", "job.intents"])]
 )
 def test_verify_excuses_only_what_its_own_retention_explains(
-    days: int, expired: int, missing: list[str], month: ReadingRoom, tmp_path: Path
+    days: int, expired: int, missing: list[str], month: AuditStore, tmp_path: Path
 ) -> None:
     """Whatever the tables say about their retention. A missing command is a fault at any age."""
-    report = Report(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
+    report = VerifyReport(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
     log = Log("default", 1, {}, ENDS, [*LOG, aged(401, "control.commands", 0, "Command")])
-    with AuditService(Audit(month), Settings(run_dir=tmp_path)) as service:
+    with AuditService(AuditQueries(month), Settings(run_dir=tmp_path)) as service:
         service.start()
-        found = verify_room(Auditor(Settings(run_dir=tmp_path)), CODEC, log, lambda: ENDS, report, days)
+        found = verify_audit_store(Auditor(Settings(run_dir=tmp_path)), CODEC, log, lambda: ENDS, report, days)
     assert found.expired == expired
-    faults = {(each.kind, each.topic) for each in report.faults}
+    faults = {(fault.kind, fault.topic) for fault in report.faults}
     assert faults == {("row_missing", topic) for topic in ["control.commands", *missing]}
 
 
-def test_a_retention_is_set_once_and_can_be_ended(month: ReadingRoom) -> None:
+def test_a_retention_is_set_once_and_can_be_ended(month: AuditStore) -> None:
     """A restart rewrites no table."""
     mutations = "SELECT count() FROM system.mutations WHERE database = currentDatabase()"
-    before = month.ask_engine(mutations)
-    month.retain(30)
-    assert month.ask_engine(mutations) == before
-    month.retain(0)
-    assert [table for table, engine in month._engines().items() if "TTL" in engine] == []
-    month.retain(30)
+    before = month.query_system(mutations)
+    month.set_retention(30)
+    assert month.query_system(mutations) == before
+    month.set_retention(0)
+    assert [table for table, engine in month._read_engines().items() if "TTL" in engine] == []
+    month.set_retention(30)

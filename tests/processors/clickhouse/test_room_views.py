@@ -9,7 +9,7 @@ from typing import Final
 from fixtures_clickhouse import project, record, rows, sample
 
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.clickhouse import AuditStore
 
 JOB: Final[dict[str, object]] = {"agent_id": "a", "job_id": "j"}
 GRANT: Final[dict[str, object]] = {**JOB, "attempt": 1, "grant_id": "g"}
@@ -26,7 +26,7 @@ def approved(offset: int, **given: object) -> Record:
     return record("approval.resolutions", offset, event)
 
 
-def test_each_denied_job_stands_with_what_must_be_nothing(room: ReadingRoom) -> None:
+def test_each_denied_job_stands_with_what_must_be_nothing(room: AuditStore) -> None:
     """Denied by policy or by a person: no start, no grant, no result; who is not denied is not listed."""
     project(
         room,
@@ -41,7 +41,7 @@ def test_each_denied_job_stands_with_what_must_be_nothing(room: ReadingRoom) -> 
     assert rows(room, PROOF) == [["j", "policy", 0, 0, 0], ["k", "person/mei", 0, 0, 0]]
 
 
-def test_a_denied_job_that_was_started_is_found(room: ReadingRoom) -> None:
+def test_a_denied_job_that_was_started_is_found(room: AuditStore) -> None:
     """A start, a grant or a result of a denied job is counted beside it, and another agent's job of that id is not."""
     project(
         room,
@@ -57,7 +57,7 @@ def test_a_denied_job_that_was_started_is_found(room: ReadingRoom) -> None:
     assert rows(room, PROOF) == [["j", "policy", 2, 1, 1]]
 
 
-def test_a_further_attempt_that_was_denied_is_no_denied_job(room: ReadingRoom) -> None:
+def test_a_further_attempt_that_was_denied_is_no_denied_job(room: AuditStore) -> None:
     """What ran with permission, was lost, and may not run again has not "run although denied"."""
     project(
         room,
@@ -70,7 +70,7 @@ def test_a_further_attempt_that_was_denied_is_no_denied_job(room: ReadingRoom) -
     assert rows(room, PROOF) == []
 
 
-def test_a_job_that_was_granted_after_its_denial_is_found(room: ReadingRoom) -> None:
+def test_a_job_that_was_granted_after_its_denial_is_found(room: AuditStore) -> None:
     """That it had run with permission before does not hide it."""
     again = {**GRANT, "attempt": 2, "grant_id": "h"}
     project(
@@ -85,7 +85,7 @@ def test_a_job_that_was_granted_after_its_denial_is_found(room: ReadingRoom) -> 
     assert rows(room, PROOF) == [["j", "person/mei", 1, 2, 0]]
 
 
-def test_what_was_approved_and_never_started_says_what_became_of_it(room: ReadingRoom) -> None:
+def test_what_was_approved_and_never_started_says_what_became_of_it(room: AuditStore) -> None:
     """Each with the people who approved it; one that has started is not listed."""
     jobs = ["granted", "lapsed", "ran", "refused", "waits"]
     project(
@@ -108,7 +108,7 @@ def test_what_was_approved_and_never_started_says_what_became_of_it(room: Readin
     ]
 
 
-def test_an_attempt_stands_with_its_end_and_its_review(room: ReadingRoom) -> None:
+def test_an_attempt_stands_with_its_end_and_its_review(room: AuditStore) -> None:
     """One row a grant: who took it, how it ended, what review said, and which limits were tried."""
     grants = {"g": "ran", "h": "lost", "i": "runs", "k": "waits"}
     project(
@@ -140,7 +140,7 @@ def test_an_attempt_stands_with_its_end_and_its_review(room: ReadingRoom) -> Non
     ]
 
 
-def test_a_level_is_held_from_one_change_to_the_next(room: ReadingRoom) -> None:
+def test_a_level_is_held_from_one_change_to_the_next(room: AuditStore) -> None:
     """By agent and domain; being asked for a level changes none; the last one holds on."""
     changes = [("a", "promoted", 1, None), ("a", "requested", 2, None), ("a", "demoted", 0, None), ("a", "set", 3, "x")]
     project(
@@ -162,7 +162,7 @@ def test_a_level_is_held_from_one_change_to_the_next(room: ReadingRoom) -> None:
     ]
 
 
-def test_the_first_level_is_the_one_that_was_judged_by(room: ReadingRoom) -> None:
+def test_the_first_level_is_the_one_that_was_judged_by(room: AuditStore) -> None:
     """With who signed for it in the policy; nobody did for the lowest, or for one that is older than the policy."""
     first = {"level": 1, "domains": {"mail": 2}, "reason": "a year in use", "signer": "ada"}
     agents = [{"id": "signed", "initial_level": first}, {"id": "older", "initial_level": first}, {"id": "lowest"}]
@@ -189,7 +189,7 @@ def test_the_first_level_is_the_one_that_was_judged_by(room: ReadingRoom) -> Non
     ]
 
 
-def test_samples_and_how_many_of_them_were_wrong(room: ReadingRoom) -> None:
+def test_samples_and_how_many_of_them_were_wrong(room: AuditStore) -> None:
     """The rate is of those that somebody judged; a sample nobody has judged is open, and no error."""
     jobs = {"j1": True, "j2": True, "j3": True, "j4": False}
     project(
@@ -208,7 +208,7 @@ def test_samples_and_how_many_of_them_were_wrong(room: ReadingRoom) -> None:
     assert found == [["2026-01-01", "a", 4, 3, 2, 1, 1, 0.5]]
 
 
-def test_a_policy_change_names_who_published_it_and_who_agreed(room: ReadingRoom) -> None:
+def test_a_policy_change_names_who_published_it_and_who_agreed(room: AuditStore) -> None:
     """The command, the snapshot it activates and its sign-offs are one row, with what changed in words."""
     taken = {"topic": "control.commands", "accepted": True}
     activate = {"kind": "activate", "policy_digest": "d", "previous": "v1:aaaaaa", "difference": ["a rule is new"]}
@@ -227,7 +227,7 @@ def test_a_policy_change_names_who_published_it_and_who_agreed(room: ReadingRoom
     assert found == [["v1:aaaaaa", ["a rule is new"], "person/ada", "person/ken", ["person/mei"]]]
 
 
-def test_a_command_stands_with_the_gates_that_obeyed(room: ReadingRoom) -> None:
+def test_a_command_stands_with_the_gates_that_obeyed(room: AuditStore) -> None:
     """How many gates took it and how many did not, how soon, and what was stopped by it."""
     taken = {"command_id": "c", "topic": "control.commands"}
     project(
@@ -246,7 +246,7 @@ def test_a_command_stands_with_the_gates_that_obeyed(room: ReadingRoom) -> None:
     assert found == [["stop", 1, 1, ["late"], 2000, 1], ["pause", 0, 0, [], None, 0]]
 
 
-def test_incidents_are_one_list_whoever_found_them(room: ReadingRoom) -> None:
+def test_incidents_are_one_list_whoever_found_them(room: AuditStore) -> None:
     """Reported, refused as an incident, refused by a worker, beyond a constraint; a plain refusal is none."""
     project(
         room,
@@ -268,7 +268,7 @@ def test_incidents_are_one_list_whoever_found_them(room: ReadingRoom) -> None:
     ]
 
 
-def test_who_looked_at_what(room: ReadingRoom) -> None:
+def test_who_looked_at_what(room: AuditStore) -> None:
     """A look is counted once though it is told twice; seeing what is masked stands apart; other handling is no look."""
     asked = {"request_id": "r", "job_id": "j"}
     project(
@@ -292,7 +292,7 @@ def test_who_looked_at_what(room: ReadingRoom) -> None:
     ]
 
 
-def test_a_run_stands_with_how_it_ended_or_where_it_waits(room: ReadingRoom) -> None:
+def test_a_run_stands_with_how_it_ended_or_where_it_waits(room: AuditStore) -> None:
     """One row a run: its outcome, its last step, the jobs and requests it made, and who steered it."""
     steps: list[dict[str, object]] = [
         {"run_id": "r1", "step": "check", "word": "completed", "job_id": "r1/check/1", "request_id": None},

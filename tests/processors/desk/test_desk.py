@@ -90,7 +90,7 @@ def test_the_second_verdict_is_told_who_won_and_when(world: World) -> None:
 
 
 def test_a_verdict_at_the_deadline_is_refused_even_if_the_firing_is_late(world: World) -> None:
-    """The verdict's own append time decides, not when the watch got round to it."""
+    """The verdict's own append time decides, not when the timer service got round to it."""
     world.log.advance(3_600_000)
     world.decide("j1", "approve")
     assert refusal(world).code == "expired"
@@ -108,7 +108,7 @@ def test_a_verdict_just_before_the_deadline_counts(world: World) -> None:
 
 
 def test_an_early_firing_ends_nothing_and_arms_again(world: World) -> None:
-    """A watch whose clock runs ahead cannot expire a request."""
+    """A timer service whose clock runs ahead cannot expire a request."""
     request = world.request("j1")
     timer_id = f"expire/{request.request_id}"
     fired = TimerFired(owner="desk", key="desk", timer_id=timer_id, fire_at_ms=request.expires_at_ms)

@@ -10,7 +10,7 @@ import yaml
 from desk_world import CONTRACT, OVERSIGHT, Desk, changed, people
 from test_desk_contract import NEVER_SECOND
 
-from sluicegate.policies.people.terms import LADDER_MAX
+from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX
 from sluicegate.schemas.events import Refused, SecondReviewDrawn, Threshold
 
 SHARES_A_LIMIT = "constraint_types: { max_rows: { type: integer, merge: min } }\n"
@@ -33,7 +33,7 @@ def activate(desk: Desk, contract: Any, reviewers: Any, **extra: str) -> None:
 
 
 def test_who_denies_late_is_heard_before_silence_approves(desk: Desk) -> None:
-    """The watch was away at the deadline: what a person forbids until then does not run. An approval is late."""
+    """The service was away at the deadline: what a person forbids until then does not run. An approval is late."""
     desk.ask(on_timeout="approve", tier="low", due_sec=600)
     desk.log.advance(900_000)
     assert desk.judge("r1", "approve", "bob") == "expired"
@@ -66,7 +66,7 @@ def test_a_queue_that_is_renamed_is_not_everybodys(desk: Desk) -> None:
 def test_what_is_moved_down_again_and_again_ends(desk: Desk) -> None:
     """Each way up gives as long again, so there are only as many as a ladder has steps."""
     desk.ask(on_timeout="escalate", due_sec=7_200)
-    for _ in range(LADDER_MAX + 1):
+    for _ in range(ESCALATION_CHAIN_MAX + 1):
         desk.advance(7_200)
         desk.program(OVERSIGHT, "move", "r1", to="ops-approvers")
     assert desk.outcome() == "expired"
@@ -135,7 +135,7 @@ def test_who_is_gone_has_approved_nothing_that_is_open(tier: Any, ways: list[Thr
     assert (desk.judge("r1", "approve", "cleo"), desk.outcome()) == (None, "approved")
     ended = desk.ended()
     assert ended is not None
-    assert [each.approver_id for each in ended.verdicts] == ["bob", "cleo"]
+    assert [verdict.approver_id for verdict in ended.verdicts] == ["bob", "cleo"]
 
 
 def test_silence_of_people_who_may_not_speak_approves_nothing() -> None:

@@ -13,7 +13,7 @@ from test_web_app import HOSTILE
 from web_world import Page, journal
 from workflow_world import Flow
 
-from sluicegate.cli.approvals.request import say_request
+from sluicegate.cli.approvals.request import print_request
 from sluicegate.cli.output import Output
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.events import ApprovalRequest, RequestOpened
@@ -55,7 +55,7 @@ def asked(page: Page, context: Any, **more: Any) -> Request:
 
 def printed(request: Request, capsys: pytest.CaptureFixture[str]) -> str:
     """What `approvals show` prints of it."""
-    say_request(Output(False), request)
+    print_request(Output(False), request)
     said = capsys.readouterr()
     return said.out + said.err
 
@@ -130,7 +130,7 @@ def test_the_engine_writes_what_is_told(page: Page, capsys: pytest.CaptureFixtur
     flow.begin("r2", "release.wanted", {"version": "7"})
     flow.work("r2", "test", {"passed": 312})
     requests = flow.events("approval.requests", ApprovalRequest)
-    assert [each.kind for each in requests] == ["intent", "step"]
+    assert [request.kind for request in requests] == ["intent", "step"]
     for event, word in zip(requests, ("1400", "312"), strict=True):
         names = "request_id kind queue job_id agent_id topic reason expires_at_ms tier".split()
         page.desk.see(

@@ -15,7 +15,7 @@ from sluicegate.schemas.events import (
     Resolved,
     SecondReviewDrawn,
 )
-from sluicegate.streams.control.epochs import commitment_of, epoch_key
+from sluicegate.streams.control.epochs import compute_commitment, derive_epoch_key
 
 NEVER_SECOND = changed(CONTRACT, sampled_second_review_rate=0.0)
 """The contract without second reviews: in these tests each approval stands for itself."""
@@ -61,7 +61,7 @@ def test_at_the_top_of_the_ladder_a_lead_is_alarmed_once() -> None:
     for _ in range(4):
         desk.advance(1200)
     assert len(desk.events("approval.events", RequestEscalated)) == 1
-    assert [each.code for each in desk.events("approval.events", Alarmed)] == ["top_of_ladder"]
+    assert [event.code for event in desk.events("approval.events", Alarmed)] == ["top_of_ladder"]
 
 
 @pytest.mark.parametrize("approvals", [80, None])
@@ -80,7 +80,7 @@ def test_who_approves_without_a_pause_rests(approvals: int | None) -> None:
     assert desk.judge("r81", "approve", "bob") == refused
     assert desk.judge("r82", "deny", "bob") is None
     assert desk.judge("r83", "approve", "bob") is None
-    rests = [each for each in desk.events("approval.events", DutyChanged) if each.word == "rest"]
+    rests = [event for event in desk.events("approval.events", DutyChanged) if event.word == "rest"]
     assert len(rests) == (1 if approvals else 0)
     desk.log.advance(900_001)
     assert desk.do("claim", "r80", "ann") is None
@@ -136,8 +136,8 @@ def test_a_move_needs_people_with_the_skills() -> None:
 
 def epoch(desk: Desk) -> None:
     """An epoch of samples begins, whose key the desk has."""
-    key = epoch_key(desk.audit_master, 1)
-    desk.command("epoch", epoch=1, commitment=commitment_of(key), scale="1")
+    key = derive_epoch_key(desk.audit_master, 1)
+    desk.command("epoch", epoch=1, commitment=compute_commitment(key), scale="1")
 
 
 def test_a_tenth_of_approvals_is_looked_at_twice() -> None:
@@ -148,7 +148,7 @@ def test_a_tenth_of_approvals_is_looked_at_twice() -> None:
         desk.ask(f"r{number}")
         assert desk.judge(f"r{number}", "approve", "ann") is None
     draws = desk.events("approval.events", SecondReviewDrawn)
-    taken = [each for each in draws if each.drawn]
+    taken = [draw for draw in draws if draw.drawn]
     assert len(draws) == 60
     assert 1 <= len(taken) <= 15  # 60 draws at 0.1: outside of this once in 2,000 keys, and the key is fixed
     first = taken[0]
@@ -175,7 +175,7 @@ def test_at_tier_high_the_second_person_decides_before_anything_runs() -> None:
     assert (desk.outcome("r1"), desk.outcome("r2")) == ("approved", "denied")
     ended = desk.ended("r1")
     assert ended is not None
-    assert [each.approver_id for each in ended.verdicts] == ["ann", "bob"]
+    assert [verdict.approver_id for verdict in ended.verdicts] == ["ann", "bob"]
 
 
 def test_without_a_key_every_approval_is_looked_at_twice() -> None:
@@ -220,7 +220,7 @@ def test_a_queue_without_people_is_an_alarm() -> None:
     found["queues"]["lonely"] = {"members": ["ann"]}
     desk = Desk(NEVER_SECOND, found)
     desk.ask(queue="lonely", agent_owner="ann")
-    assert [each.code for each in desk.events("approval.events", Alarmed)] == ["nobody_may_take"]
+    assert [event.code for event in desk.events("approval.events", Alarmed)] == ["nobody_may_take"]
 
 
 @pytest.mark.parametrize("deputy", [None, "bob"])
@@ -231,8 +231,8 @@ def test_a_request_does_not_wait_for_people_who_are_away(deputy: str | None) -> 
     found["queues"]["lonely"] = {"members": ["ann"], "escalates_to": "leads"}
     desk = Desk(NEVER_SECOND, found)
     desk.ask(queue="lonely")
-    codes = [each.code for each in desk.events("approval.events", Alarmed)]
-    queues = [each.queue for each in desk.events("approval.events", RequestEscalated)]
+    codes = [event.code for event in desk.events("approval.events", Alarmed)]
+    queues = [event.queue for event in desk.events("approval.events", RequestEscalated)]
     assert (codes, queues) == (([], []) if deputy else (["nobody_there"], ["leads"]))
     assert desk.judge("r1", "approve", deputy or "eva") is None
     assert desk.outcome() == "approved"
@@ -245,7 +245,7 @@ def test_a_claim_is_journaled_with_its_end() -> None:
     desk.do("claim", "r1", "ann")
     desk.log.advance(200_000)
     desk.do("claim", "r1", "ann")
-    first, second = (each.until_ms or 0 for each in desk.events("approval.events", Handled))
+    first, second = (event.until_ms or 0 for event in desk.events("approval.events", Handled))
     assert second - first >= 200_000
 
 
@@ -256,7 +256,7 @@ def test_a_second_look_that_nobody_could_take_is_an_alarm_and_lets_nothing_run()
     desk = Desk(changed(CONTRACT, sampled_second_review_rate=1.0), found)
     desk.ask(queue="pair", agent_owner="bob", tier=None)
     assert desk.judge("r1", "approve", "ann") is None
-    assert (desk.outcome(), [each.code for each in desk.events("approval.events", Alarmed)]) == (
+    assert (desk.outcome(), [event.code for event in desk.events("approval.events", Alarmed)]) == (
         None,
         ["nobody_may_take"],
     )

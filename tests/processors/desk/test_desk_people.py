@@ -77,7 +77,7 @@ def test_a_look_is_an_event_for_whoever_looks(desk: Desk) -> None:
     assert desk.do("look", "r1", "dan") is None
     desk.judge("r1", "deny", "ann")
     assert desk.do("look", "r1", "dan", shown_ms=4200) is None
-    assert [(each.by, each.shown_ms) for each in desk.events("approval.events", Handled)] == [
+    assert [(event.by, event.shown_ms) for event in desk.events("approval.events", Handled)] == [
         ("person/dan", None),
         ("person/dan", 4200),
     ]
@@ -212,7 +212,7 @@ def test_what_silence_means(desk: Desk, word: Any, tier: Any, outcome: str, by: 
     desk.advance(600)
     ended = desk.ended()
     assert ended is not None
-    assert (ended.outcome, [each.approver_id for each in ended.verdicts]) == (outcome, [by] if by else [])
+    assert (ended.outcome, [verdict.approver_id for verdict in ended.verdicts]) == (outcome, [by] if by else [])
 
 
 def test_what_escalates_in_silence_expires_at_the_top(desk: Desk) -> None:
@@ -222,7 +222,7 @@ def test_what_escalates_in_silence_expires_at_the_top(desk: Desk) -> None:
     desk.log.advance(600_000)
     assert desk.judge("r2", "approve", "ann") is None
     desk.advance(0)
-    assert [each.queue for each in desk.events("approval.events", RequestEscalated)] == ["leads"]
+    assert [event.queue for event in desk.events("approval.events", RequestEscalated)] == ["leads"]
     desk.advance(599)
     assert desk.outcome("r1") is None
     desk.advance(1)

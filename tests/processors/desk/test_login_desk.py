@@ -11,7 +11,7 @@ from desk_world import SIGNERS
 from login_world import FIRST_OPERATOR, MEMBER, Company, on_page, reviewers
 from world import CODEC, TENANT
 
-from sluicegate.policies.changes.difference import difference
+from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle
 from sluicegate.processors.desk import logins
 from sluicegate.schemas.errors import SluicegateError
@@ -20,7 +20,7 @@ from sluicegate.streams.contract.engine import Out
 from sluicegate.streams.contract.topics import COMMANDS, MESSAGE_BYTES_MAX, SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.logins import LOGIN_KEPT_MS, Names, seal_names
-from sluicegate.streams.control.state import IGNORE, LOGINS, ControlState
+from sluicegate.streams.control.state import IGNORE_UNKNOWN, LOGINS, ControlState
 from sluicegate.streams.keys.identity import Ed25519Signer
 
 VALID_MS = 8 * 3_600_000
@@ -31,7 +31,7 @@ Edit = Callable[[dict[str, Any]], object]
 
 
 def test_a_group_gives_its_queues_and_no_others() -> None:
-    """The desk decides by the groups in the log, whatever the page signs."""
+    """The desk decides by the groups in the log, whatever the web UI signs."""
     company = Company()
     company.ask(queue="finance-approvers")
     assert company.judge("r1", "approve", "u-new") == "unknown_key"
@@ -60,7 +60,7 @@ def test_who_leaves_a_group_loses_it_and_no_old_record_brings_it_back() -> None:
 
 
 def test_a_login_expires_at_the_desk_but_an_approval_stays() -> None:
-    """After `valid_sec` neither the page, nor the person's own key, nor a deputy can use their groups."""
+    """After `valid_sec` neither the web UI, nor the person's own key, nor a deputy can use their groups."""
     company = Company()
     for request in ("r1", "r2"):
         company.ask(request, thresholds=TWO_TREASURERS, due_sec=WEEK_SEC)
@@ -158,7 +158,7 @@ def test_verify_replays_the_groups_from_the_log() -> None:
     assert company.verified().faults == []
     member, nobody = company.log.records("approval.verdicts")[::2]
     other = msgspec.structs.replace(member, value=nobody.value, headers=nobody.headers)
-    assert company.verified([other if each == member else each for each in company.records()]).faults
+    assert company.verified([other if record == member else record for record in company.records()]).faults
 
 
 def test_no_topic_shows_a_name_or_an_address() -> None:
@@ -215,7 +215,7 @@ def command(company: Company, kind: Any, by: str = "person/bob", *, own: bool = 
 
 
 def test_a_page_never_signs_off_and_an_operator_alone_gives_it_no_voice() -> None:
-    """Where policies need a sign-off, only the member id names a page; its name could be enrolled again."""
+    """Where policies need a sign-off, only the member id names a web UI; its name could be enrolled again."""
     company = Company(reviewers(may_pause=True), bundle="sign_off: { people: 1 }")
     assert company.log_in("u-1", "ops") == "wrong_signer"
     for page in ({"may_pause": True}, {"may_pause": True, "people": "all"}):
@@ -294,7 +294,7 @@ def test_groups_staff_rules_but_give_no_sign_off_and_owners_must_be_listed() -> 
 )
 def test_a_change_of_the_mapping_shows_in_the_difference(edit: Edit, begins: str) -> None:
     """Those who sign it off see what allows more."""
-    assert difference(bundle(), bundle(edit))[0].startswith(begins)
+    assert diff_bundles(bundle(), bundle(edit))[0].startswith(begins)
 
 
 def test_no_record_makes_the_answer_of_a_gate_too_large_to_write() -> None:
@@ -322,7 +322,7 @@ def test_a_page_cannot_make_processes_ignore_an_operator() -> None:
     """Its `resume` leaves a command that this version cannot read in force."""
     company = Company(reviewers(may_pause=True))
     before = msgspec.structs.replace(company.state(), unknown_at=0)
-    event = Command(command_id="c", kind="resume", scope="everything", reason=IGNORE, by="person/bob")
+    event = Command(command_id="c", kind="resume", scope="everything", reason=IGNORE_UNKNOWN, by="person/bob")
     assert company.control(on_page(event.by), event) is None
     assert company.fold(before, company.log.records(COMMANDS)[-1]).unknown_at == 0
 

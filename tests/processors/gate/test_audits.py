@@ -24,7 +24,7 @@ from sluicegate.schemas.events import (
     Resolved,
     VerdictAccepted,
 )
-from sluicegate.streams.control.epochs import REVEAL_AFTER_MS, commitment_of, epoch_key
+from sluicegate.streams.control.epochs import REVEAL_AFTER_MS, compute_commitment, derive_epoch_key
 
 AUDIT = """
 audit:
@@ -65,13 +65,13 @@ def files(**extra: str) -> dict[str, str]:
 
 
 def begin_epoch(world: World, number: int = 1, scale: str = "1", master: bytes | None = None, **changed: Any) -> None:
-    key = epoch_key(world.audit_master if master is None else master, number)
-    fields = {"epoch": number, "commitment": commitment_of(key), "scale": scale, **changed}
+    key = derive_epoch_key(world.audit_master if master is None else master, number)
+    fields = {"epoch": number, "commitment": compute_commitment(key), "scale": scale, **changed}
     world.command("epoch", **fields)
 
 
 def reveal(world: World, number: int, **changed: Any) -> None:
-    fields = {"epoch": number, "revealed": epoch_key(world.audit_master, number).hex(), **changed}
+    fields = {"epoch": number, "revealed": derive_epoch_key(world.audit_master, number).hex(), **changed}
     world.command("reveal", **fields)
 
 
@@ -119,7 +119,7 @@ def refusal(world: World) -> str:
 def test_every_finished_job_is_on_record_with_its_probability(world: World) -> None:
     """Drawn or not: stratum, probability, epoch; and the draw is what the key says."""
     found = [run(world, f"j{number}", ("job.crm.read", "job.deploy", "job.x")[number % 3]) for number in range(30)]
-    key = epoch_key(world.audit_master, 1)
+    key = derive_epoch_key(world.audit_master, 1)
     assert {(each.stratum, each.probability) for each in found} == {("read", "0.25"), ("prod", "1"), ("other", "0.5")}
     assert [each.number for each in found] == list(range(1, 31))
     for each in found:
@@ -226,7 +226,7 @@ def test_a_finding_counts_in_the_agents_trust() -> None:
 
 def case_of(world: World) -> dict[str, Any]:
     """What is counted of the agent now, as the case for a promotion says it."""
-    while not [each for each in world.events("agent.autonomy", LevelChanged) if each.change == "requested"]:
+    while not [event for event in world.events("agent.autonomy", LevelChanged) if event.change == "requested"]:
         run(world, f"more-{world.numbers}")
     found: dict[str, Any] = json.loads(world.keys.open(world.request("").payload)[0])
     return found
@@ -427,7 +427,7 @@ def test_the_same_log_gives_the_same_draws(world: World) -> None:
     """Replayed step by step, every draw comes out again; the tenant and the agent are in it."""
     for number in range(20):
         run(world, f"j{number}", agent="deployer" if number % 2 else "reader")
-    by_agent = Counter(each.agent_id for each in world.events("agent.audits", AuditDrawn))
+    by_agent = Counter(event.agent_id for event in world.events("agent.audits", AuditDrawn))
     assert by_agent == {"deployer": 10, "reader": 10}
     assert world.verified().clean
     assert TENANT == "default"

@@ -6,8 +6,8 @@ import pytest
 from control_log_world import JOB, OLGA, PEOPLE, REX, ControlLog, digest_of, persons
 
 from sluicegate.streams.control.fold import ACTIVATED_MAX
-from sluicegate.streams.control.scopes import GLASSES_MAX
-from sluicegate.streams.control.terms import Person, SnapshotTerms, could_agree
+from sluicegate.streams.control.scopes import BREAK_GLASS_MAX
+from sluicegate.streams.control.terms import Person, SnapshotTerms, list_possible_signers
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier
 
 PERSONS = persons(olga=("boss",), ken=("boss",), rosa=("boss", "incident-commander"), mia=())
@@ -131,7 +131,7 @@ def test_whoever_activates_does_not_agree_under_another_name_of_the_same_key() -
 def test_who_could_agree_counts_each_key_once_and_not_the_operators() -> None:
     """So that what nobody could bring about is refused before it is published."""
     people = {**persons(olga=(), ken=()), "person/kim": persons(ken=())["person/ken"], **persons(rosa=())}
-    able = could_agree(SnapshotTerms(persons=people), OLGA.key_id, PEOPLE["rosa"].public())
+    able = list_possible_signers(SnapshotTerms(persons=people), OLGA.key_id, PEOPLE["rosa"].public())
     assert [each.verifier.public for each in able] == [PEOPLE["ken"].public()]
 
 
@@ -228,12 +228,12 @@ def test_a_broken_glass_holds_for_its_scope_and_time() -> None:
     """By a person of the named role, with a reason, until its end."""
     log = log_of(a=GLASS)
     command_id = broken(log)
-    found = log.state.glass(log.now_ms, *JOB)
+    found = log.state.find_break_glass(log.now_ms, *JOB)
     assert found is not None
     assert (found.command_id, found.by, found.reason) == (command_id, "person/rosa", "fire")
-    assert log.state.glass(found.until_ms - 1, *JOB) is not None
-    assert log.state.glass(found.until_ms, *JOB) is None
-    assert log.state.glass(log.now_ms, "other", *JOB[1:]) is None
+    assert log.state.find_break_glass(found.until_ms - 1, *JOB) is not None
+    assert log.state.find_break_glass(found.until_ms, *JOB) is None
+    assert log.state.find_break_glass(log.now_ms, "other", *JOB[1:]) is None
 
 
 @pytest.mark.parametrize(
@@ -268,9 +268,9 @@ def test_a_glass_covers_by_the_actions_own_tags() -> None:
     log = log_of(a=GLASS)
     broken(log, scope="tag:hotfix")
     job = ("deployer", "job.deploy.prod", ("hotfix",), "j1")
-    assert log.state.glass(log.now_ms, *job) is None
-    assert log.state.glass(log.now_ms, *job, action_tags=("prod",)) is None
-    assert log.state.glass(log.now_ms, *job, action_tags=("hotfix",)) is not None
+    assert log.state.find_break_glass(log.now_ms, *job) is None
+    assert log.state.find_break_glass(log.now_ms, *job, action_tags=("prod",)) is None
+    assert log.state.find_break_glass(log.now_ms, *job, action_tags=("hotfix",)) is not None
 
 
 def test_a_pause_of_an_added_tag_stands_before_a_glass() -> None:
@@ -278,8 +278,8 @@ def test_a_pause_of_an_added_tag_stands_before_a_glass() -> None:
     log = log_of(a=GLASS)
     broken(log, scope="tag:hotfix")
     log.say("pause", "tag:risky")
-    assert log.state.glass(log.now_ms, "d", "job.x", ("hotfix", "risky"), "j1", ("hotfix",)) is None
-    assert log.state.glass(log.now_ms, "d", "job.x", ("hotfix",), "j1", ("hotfix",)) is not None
+    assert log.state.find_break_glass(log.now_ms, "d", "job.x", ("hotfix", "risky"), "j1", ("hotfix",)) is None
+    assert log.state.find_break_glass(log.now_ms, "d", "job.x", ("hotfix",), "j1", ("hotfix",)) is not None
 
 
 def test_no_glass_is_broken_over_a_job() -> None:
@@ -305,9 +305,9 @@ def test_a_pause_stands_before_a_broken_glass(kind: str) -> None:
     log = log_of(a=GLASS)
     broken(log, sec=60)
     log.say(kind, "tag:prod")
-    assert log.state.glass(log.now_ms, *JOB) is None
+    assert log.state.find_break_glass(log.now_ms, *JOB) is None
     log.say("resume", "tag:prod")
-    assert log.state.glass(log.now_ms, *JOB) is not None
+    assert log.state.find_break_glass(log.now_ms, *JOB) is not None
 
 
 def test_a_revocation_ends_a_broken_glass_for_what_it_covers() -> None:
@@ -315,10 +315,10 @@ def test_a_revocation_ends_a_broken_glass_for_what_it_covers() -> None:
     log = log_of(a=GLASS)
     broken(log, scope="everything")
     log.say("revoke", "agent:deployer")
-    assert log.state.glass(log.now_ms, *JOB) is None
-    assert log.state.glass(log.now_ms, "other", *JOB[1:]) is not None
+    assert log.state.find_break_glass(log.now_ms, *JOB) is None
+    assert log.state.find_break_glass(log.now_ms, "other", *JOB[1:]) is not None
     broken(log)
-    assert log.state.glass(log.now_ms, *JOB) is not None
+    assert log.state.find_break_glass(log.now_ms, *JOB) is not None
 
 
 @pytest.mark.parametrize(("scope", "left"), [("agent:deployer", 0), ("everything", 0), ("tag:prod", 1)])
@@ -341,9 +341,9 @@ def test_a_glass_ends_with_the_right_to_break_it() -> None:
 
 
 def test_glasses_that_are_over_are_dropped_and_open_ones_bounded() -> None:
-    """One more than `GLASSES_MAX` is refused: what nobody can survey is not opened."""
+    """One more than `BREAK_GLASS_MAX` is refused: what nobody can survey is not opened."""
     log = log_of(a=GLASS)
-    for _ in range(GLASSES_MAX):
+    for _ in range(BREAK_GLASS_MAX):
         broken(log)
     assert log.refused() is None
     broken(log)

@@ -14,7 +14,7 @@ from world import OPERATOR, PEOPLE, World, policy_files
 
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle
-from sluicegate.processors.turn.control import snapshot_terms
+from sluicegate.processors.base.control import load_snapshot_terms
 from sluicegate.schemas.events import Closed, Command, Decision, Grant, Held, SnapshotPublished
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.control.state import Snapshot
@@ -54,7 +54,7 @@ def test_the_terms_of_a_snapshot_are_those_of_its_documents() -> None:
     """People, roles, seconds, and everybody who has a key, as the bundle says."""
     bundle = parse_bundle(files(sign_off={"people": 2, "roles": ["boss", "incident-commander"]}, **GLASS))
     documents = rfc8785.dumps(dict(bundle.documents)).decode()
-    terms = snapshot_terms(Snapshot(bundle.snapshot_name, bundle.snapshot_digest, documents, 0))
+    terms = load_snapshot_terms(Snapshot(bundle.snapshot_name, bundle.snapshot_digest, documents, 0))
     assert terms is not None
     assert (terms.sign_off_people, terms.sign_off_roles) == (2, ("boss", "incident-commander"))
     assert (terms.break_glass_role, terms.break_glass_sec_max) == ("incident-commander", 3600)
@@ -67,8 +67,8 @@ def test_the_terms_of_a_snapshot_are_those_of_its_documents() -> None:
 
 def test_what_is_not_what_its_digest_says_has_no_terms() -> None:
     """It cannot be activated either."""
-    assert snapshot_terms(Snapshot("v1:000000", "0" * 64, "{}", 0)) is None
-    assert snapshot_terms(Snapshot("v1:000000", "0" * 64, "no json", 0)) is None
+    assert load_snapshot_terms(Snapshot("v1:000000", "0" * 64, "{}", 0)) is None
+    assert load_snapshot_terms(Snapshot("v1:000000", "0" * 64, "no json", 0)) is None
 
 
 def test_a_proposed_bundle_judges_nothing_before_people_agree() -> None:
@@ -118,7 +118,7 @@ def test_what_is_submitted_after_a_revocation_is_judged_as_ever() -> None:
     world.submit("j1", "job.crm.list")
     assert len(grants(world)) == 1
     assert grants(world)[0].control_offset == world.state().offset
-    assert world.state().revoked(grants(world)[0].control_offset, "deployer", "job.crm.list", [], "j1") is None
+    assert world.state().find_revocation(grants(world)[0].control_offset, "deployer", "job.crm.list", [], "j1") is None
 
 
 def test_a_job_that_waits_for_people_is_over_once_it_is_revoked() -> None:

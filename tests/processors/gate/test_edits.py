@@ -10,7 +10,7 @@ import pytest
 
 from sluicegate.clients.reviewer import check_edits
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.paths import edit_fault
+from sluicegate.schemas.paths import check_edit
 
 PAYLOAD = {"amount": 500, "note": "late", "urgent": False, "lines": [{"n": 1}], "gap": None}
 
@@ -21,7 +21,7 @@ PAYLOAD = {"amount": 500, "note": "late", "urgent": False, "lines": [{"n": 1}], 
 )
 def test_an_edit_of_the_same_kind_fits(path: str, value: Any) -> None:
     """A whole number may become a fraction; where nothing stood, anything may."""
-    assert edit_fault(PAYLOAD, path, value) is None
+    assert check_edit(PAYLOAD, path, value) is None
 
 
 @pytest.mark.parametrize(
@@ -38,7 +38,7 @@ def test_an_edit_of_the_same_kind_fits(path: str, value: Any) -> None:
 )
 def test_an_edit_of_another_kind_says_what_to_write(path: str, value: Any, says: str) -> None:
     """The reviewer is told at once, and the gate refuses it, too."""
-    fault = edit_fault(PAYLOAD, path, value)
+    fault = check_edit(PAYLOAD, path, value)
     assert fault is not None
     assert says in fault
 

@@ -23,7 +23,7 @@ from sluicegate.schemas.events import (
     Result,
 )
 from sluicegate.schemas.payload import job_hash, seal
-from sluicegate.streams.contract.partitioner import partition_for
+from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.keys.identity import Ed25519Signer, HmacKey
 
 DENY_DELETIONS = """
@@ -197,7 +197,7 @@ def test_the_wrong_key_and_the_wrong_partition_are_misrouted(world: World) -> No
     """The key follows from the body, the partition from the key; neither can be chosen."""
     intent = world.intent("j1", "job.crm.read")
     world.signed(agent_key("deployer"), "job.intents", "someone", intent)
-    wrong = (partition_for(b"deployer", 3) + 1) % 3
+    wrong = (choose_partition(b"deployer", 3) + 1) % 3
     world.signed(agent_key("deployer"), "job.intents", "deployer", intent, partition=wrong)
     world.run()
     assert [event.code for event in world.events("job.decisions", Refused)] == ["misrouted", "misrouted"]
@@ -226,9 +226,9 @@ def test_a_hash_that_does_not_fit_is_refused(world: World) -> None:
 def test_what_cannot_be_decoded_becomes_a_dead_letter_and_an_answer(world: World) -> None:
     """Signed rubbish with a subject: the agent gets `malformed`, the bytes are kept."""
     from sluicegate.schemas.events import DeadLetter
-    from sluicegate.streams.keys.identity import sign
+    from sluicegate.streams.keys.identity import sign_record
 
-    headers = sign(agent_key("deployer"), "job.intents", "r1", world.log.clock_ms, b"deployer", b"rubbish")
+    headers = sign_record(agent_key("deployer"), "job.intents", "r1", world.log.clock_ms, b"deployer", b"rubbish")
     world.log.produce("job.intents", b"deployer", b"rubbish", (*headers, ("ce_subject", b"j9")))
     world.run()
     letter = world.last("dead.letters", DeadLetter)

@@ -80,7 +80,7 @@ rules:
     world.activate(files(all=capped))
     for number in range(3):
         world.decide(f"j{number}", "approve")
-    last = [each for each in world.events("job.decisions", Decision) if each.again_after]
+    last = [event for event in world.events("job.decisions", Decision) if event.again_after]
     assert [each.decision for each in last] == ["ALLOW", "DENY", "DENY"]
 
 

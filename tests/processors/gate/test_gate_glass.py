@@ -53,7 +53,7 @@ def test_a_review_that_finds_it_wrong_stops_what_has_not_started() -> None:
     world.lapse(grants(world)[-1])
     assert len(grants(world)) == 1
     assert world.request("j1").kind == "intent"
-    noted = [each for each in world.events("job.decisions", Noted) if each.kind == "break_glass_review"]
+    noted = [event for event in world.events("job.decisions", Noted) if event.kind == "break_glass_review"]
     assert [each.detail for each in noted] == ["it was wrong to run this"]
     assert world.verified().clean
 
@@ -89,4 +89,4 @@ def test_a_job_is_reviewed_once() -> None:
     world.log.advance(5_000)
     world.lapse(grants(world)[-1])
     assert len(grants(world)) == 2
-    assert [each.kind for each in world.events("approval.requests", ApprovalRequest)] == ["break_glass"]
+    assert [event.kind for event in world.events("approval.requests", ApprovalRequest)] == ["break_glass"]

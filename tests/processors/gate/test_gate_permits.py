@@ -12,9 +12,9 @@ from erasure_world import ACTIONS, FILES, Erasing, erasing, pay
 from gate_world import faults, resolve
 from world import World, policy_files
 
+from sluicegate.processors.base.context import StepContext
 from sluicegate.processors.gate import permits as gate_permits
-from sluicegate.processors.gate.state import GateTurn
-from sluicegate.processors.turn.turn import Turn
+from sluicegate.processors.gate.state import GateContext
 from sluicegate.schemas.events import Ask, AuditDrawn, Decision, Held, Permit
 
 RULES = yaml.safe_load(FILES["pay.yaml"])["rules"]
@@ -38,7 +38,7 @@ def submit(world: World, job_id: str, amount: Any = 100, topic: str = "job.pay.o
     fields = {name: more.pop(name) for name in ("agent", "ask", "risk_tags") if name in more}
     payload = {"amount": amount, "to": job_id, "final": False, **more}
     world.submit(job_id, topic, json.dumps(payload).encode(), **fields)
-    return next(each for each in world.events("job.decisions", Decision)[::-1] if each.job_id == job_id)
+    return next(event for event in world.events("job.decisions", Decision)[::-1] if event.job_id == job_id)
 
 
 def permitted(world: World, job_id: str = "first", **changes: Any) -> str:
@@ -202,14 +202,14 @@ def test_a_permit_costs_one_write_and_only_where_it_is_used(world: World, monkey
     """An intent that no permit covers writes what it always wrote."""
     submit(world, "before")
     written: list[str] = []
-    put = Turn.put
+    put = StepContext.put
 
-    def counting(turn: GateTurn, name: str, entry: Any) -> None:
+    def counting(turn: GateContext, name: str, entry: Any) -> None:
         written.append(name)
         put(turn, name, entry)
 
     permitted(world)
-    monkeypatch.setattr(Turn, "put", counting)
+    monkeypatch.setattr(StepContext, "put", counting)
     submit(world, "a")
     assert [name for name in written if "permits" in name] == ["permits"]
     written.clear()

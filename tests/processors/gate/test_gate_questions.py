@@ -140,7 +140,7 @@ def test_only_a_job_that_waits_is_asked_about(world: World) -> None:
     assert world.events("job.decisions", Questioned) == []
     answer(world, question)
     assert world.last("job.decisions", Refused).code == "unknown_request"
-    assert [each.kind for each in world.events("job.decisions", Noted)] == ["question"]
+    assert [event.kind for event in world.events("job.decisions", Noted)] == ["question"]
     assert world.events("job.results", Refused) == []
 
 
@@ -211,7 +211,7 @@ promotion_criteria:
             second(world, "denied")
         world.start(world.grants(job_id)[0])
         world.finish(world.grants(job_id)[0])
-    assert [each.outcome for each in world.events("job.decisions", Closed)] == ["succeeded"] * 3
+    assert [event.outcome for event in world.events("job.decisions", Closed)] == ["succeeded"] * 3
     asked = world.last("agent.autonomy", LevelChanged)
     assert (asked.successes_count, asked.errors_count) == (2, 1)
     assert (asked.labelled_correct_count, asked.labelled_wrong_count) == (2, 1)

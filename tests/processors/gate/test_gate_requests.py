@@ -9,7 +9,7 @@ from gate_world import resolve
 from world import CODEC, OPERATORS, TENANT, World, policy_files
 
 from sluicegate.policies.people.requests import DEFAULT_QUEUE
-from sluicegate.processors.reports.audit import report_of_log
+from sluicegate.processors.reports.audit import build_audit_report
 from sluicegate.schemas.events import (
     Ask,
     AuditDrawn,
@@ -200,7 +200,7 @@ def test_nobody_is_promoted_by_silence() -> None:
     world.start(world.grants("j1")[0])
     world.finish(world.grants("j1")[0])
     resolve(world, world.request(""), SILENCE)
-    assert [each.change for each in world.events("agent.autonomy", LevelChanged)] == ["requested"]
+    assert [event.change for event in world.events("agent.autonomy", LevelChanged)] == ["requested"]
 
 
 def test_several_approvers_are_all_kept_from_the_audit() -> None:
@@ -219,5 +219,5 @@ def test_the_audit_report_tells_apart_what_nobody_approved() -> None:
     for job_id in ("j1", "j2"):
         world.submit(job_id, "job.look")
         resolve(world, world.request(job_id), SILENCE if job_id == "j1" else "ken")
-    report = report_of_log(world.records(), CODEC, TENANT, OPERATORS, (0, 2**60))
+    report = build_audit_report(world.records(), CODEC, TENANT, OPERATORS, (0, 2**60))
     assert [(each.job_id, each.by, each.topic) for each in report.timed_out] == [("j1", SILENCE, "job.look")]

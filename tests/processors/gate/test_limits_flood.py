@@ -12,7 +12,7 @@ from flood_kafka import Answer
 from world import World, agent_key, policy_files
 
 from sluicegate.schemas.events import ApprovalRequest, Decision, Granted, Intent, Refused, Repeated
-from sluicegate.streams.contract.partitioner import partition_for
+from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import APPLICATIONS
 from sluicegate.streams.engines.memory import EPOCH_MS
 
@@ -88,15 +88,15 @@ def of_flooder(world: World, cls: type[T], topic: str = "job.decisions") -> list
 def judged(world: World) -> dict[tuple[str, str], dict[str, Any]]:
     """What was decided of the others, but for where and when it stands in the log."""
     return {
-        (each.agent_id, each.job_id): {**msgspec.structs.asdict(each), "cause": None, "at_ms": 0}
-        for each in world.events("job.decisions", Decision)
-        if each.agent_id in OTHERS
+        (event.agent_id, event.job_id): {**msgspec.structs.asdict(event), "cause": None, "at_ms": 0}
+        for event in world.events("job.decisions", Decision)
+        if event.agent_id in OTHERS
     }
 
 
 def test_the_others_are_on_every_partition() -> None:
     """The flooder's own among them, or nothing would be shown."""
-    assert {partition_for(name.encode(), 3) for name in OTHERS} == {0, 1, 2}
+    assert {choose_partition(name.encode(), 3) for name in OTHERS} == {0, 1, 2}
 
 
 def test_others_are_judged_as_without_the_flood(world: World, limits: dict[str, int]) -> None:
@@ -104,8 +104,8 @@ def test_others_are_judged_as_without_the_flood(world: World, limits: dict[str, 
     quiet = run(limits, flooded=False)
     assert judged(world) == judged(quiet)
     assert {each["decision"] for each in judged(world).values()} == {"ALLOW", "REQUIRE_APPROVAL"}
-    granted = [each for each in world.events("job.decisions", Granted) if each.agent_id in OTHERS]
-    requests = [each for each in world.events("approval.requests", ApprovalRequest) if each.agent_id in OTHERS]
+    granted = [event for event in world.events("job.decisions", Granted) if event.agent_id in OTHERS]
+    requests = [event for event in world.events("approval.requests", ApprovalRequest) if event.agent_id in OTHERS]
     assert len(granted) == len(quiet.events("job.decisions", Granted))
     assert len(requests) == len(quiet.events("approval.requests", ApprovalRequest))
 
@@ -123,7 +123,7 @@ def test_the_desk_is_not_buried(world: World, limits: dict[str, int]) -> None:
 def test_everything_is_answered_once_and_what_is_refused_is_counted(world: World, limits: dict[str, int]) -> None:
     """One answer in the journal for each intent; decisions, repetitions and refusals by code are all that was sent."""
     answers = [each for each in of_flooder(world, object) if isinstance(each, Answer)]
-    assert set(Counter((each.cause.partition, each.cause.offset) for each in answers).values()) == {1}
+    assert set(Counter((answer.cause.partition, answer.cause.offset) for answer in answers).values()) == {1}
     refused = Counter(each.code for each in of_flooder(world, Refused))
     decided, repeated = of_flooder(world, Decision), of_flooder(world, Repeated)
     assert refused.total() + len(decided) + len(repeated) == FLOODED
@@ -135,7 +135,7 @@ def test_everything_is_answered_once_and_what_is_refused_is_counted(world: World
 def test_what_is_refused_leaves_no_entry(world: World, limits: dict[str, int]) -> None:
     """The state holds the flooder's card and one entry per job that was taken, however many were refused."""
     states = world.log.group(APPLICATIONS["gate"]).state
-    entries = states[partition_for(FLOODER.encode(), 3), FLOODER.encode()]
+    entries = states[choose_partition(FLOODER.encode(), 3), FLOODER.encode()]
     taken = {each.job_id for each in of_flooder(world, Decision)}
     jobs = {name.removeprefix("job/") for name in entries if name.startswith("job/")}
     assert jobs == taken

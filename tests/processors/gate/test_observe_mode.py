@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from world import World, policy_files
 
-from sluicegate.policies.changes.difference import difference
+from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.events import Decision, Held, Quarantined, Result
 from sluicegate.schemas.files.tool_definitions import definition_hash, definition_text, describe_changes
@@ -115,7 +115,7 @@ def test_observed_topics_are_shown_as_wider_and_their_end_is_not() -> None:
     """Whoever signs a policy off sees that calls will run unasked."""
     without = {name: text for name, text in files({}).items() if name != "shop.yaml"}
     steps = [parse_bundle(texts) for texts in (without, files({}), files(ENFORCED), files({}))]
-    lines = [list(difference(old, new)) for old, new in pairwise(steps)]
+    lines = [list(diff_bundles(old, new)) for old, new in pairwise(steps)]
     assert [any(line.startswith("wider") for line in each) for each in lines] == [True, False, True]
 
 

@@ -24,10 +24,10 @@ def test_a_paused_job_writes_nothing_until_it_is_resumed() -> None:
     world = paused()
     before = records_written(world)
     world.command("pause", "agent:other")
-    world.let_pass(86_400_000)
+    world.advance_ms(86_400_000)
     assert records_written(world) == before
     world.command("resume", "agent:deployer")
-    world.let_pass(0)
+    world.advance_ms(0)
     assert len(world.grants("j1")) == 1
     assert world.verified().faults == []
 
@@ -37,12 +37,12 @@ def test_a_job_that_is_woken_in_vain_sleeps_again() -> None:
     world = paused()
     world.command("pause", "agent:other")
     world.command("resume", "agent:other")
-    world.let_pass(1_000)
+    world.advance_ms(1_000)
     before = records_written(world)
-    world.let_pass(600_000)
+    world.advance_ms(600_000)
     assert (records_written(world), world.grants("j1")) == (before, [])
     world.command("resume", "agent:deployer")
-    world.let_pass(0)
+    world.advance_ms(0)
     assert len(world.grants("j1")) == 1
 
 
@@ -50,7 +50,7 @@ def test_a_revocation_ends_a_paused_job_without_a_resume() -> None:
     """It wakes the job, too."""
     world = paused()
     world.command("revoke", "agent:deployer", reason="no longer wanted")
-    world.let_pass(1_000)
+    world.advance_ms(1_000)
     assert world.last("job.decisions", Closed).outcome == "withdrawn"
 
 

@@ -1,4 +1,4 @@
-"""Jobs that their agent runs itself: what the steps do, what the door reads from the log, and what people are told."""
+"""Jobs that their agent runs itself: what the steps do, what the API reads from the log, and what people are told."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ import pytest
 from fixtures_clickhouse import project, rows
 from world import CODEC, OPERATOR, PEOPLE, TENANT, World, agent_key, policy_files
 
-from sluicegate.api.callers import BURST_SEC, Allowance
+from sluicegate.api.callers import BURST_SEC, TokenBucket
 from sluicegate.api.jobs.backend import TOPICS
 from sluicegate.api.jobs.index import JobIndex
 from sluicegate.api.jobs.job import Entry, Job
 from sluicegate.cli.main import run
 from sluicegate.policies.parsing.faults import PolicyFaults
-from sluicegate.processors.reports.sentences import sentence
+from sluicegate.processors.reports.sentences import describe_event
 from sluicegate.schemas.events import (
     ApprovalRequest,
     Closed,
@@ -29,7 +29,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED, RUN_BY_AGENT
 from sluicegate.streams.keys.identity import Signer
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.log.copy import write_copy
 
 FILES = {
@@ -55,7 +55,7 @@ def granted(world: World, job_id: str = "j") -> Grant:
 
 
 def outcomes(world: World) -> list[str]:
-    return [each.outcome for each in world.events("job.decisions", Closed)]
+    return [event.outcome for event in world.events("job.decisions", Closed)]
 
 
 def entries(world: World, topic: str, job_id: str = "j") -> list[Entry]:
@@ -64,11 +64,11 @@ def entries(world: World, topic: str, job_id: str = "j") -> list[Entry]:
 
 
 def seen(world: World) -> Job:
-    return Job("deployer", "j", [each for topic in TOPICS for each in entries(world, topic)], world.keys)
+    return Job("deployer", "j", [entry for topic in TOPICS for entry in entries(world, topic)], world.keys)
 
 
-def test_the_first_claim_wins_and_the_second_is_no_incident(world: World, room: ReadingRoom) -> None:
-    """Two doors may ask at once. Nothing ran under the second."""
+def test_the_first_claim_wins_and_the_second_is_no_incident(world: World, room: AuditStore) -> None:
+    """Two API instances may ask at once. Nothing ran under the second."""
     grant = granted(world)
     assert seen(world).state == "ready"
     world.start(grant, "first")
@@ -79,7 +79,7 @@ def test_the_first_claim_wins_and_the_second_is_no_incident(world: World, room: 
     assert rows(room, "SELECT * FROM executions_without_grant") == []
 
 
-def test_a_claim_that_came_too_late_is_no_run(world: World, room: ReadingRoom) -> None:
+def test_a_claim_that_came_too_late_is_no_run(world: World, room: AuditStore) -> None:
     """No permission was handed out for it."""
     world.submit("j", "job.own.pay")
     world.decide("j", "approve")
@@ -100,7 +100,7 @@ def test_an_agent_needs_no_heartbeat_within_its_run_time(world: World) -> None:
     assert outcomes(world) == ["succeeded"]
 
 
-def test_what_is_never_reported_is_unknown_and_counted(world: World, room: ReadingRoom) -> None:
+def test_what_is_never_reported_is_unknown_and_counted(world: World, room: AuditStore) -> None:
     """It is not permitted again, even if a retry is safe. A late report corrects the count."""
     world.command("set_level", "agent:deployer", level=1, reason="good so far")
     grant = granted(world)
@@ -131,7 +131,7 @@ def test_permissions_that_nobody_takes_are_withdrawn_after_an_hour(world: World)
     assert world.events("agent.autonomy", LevelChanged) == []
 
 
-def test_however_far_each_topic_is_read_the_door_says_nothing_false(world: World) -> None:
+def test_however_far_each_topic_is_read_the_api_says_nothing_false(world: World) -> None:
     """The first grant lapses and a start comes too late for it; the second one runs."""
     first = granted(world)
     world.advance(300)
@@ -140,7 +140,7 @@ def test_however_far_each_topic_is_read_the_door_says_nothing_false(world: World
     world.start(second)
     world.finish(second)
     topics = [entries(world, topic) for topic in TOPICS]
-    for lengths in itertools.product(*[range(len(each) + 1) for each in topics]):
+    for lengths in itertools.product(*[range(len(topic) + 1) for topic in topics]):
         job = Job(
             "deployer", "j", [each for read, n in zip(topics, lengths, strict=True) for each in read[:n]], world.keys
         )
@@ -156,13 +156,13 @@ def test_the_index_forgets_an_old_job_and_not_a_new_one_of_its_id(world: World, 
     world.finish(grant)
     world.advance(30 * 86_400 + 3_600)
     world.submit("j", "job.own.pay")
-    index.add([("deployer", "j", each) for topic in TOPICS for each in entries(world, topic)], {}, kept_ms)
-    job = Job("deployer", "j", index.entries("deployer", "j"), world.keys)
+    index.add([("deployer", "j", entry) for topic in TOPICS for entry in entries(world, topic)], {}, kept_ms)
+    job = Job("deployer", "j", index.get_entries("deployer", "j"), world.keys)
     assert (job.state, job.fold.outcome) == ("waiting", None)
     world.log.advance(24 * 3_600_000)
     granted(world, "later")
-    index.add([("deployer", "later", each) for each in entries(world, TOPICS[0], "later")], {}, kept_ms)
-    assert [type(each.event).__name__ for each in index.entries("deployer", "j")] == ["Decision"]
+    index.add([("deployer", "later", entry) for entry in entries(world, TOPICS[0], "later")], {}, kept_ms)
+    assert [type(entry.event).__name__ for entry in index.get_entries("deployer", "j")] == ["Decision"]
 
 
 @pytest.mark.parametrize(("topic", "told"), [("job.own.pay", True), ("job.other.pay", False)])
@@ -170,7 +170,7 @@ def test_request_and_evidence_say_who_runs_it(world: World, tmp_path: Path, topi
     """And say nothing of the kind for a worker's job."""
     world.submit("j", topic)
     assert (RUN_BY_AGENT in world.last("approval.requests", ApprovalRequest).facts) == told
-    assert ("nothing enforces" in sentence(world.last("job.decisions", Decision))) == told
+    assert ("nothing enforces" in describe_event(world.last("job.decisions", Decision))) == told
     write_copy(tmp_path / "log", TENANT, 3, {}, world.records())
     assert run(["audit", "job", "j", "--evidence", str(tmp_path / "found"), "--log", str(tmp_path / "log")]) == 0
     assert (NOT_ENFORCED in next((tmp_path / "found").glob("*.html")).read_text()) == told
@@ -202,10 +202,10 @@ def test_only_an_operator_changes_a_token_and_only_once(world: World) -> None:
 
 def test_of_10_000_calls_in_a_minute_those_within_the_rate_pass() -> None:
     """And after a rest the next one does."""
-    allowance, passed = Allowance(), 0
+    allowance, passed = TokenBucket(), 0
     for number in range(10_000):
-        if allowance.left(now := number * 0.006):
-            allowance.use(1, 100, now)
+        if allowance.has_tokens(now := number * 0.006):
+            allowance.consume(1, 100, now)
             passed += 1
     assert passed == pytest.approx((60 + BURST_SEC) * 100, abs=2)
-    assert allowance.left(61)
+    assert allowance.has_tokens(61)

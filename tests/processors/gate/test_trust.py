@@ -11,8 +11,8 @@ from world import CODEC, OPERATOR, World, agent_key, policy_files
 
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
-from sluicegate.processors.reports.impact import Report
-from sluicegate.processors.reports.replay import NEEDED, Ahead, impact_of_log
+from sluicegate.processors.reports.impact import ImpactReport
+from sluicegate.processors.reports.replay import REQUIRED_TOPICS, LevelOverride, compute_log_impact
 from sluicegate.schemas.events import (
     ApprovalRequest,
     Breached,
@@ -65,7 +65,7 @@ def world() -> World:
 
 
 def changes(world: World) -> list[tuple[str, int, int]]:
-    return [(each.change, each.level_before, each.level) for each in world.events("agent.autonomy", LevelChanged)]
+    return [(event.change, event.level_before, event.level) for event in world.events("agent.autonomy", LevelChanged)]
 
 
 def level_request(world: World) -> ApprovalRequest:
@@ -147,7 +147,7 @@ def test_an_incident_holds_for_the_very_next_intent(world: World) -> None:
     world.run()
     world.signed(agent_key("deployer"), "job.intents", "deployer", intents[1])
     world.run()
-    found = [(each.job_id, each.decision, each.level) for each in world.events("job.decisions", Decision)[-2:]]
+    found = [(event.job_id, event.decision, event.level) for event in world.events("job.decisions", Decision)[-2:]]
     assert found == [("before", "ALLOW", 2), ("after", "REQUIRE_APPROVAL", 0)]
     assert changes(world)[-1] == ("demoted", 2, 0)
     assert world.last("agent.autonomy", LevelChanged).by == OPERATOR.key_id
@@ -337,10 +337,10 @@ def test_without_an_autonomy_document_nothing_is_counted() -> None:
     assert world.last("job.decisions", Decision).level is None
 
 
-def ahead(world: World, level: int, agent: str = "deployer", since_ms: int = 0) -> Report:
+def ahead(world: World, level: int, agent: str = "deployer", since_ms: int = 0) -> ImpactReport:
     policy = compile_bundle(parse_bundle(files()))
-    read = [record for record in world.records() if record.topic in NEEDED]
-    return impact_of_log(read, CODEC, policy, since_ms, ahead=Ahead(agent, level))
+    read = [record for record in world.records() if record.topic in REQUIRED_TOPICS]
+    return compute_log_impact(read, CODEC, policy, since_ms, override=LevelOverride(agent, level))
 
 
 def test_one_sees_what_the_next_level_would_have_let_through(world: World) -> None:

@@ -10,9 +10,9 @@ from world import CODEC, World
 
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
-from sluicegate.processors.reports.replay import Ahead, impact_of_log
+from sluicegate.processors.reports.replay import LevelOverride, compute_log_impact
 from sluicegate.schemas.events import LevelChanged
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.clickhouse import AuditStore
 
 DOMAINS = AUTONOMY + 'domains: { crm: ["job.crm.*"], pay: ["job.pay.*"] }\n'
 
@@ -23,7 +23,7 @@ def domains() -> World:
 
 
 def in_domains(world: World) -> list[tuple[str, str | None, int]]:
-    return [(each.change, each.domain, each.level) for each in world.events("agent.autonomy", LevelChanged)]
+    return [(event.change, event.domain, event.level) for event in world.events("agent.autonomy", LevelChanged)]
 
 
 def test_a_level_is_earned_in_a_domain_of_topics(domains: World) -> None:
@@ -90,7 +90,7 @@ def test_a_document_gives_a_level_by_domain() -> None:
     assert decided(world) == ("ALLOW", 1)
 
 
-def test_the_auditor_reads_the_levels_that_the_gate_judged_by(room: ReadingRoom) -> None:
+def test_the_auditor_reads_the_levels_that_the_gate_judged_by(room: AuditStore) -> None:
     """A level is given when an agent is first judged in a domain; what policies say before or after gives none."""
     world = World(giving(1, crm=2))
     world.submit("a", "job.x.read")
@@ -115,5 +115,5 @@ def test_the_next_level_is_tried_in_its_domain_only(domains: World) -> None:
     domains.submit("a", "job.crm.write")
     domains.submit("b", "job.pay.write")
     policy = compile_bundle(parse_bundle(files(**{"levels.yaml": DOMAINS})))
-    found = impact_of_log(domains.records(), CODEC, policy, ahead=Ahead("deployer", 2, "pay"))
+    found = compute_log_impact(domains.records(), CODEC, policy, override=LevelOverride("deployer", 2, "pay"))
     assert [each.job_id for each in found.widened] == ["b"]

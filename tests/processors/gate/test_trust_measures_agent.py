@@ -13,11 +13,11 @@ from test_web_standing import RICH, Follower
 from world import World
 
 from sluicegate.adapters.claude_code import TOOLS
-from sluicegate.adapters.drafting import action_text, guesses
-from sluicegate.policies.changes.actions import action_changes
+from sluicegate.adapters.drafting import guess_effects, render_action
+from sluicegate.policies.changes.actions import diff_actions
 from sluicegate.schemas.events import Closed, Decision, Grant, Result
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.web.index.areas import AREAS
+from sluicegate.web.index.projections import PROJECTIONS
 from sluicegate.web.index.store import Index
 
 ACTIONS = """actions:
@@ -56,8 +56,8 @@ def next_level(world: World, **fields: Any) -> int | None:
 
 
 def score(world: World, folder: Path) -> tuple[int, int]:
-    """Successes and errors, on which the gate and the page agree."""
-    with closing(Index(folder, AREAS, int)) as index:
+    """Successes and errors, on which the gate and the web UI agree."""
+    with closing(Index(folder, PROJECTIONS, int)) as index:
         page = Follower(index)
         page.check(world)
         return page.score(world).successes, page.score(world).errors
@@ -149,18 +149,18 @@ def test_rare_crashes_are_no_habit(world: World, reports: int, days: int) -> Non
 
 
 def test_our_outages_never_add_up(world: World) -> None:
-    """The door says with each intent when it last failed this agent."""
+    """The agent API says with each intent when it last failed this agent."""
     for _ in range(4):
-        take(world, door_fault_at_ms=world.log.clock_ms - 1)
+        take(world, api_fault_at_ms=world.log.clock_ms - 1)
         miss_reports(world)
-    assert next_level(world, door_fault_at_ms=world.log.clock_ms - 1) == 2
+    assert next_level(world, api_fault_at_ms=world.log.clock_ms - 1) == 2
 
 
 def test_drafts_excuse_the_failures_of_shells_and_lookups_only() -> None:
     """Of Claude Code and of MCP servers."""
     tools: list[dict[str, Any]] = [{"name": name} for name in ("run_shell", "execute_payment", "write_file")]
     tools.append({"name": "start_process", "inputSchema": {"properties": {"command": {}}}})
-    entries = [yaml.safe_load(action_text(guess, {}))[0] for guess in (*TOOLS, *guesses("s", tools))]
+    entries = [yaml.safe_load(render_action(guess, {}))[0] for guess in (*TOOLS, *guess_effects("s", tools))]
     excused = {entry["topics"][0].split(".")[-1].lower() for entry in entries if entry.get("failures_count") is False}
     assert excused == {"bash", "powershell", "monitor", "webfetch", "websearch", "run_shell", "start_process"}
 
@@ -168,5 +168,5 @@ def test_drafts_excuse_the_failures_of_shells_and_lookups_only() -> None:
 @pytest.mark.parametrize(("keys", "wider"), [({"failures_count": False}, True), ({"failures_count": True}, False)])
 def test_a_difference_of_policies_names_the_key(keys: dict[str, bool], wider: bool) -> None:
     """Not counting failures lets an agent keep a level."""
-    (change,) = action_changes(0, {"actions": [{"topics": ["a"]}]}, {"actions": [{"topics": ["a"], **keys}]}, [])
+    (change,) = diff_actions(0, {"actions": [{"topics": ["a"]}]}, {"actions": [{"topics": ["a"], **keys}]}, [])
     assert ("`failures_count`" in change.text, change.wider) == (True, wider)

@@ -19,7 +19,7 @@ ALL = AUDIT.replace("rate: 0.5", "rate: 1.0").replace("read: 0.5", "read: 1.0")
 
 
 def asked(world: World, job_id: str, kind: str) -> ApprovalRequest:
-    found = [each for each in world.events("approval.requests", ApprovalRequest) if each.job_id == job_id]
+    found = [event for event in world.events("approval.requests", ApprovalRequest) if event.job_id == job_id]
     return next(each for each in found if each.kind == kind)
 
 
@@ -70,16 +70,16 @@ def test_a_job_id_that_comes_again_is_another_job() -> None:
     run(world, "other", "job.x")  # what is over is forgotten by turns that come
     run(world, "other-2", "job.x")
     world.submit("same", "job.x", b'{"n":2}')
-    (grant,) = [each for each in world.grants("same") if each.grant_id != old.request_id][-1:]
+    (grant,) = [grant for grant in world.grants("same") if grant.grant_id != old.request_id][-1:]
     world.start(grant)
     world.finish(grant)
-    drawn = [each for each in world.events("agent.audits", AuditDrawn) if each.job_id == "same"]
+    drawn = [event for event in world.events("agent.audits", AuditDrawn) if event.job_id == "same"]
     assert len({each.request_id for each in drawn}) == 2
     resolve(world, old, "deny", choice="harmful", error_class="c", severity="high")
     newer = world.request("same")
     assert newer.request_id != old.request_id
     resolve(world, newer, "approve", choice="correct")
-    assert [each.finding for each in world.events("agent.audits", Finding)] == ["harmful", "correct"]
+    assert [event.finding for event in world.events("agent.audits", Finding)] == ["harmful", "correct"]
     assert world.verified().clean
 
 
@@ -142,5 +142,5 @@ def test_which_policy_judged_a_job_last_says_whether_it_is_drawn() -> None:
         (grant,) = world.grants(job)
         world.start(grant)
         world.finish(grant)
-    assert [each.job_id for each in world.events("agent.audits", AuditDrawn)] == ["asked"]
+    assert [event.job_id for event in world.events("agent.audits", AuditDrawn)] == ["asked"]
     assert world.verified().clean

@@ -10,7 +10,7 @@ import pytest
 from erasure_world import Erasing, asked, erasing, granted, held, incidents, quarantined
 from world import agent_key, ids
 
-from sluicegate.processors.turn.turn import PAYLOAD_ERASED
+from sluicegate.processors.base.context import PAYLOAD_ERASED
 from sluicegate.schemas.events import Closed, Output, Refused, Result
 
 

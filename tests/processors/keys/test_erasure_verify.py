@@ -25,7 +25,7 @@ from erasure_world import (
 )
 from world import agent_key, policy_files
 
-from sluicegate.processors.turn.turn import PAYLOAD_ERASED
+from sluicegate.processors.base.context import PAYLOAD_ERASED
 from sluicegate.schemas.events import (
     ApprovalRequest,
     Closed,

@@ -14,11 +14,11 @@ from world import World, agent_key, policy_files
 
 from sluicegate.cli.main import run
 from sluicegate.cli.operate.keys import restore
-from sluicegate.processors.gate.edits import applied
-from sluicegate.processors.keys.ledger import KeyEvent, Ledger
+from sluicegate.processors.gate.edits import apply_edits
+from sluicegate.processors.keys.ledger import KeyEvent, KeyManager
 from sluicegate.schemas.errors import BadInput, KeyErased, KeysUnavailable, NoSuchKey, SealingError, Unavailable
 from sluicegate.schemas.events import Refused
-from sluicegate.schemas.key_ids import KeyId, job_key, month_of, quarantine_key
+from sluicegate.schemas.key_ids import KeyId, job_key, quarantine_key, to_month
 from sluicegate.schemas.sealing import AES_256_GCM, seal_with
 from sluicegate.streams.contract.topics import DAY_MS
 from sluicegate.streams.contract.wall_clock import now_ms
@@ -28,7 +28,7 @@ from sluicegate.streams.keys.seeds import SeedKeyring
 from sluicegate.streams.keys.store import KeyStore
 
 NOW_MS = now_ms()
-MONTH = month_of(NOW_MS)
+MONTH = to_month(NOW_MS)
 
 
 class Service:
@@ -42,18 +42,18 @@ class Service:
     def start(self, copy: bytes) -> None:
         write_private(self.path, copy)
         self.store = KeyStore(self.path)
-        self.ledger: Ledger = ledger_of(self.store, self.events, lambda: self.now_ms)
+        self.ledger: KeyManager = ledger_of(self.store, self.events, lambda: self.now_ms)
 
     def key(self, job: str = "j", agent: str = "deployer", at_ms: int = 0) -> bytes:
         key_id = job_key("default", agent, at_ms or self.now_ms, job)
-        return self.ledger.seed(key_id, create=True).key(key_id)
+        return self.ledger.get_seed(key_id, create=True).derive_key(key_id)
 
     def erase(self, job: str = "") -> None:
         self.ledger.erase(Erasure("deployer", job, [], "asked to"), "operator/omar")
 
     def seed(self, key_id: KeyId, create: bool) -> Seed:
         self.questions += 1
-        return self.ledger.seed(key_id, create)
+        return self.ledger.get_seed(key_id, create)
 
 
 @pytest.fixture
@@ -242,7 +242,7 @@ def test_edits_under_the_key_of_a_held_output_hold_no_gate() -> None:
     """A gate never gets that key, so it does not ask: a reviewer could otherwise stop it."""
     key_id = quarantine_key(job_key("default", "deployer", NOW_MS, "j"), "r").text
     unused: Any = None
-    assert "held output" in str(applied(unused, unused, unused, seal_with(bytes(32), b"{}", bytes(16), key_id)))
+    assert "held output" in str(apply_edits(unused, unused, unused, seal_with(bytes(32), b"{}", bytes(16), key_id)))
 
 
 def test_a_new_store_replaces_no_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,9 +14,9 @@ from sluicegate.cli.main import run
 from sluicegate.processors.keys.service import KeyService
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.keys import tls
-from sluicegate.streams.keys.client import KeyClient, key_client
-from sluicegate.streams.keys.folder import keys_dir, write_private
-from sluicegate.streams.keys.request import Key
+from sluicegate.streams.keys.client import KeyClient, create_key_client
+from sluicegate.streams.keys.folder import get_keys_dir, write_private
+from sluicegate.streams.keys.request import KeyResponse
 from sluicegate.streams.process import network
 from sluicegate.streams.settings import Settings
 
@@ -33,25 +33,25 @@ def prepared(run_dir: Path) -> Settings:
 @contextmanager
 def serving(world: World, home: Settings, certificate: tls.Service = "keys") -> Iterator[int]:
     """The port of a key service that shows this certificate."""
-    outside = network.Network(HOST, tls.server_context(home, certificate))
+    outside = network.Network(HOST, tls.create_server_context(home, certificate))
     with KeyService(world.answers, home.run_dir, 0, outside) as service:
         service.start()
         yield service.network_port
 
 
 def accepted(home: Settings) -> bytes:
-    return (keys_dir(home) / "keys.crt").read_bytes()
+    return (get_keys_dir(home) / "keys.crt").read_bytes()
 
 
 def elsewhere(folder: Path, port: int, certificates: bytes) -> KeyClient:
     """A client on a host that has only the certificates."""
     found = Settings(run_dir=folder / "elsewhere", keys_url=f"https://{HOST}:{port}")
-    write_private(keys_dir(found) / "keys.crt", certificates)
-    return key_client(found, SUPPORT)
+    write_private(get_keys_dir(found) / "keys.crt", certificates)
+    return create_key_client(found, SUPPORT)
 
 
 def asked(client: KeyClient) -> bytes:
-    return client.ask(Key, key_id=key_of("j"), create=True).key
+    return client.ask(KeyResponse, key_id=key_of("j"), create=True).key
 
 
 def test_another_host_gets_its_key_with_the_public_certificate_alone(world: World, tmp_path: Path) -> None:
@@ -97,15 +97,15 @@ def test_a_certificate_is_renewed_without_a_gap(world: World, tmp_path: Path, mo
 
 def test_silent_strangers_block_nobody(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """They stop in the handshake. The oldest are closed; a proven connection stays, and a new client gets through."""
-    monkeypatch.setattr(network, "STRANGERS_MAX", 4)
+    monkeypatch.setattr(network, "ANONYMOUS_MAX", 4)
     monkeypatch.setattr("sluicegate.processors.keys.service.CONNECTION_SEC_MAX", 600)
     home = prepared(tmp_path / "home")
     with serving(world, home) as port, ExitStack() as stack:
         known = elsewhere(tmp_path, port, accepted(home))
         key, connections = asked(known), list(known._idle)
         strangers = [stack.enter_context(socket.create_connection((HOST, port), 15)) for _ in range(20)]
-        for each in strangers[:16]:
-            assert each.recv(1) == b""
+        for stranger in strangers[:16]:
+            assert stranger.recv(1) == b""
         assert asked(elsewhere(tmp_path, port, accepted(home))) == asked(known) == key
         assert known._idle == connections
 

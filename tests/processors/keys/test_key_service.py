@@ -21,22 +21,22 @@ from key_log import MemoryKeyLog
 from sluicegate.clients.jobs import keys as key_client
 from sluicegate.clients.jobs.keys import ServiceKeyring
 from sluicegate.processors.keys import service as key_service
-from sluicegate.processors.keys.ledger import Ledger
-from sluicegate.processors.keys.service import KeyAnswers, KeyService, Nonces
+from sluicegate.processors.keys.ledger import KeyManager
+from sluicegate.processors.keys.service import KeyResponder, KeyService, NonceCache
 from sluicegate.schemas.errors import BadInput, KeyErased, SealingError, Unavailable
 from sluicegate.schemas.key_ids import job_key, quarantine_key
 from sluicegate.schemas.payload import SALT_BYTES
-from sluicegate.streams.keys.client import KeyClient, endpoint_of
+from sluicegate.streams.keys.client import KeyClient, read_endpoint
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, HmacKey, Signer, Verifier
 from sluicegate.streams.keys.request import (
     BODY_BYTES_MAX,
     WINDOW_MS,
     Erasure,
-    KeyQuestion,
     KeyRefused,
-    asked_by,
-    new_nonce,
-    question_message,
+    KeyRequest,
+    build_request_message,
+    generate_nonce,
+    sign_request,
 )
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
 
@@ -47,7 +47,7 @@ POOL, MONITOR = Ed25519Signer("pool/default", b"p" * 32), Ed25519Signer("monitor
 SERVICES = {
     name: HmacKey(f"{name}/{name}", name.encode() * 8)
     for name in "gate outputs workflows auditor operator desk".split()
-} | {"door": HmacKey("pool/agent-itself#door", b"d" * 32), "on call": HmacKey("operator/ida#ida", b"i" * 32)}
+} | {"api": HmacKey("pool/agent-itself#api", b"d" * 32), "on call": HmacKey("operator/ida#ida", b"i" * 32)}
 VERIFIERS: dict[str, Verifier] = {
     SUPPORT.key_id: SUPPORT,
     **{signer.key_id: signer for signer in SERVICES.values()},
@@ -76,8 +76,8 @@ class World:
         self.carried: dict[str, set[str]] = {}
         self.ahead_ms = 0
         self.log = MemoryKeyLog([])
-        self.answers = KeyAnswers(
-            Ledger(self.store, self.log, TENANT, b"m" * 32),
+        self.answers = KeyResponder(
+            KeyManager(self.store, self.log, TENANT, b"m" * 32),
             TENANT,
             VERIFIERS.get,
             lambda request_id, person_id: (request_id, person_id) in self.viewed,
@@ -101,13 +101,13 @@ class World:
 
     def code(self, signer: Signer, key_id: str, **fields: Any) -> str:
         """The word of a refusal, or `given`."""
-        _, found = self.post(asked_by(signer, question(key_id, **fields)))
+        _, found = self.post(sign_request(signer, question(key_id, **fields)))
         return "given" if "key" in found else str(found["code"])
 
 
-def question(key_id: str, **fields: Any) -> KeyQuestion:
-    known: dict[str, Any] = {"tenant": TENANT, "issued_at_ms": now_ms() + 1, "nonce": new_nonce()}
-    return KeyQuestion(key_id=key_id, **{**known, **fields})
+def question(key_id: str, **fields: Any) -> KeyRequest:
+    known: dict[str, Any] = {"tenant": TENANT, "issued_at_ms": now_ms() + 1, "nonce": generate_nonce()}
+    return KeyRequest(key_id=key_id, **{**known, **fields})
 
 
 @pytest.fixture
@@ -204,7 +204,9 @@ def test_each_role_gets_what_its_work_needs_and_no_more(world: World) -> None:
     def allowed(key_id: str = "", **fields: Any) -> set[str]:
         everybody: dict[str, Signer] = {**SERVICES, "agent": SUPPORT, "person": ROSA, "pool": POOL}
         return {
-            name for name, key in everybody.items() if world.post(asked_by(key, question(key_id, **fields)))[0] == 200
+            name
+            for name, key in everybody.items()
+            if world.post(sign_request(key, question(key_id, **fields)))[0] == 200
         }
 
     assert allowed(key_of("j"), verb="seed") == {"gate", "outputs", "workflows", "auditor"}
@@ -228,10 +230,10 @@ def test_who_is_not_enrolled_gets_nothing(world: World) -> None:
 def test_a_question_is_answered_once(world: World) -> None:
     """The very bytes again get nothing, nor does a nonce in another question of the same asker."""
     world.store.leaf(key_of("j"), create=True)
-    body = asked_by(SUPPORT, question(key_of("j")))
+    body = sign_request(SUPPORT, question(key_of("j")))
     assert "key" in world.post(body)[1]
     assert world.post(body)[1]["code"] == "repeated"
-    nonce = new_nonce()
+    nonce = generate_nonce()
     assert [world.code(SUPPORT, key_of(job), nonce=nonce) for job in ("j", "k")] == ["given", "repeated"]
     assert world.code(POOL, key_of("j"), nonce=nonce) == "given"
 
@@ -250,7 +252,7 @@ def test_a_question_counts_for_a_minute(world: World) -> None:
 
 def test_a_nonce_is_remembered_as_long_as_its_question_could_count() -> None:
     """A question from a minute ahead counts for two minutes; after that nonces are forgotten, and one asker's few."""
-    nonces = Nonces()
+    nonces = NonceCache()
     nonces.use("a", "n", 0)
     with pytest.raises(KeyRefused, match="already sent"):
         nonces.use("a", "n", 2 * WINDOW_MS)
@@ -261,7 +263,7 @@ def test_a_nonce_is_remembered_as_long_as_its_question_could_count() -> None:
 def test_more_questions_than_can_be_remembered_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """Of one asker: the others go on."""
     monkeypatch.setattr(key_service, "QUESTIONS_MAX", 2)
-    nonces = Nonces()
+    nonces = NonceCache()
     nonces.use("a", "1", 0)
     nonces.use("a", "2", 0)
     with pytest.raises(KeyRefused, match="more than 2 requests of `a`"):
@@ -273,7 +275,7 @@ def test_more_questions_than_can_be_remembered_are_refused(monkeypatch: pytest.M
 def test_no_part_of_a_question_can_be_changed(world: World, field: str) -> None:
     """The signature is over its exact bytes."""
     world.store.leaf(key_of("j"), create=True)
-    body = msgspec.json.decode(asked_by(SUPPORT, question(key_of("j"))))
+    body = msgspec.json.decode(sign_request(SUPPORT, question(key_of("j"))))
     asked = msgspec.json.decode(msgspec.json.decode(json.dumps(body["question"]).encode(), type=bytes))
     other = {"create": True, "issued_at_ms": now_ms(), "nonce": "n" * 20}.get(field, f"{asked.get(field)}x")
     body["question"] = msgspec.to_builtins(json.dumps({**asked, field: other}).encode())
@@ -282,8 +284,8 @@ def test_no_part_of_a_question_can_be_changed(world: World, field: str) -> None:
 
 def test_a_records_signature_is_none_of_a_question() -> None:
     """What is signed has a domain of its own, and the signer's name in it."""
-    assert b"sluicegate.key_question.v1" in question_message("agent/a", b"q")
-    assert question_message("agent/a", b"q") != question_message("agent/b", b"q")
+    assert b"sluicegate.key_question.v1" in build_request_message("agent/a", b"q")
+    assert build_request_message("agent/a", b"q") != build_request_message("agent/b", b"q")
 
 
 @pytest.mark.parametrize(
@@ -310,7 +312,7 @@ def test_an_answer_comes_in_one_piece(world: World) -> None:
     host, port = world.service.endpoint.removeprefix("http://").split(":")
     with socket.create_connection((host, int(port)), timeout=30) as connection:
         for _ in range(10):
-            words = asked_by(SUPPORT, question(key_of("j"), create=True))
+            words = sign_request(SUPPORT, question(key_of("j"), create=True))
             connection.sendall(f"POST /key HTTP/1.1\r\nContent-Length: {len(words)}\r\n\r\n".encode() + words)
             headers, _, body = connection.recv(65_536).partition(b"\r\n\r\n")
             assert f"Content-Length: {len(body)}".encode() in headers
@@ -336,13 +338,13 @@ def test_a_keyring_remembers_few_keys_and_not_for_long(world: World, monkeypatch
     sealed = keys.seal(b"{}", SALT, key_of("j"))
     world.store.erase_job(TENANT, "support", "j", "asked to", "operator/omar")
     assert keys.open(sealed) == (b"{}", SALT)
-    monkeypatch.setattr(key_client, "LEAVES_MAX", 2)
+    monkeypatch.setattr(key_client, "CACHED_KEYS_MAX", 2)
     for job in ("k", "l"):
         keys.leaf(key_of(job))
-    assert list(keys._leaves) == [key_of("k"), key_of("l")]
+    assert list(keys._cache) == [key_of("k"), key_of("l")]
     with pytest.raises(KeyErased):
         keys.open(sealed)
-    monkeypatch.setattr(key_client, "KEPT_SEC_MAX", 0)
+    monkeypatch.setattr(key_client, "CACHE_TTL_SEC", 0)
     last = keys.seal(b"{}", SALT, key_of("m"))
     world.store.erase_agent(TENANT, "support", "asked to", "operator/omar")
     with pytest.raises(KeyErased):
@@ -353,14 +355,14 @@ def test_the_endpoint_is_for_its_owner_and_on_this_host(world: World, tmp_path: 
     """A file that only its owner reads, gone after the stop; a question never leaves this host."""
     run_dir = tmp_path / "run"
     assert stat.S_IMODE((run_dir / "keys-endpoint").stat().st_mode) == 0o600
-    assert endpoint_of(run_dir) == world.service.endpoint
+    assert read_endpoint(run_dir) == world.service.endpoint
     with pytest.raises(Unavailable, match="not an address on this machine"):
         ServiceKeyring(KeyClient(lambda: "http://203.0.113.1:80", SUPPORT, TENANT)).leaf(key_of("j"))
     with pytest.raises(Unavailable, match="cannot use port"):
         KeyService(world.answers, run_dir, int(world.service.endpoint.rpartition(":")[2]))
     world.service.stop()
     with pytest.raises(Unavailable, match="the key service does not run here"):
-        endpoint_of(run_dir)
+        read_endpoint(run_dir)
     with pytest.raises(Unavailable, match="does not answer"):
         world.keyring(SUPPORT).leaf(key_of("j"))
 
@@ -380,8 +382,8 @@ def test_many_askers_at_once_get_the_right_keys(world: World) -> None:
         found[job] = world.keyring(SUPPORT, creates=True).leaf_to_seal(key_of(job))
 
     threads = [threading.Thread(target=ask, args=(f"j{number}",)) for number in range(16)]
-    for each in threads:
-        each.start()
+    for thread in threads:
+        thread.start()
     for each in threads:
         each.join()
     assert found == {f"j{number}": world.store.leaf(key_of(f"j{number}")) for number in range(16)}
@@ -390,7 +392,7 @@ def test_many_askers_at_once_get_the_right_keys(world: World) -> None:
 SERVICE = """
 import sys
 from pathlib import Path
-from sluicegate.processors.keys.service import KeyAnswers, KeyService
+from sluicegate.processors.keys.service import KeyResponder, KeyService
 from sluicegate.streams.keys.identity import HmacKey
 from sluicegate.streams.keys.store import KeyStore
 sys.path.append(sys.argv[2])
@@ -398,7 +400,7 @@ from key_log import ledger_of
 run = Path(sys.argv[1])
 keys = {"agent/support": HmacKey("agent/support", b"s" * 32)}
 store = KeyStore(run / "keystore.db", make=True)
-service = KeyService(KeyAnswers(ledger_of(store, []), "default", keys.get, lambda *_: False, lambda _: ()), run)
+service = KeyService(KeyResponder(ledger_of(store, []), "default", keys.get, lambda *_: False, lambda _: ()), run)
 service.start()
 print(service.endpoint, flush=True)
 sys.stdin.read()

@@ -33,14 +33,14 @@ from sluicegate.clients.pending import Pending
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.clients.worker import Worker
 from sluicegate.schemas.codec import Codec
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.kafka.client import Publisher, signed_headers
-from sluicegate.streams.keys.folder import agent_signer
-from sluicegate.streams.keys.logins import ADMIN, kafka_config
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.kafka.client import Publisher, build_signed_headers
+from sluicegate.streams.keys.folder import load_agent_signer
+from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 TENANT: Final = "sealed"
 SSN: Final = "536-90-4399"
@@ -172,7 +172,7 @@ class Story:
 
     def _request(self, reviewer: Reviewer, job_id: str) -> str:
         def found() -> str:
-            return next((each.request_id for each in reviewer.requests() if each.job_id == job_id), "")
+            return next((request.request_id for request in reviewer.requests() if request.job_id == job_id), "")
 
         return until(found, lambda: f"nobody was asked about `{job_id}`")
 
@@ -185,7 +185,7 @@ class Story:
 
     def _garbled(self) -> None:
         """Sealed as it must be, and then cut short: a dead letter."""
-        signer = agent_signer(self.settings, "researcher")
+        signer = load_agent_signer(self.settings, "researcher")
         intent = build_intent(
             signer,
             TENANT,
@@ -198,8 +198,8 @@ class Story:
             keys=self.researcher.keys,
             now_ms=now_ms(),
         )
-        value, topic = Codec(registry_for("")).encode(intent)[:-3], physical(TENANT, "job.intents")
-        headers = signed_headers(signer, topic, intent, "garbled", now_ms(), b"researcher", value)
+        value, topic = Codec(get_registry("")).encode(intent)[:-3], to_kafka_name(TENANT, "job.intents")
+        headers = build_signed_headers(signer, topic, intent, "garbled", now_ms(), b"researcher", value)
         publisher = Publisher(self.settings, "agent.researcher")
         publisher.publish("job.intents", b"researcher", value, headers)
         publisher.close()
@@ -235,7 +235,7 @@ def look_at_topics(settings: Settings, places: Places) -> set[str]:
     """Every record of the tenant, aborted ones too; the names of the topics."""
     consumer = Consumer(
         {
-            **kafka_config(settings, ADMIN),
+            **build_kafka_config(settings, ADMIN),
             "group.id": f"{TENANT}.reader-of-everything",
             "isolation.level": "read_uncommitted",
             "enable.auto.commit": False,

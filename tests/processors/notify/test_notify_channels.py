@@ -14,14 +14,14 @@ from clients_events import journal
 from notify_process import opened, resolved
 from notify_world import CHANNEL, WEBHOOK_SECRET, World, block_faults, world
 
-from sluicegate.processors.notify.channels import Answer, Channel, MailChannel, channels_of
-from sluicegate.processors.notify.news import News, Newsroom
-from sluicegate.processors.notify.slack import message
-from sluicegate.processors.notify.titles import NewsTitles
+from sluicegate.processors.notify.channels import Channel, MailChannel, SendResult, build_channels
+from sluicegate.processors.notify.notifications import Notification, NotificationBuilder
+from sluicegate.processors.notify.slack import build_message
+from sluicegate.processors.notify.titles import TitleResolver
 from sluicegate.schemas.events import Cause, Handled, SecondReviewDrawn
 from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.schemas.titles import KeyringTitles, Piece, Title, seal_title
+from sluicegate.schemas.titles import KeyringTitleReader, Title, TitlePart, seal_title
 from sluicegate.streams.process.notify_file import NotifyDocument
 from sluicegate.streams.process.slack import APPROVE, DENY, OPEN
 
@@ -44,16 +44,16 @@ def channels(outside: World) -> dict[str, Channel]:
         hook={"webhook": hook, "tell": TELL},
         mail={"mail": ["a@example.com", "b@example.com"], "tell": TELL},
     )
-    return channels_of(NotifyDocument.model_validate(found))
+    return build_channels(NotifyDocument.model_validate(found))
 
 
-def news(**more: Any) -> News:
-    found = Newsroom("https://gate.example.com").news(opened("r1", **more), CAUSE)
+def news(**more: Any) -> Notification:
+    found = NotificationBuilder("https://gate.example.com").build(opened("r1", **more), CAUSE)
     assert found is not None
     return found
 
 
-def send(channel: Channel, ref: str | None = None, **more: Any) -> Answer:
+def send(channel: Channel, ref: str | None = None, **more: Any) -> SendResult:
     return asyncio.run(channel.send(news(**more), "notice-1", ref))
 
 
@@ -66,7 +66,7 @@ def actions(found: dict[str, Any]) -> list[str]:
 def test_what_others_wrote_steers_nothing() -> None:
     """No link, no call to everybody, no hidden character, no overlong text: whatever an agent calls itself."""
     found = news(topic=HOSTILE, agent_id=HOSTILE, reason=HOSTILE, queue=HOSTILE)
-    said = message(found, in_place=True)
+    said = build_message(found, in_place=True)
     assert list(block_faults({"channel": CHANNEL, **said})) == []
     assert "&lt;!channel&gt;" in said["text"]
     assert {block["text"]["type"] for block in said["blocks"] if "text" in block and "*Decide" not in str(block)} == {
@@ -82,21 +82,21 @@ def test_plain_text_is_one_visible_line() -> None:
 
 
 def test_only_the_lowest_tier_has_buttons_that_decide() -> None:
-    """Everything else has the way to the page, where all of it is seen; so has the outcome."""
-    assert actions(message(news(), in_place=True)) == [APPROVE, DENY, OPEN]
-    assert actions(message(news(), in_place=False)) == [OPEN]
-    assert actions(message(news(tier="medium"), in_place=True)) == [OPEN]
-    assert actions(message(news(kind="output"), in_place=True)) == [OPEN]
-    ended = Newsroom().news(resolved("r1"), CAUSE)
+    """Everything else has the way to the web UI, where all of it is seen; so has the outcome."""
+    assert actions(build_message(news(), in_place=True)) == [APPROVE, DENY, OPEN]
+    assert actions(build_message(news(), in_place=False)) == [OPEN]
+    assert actions(build_message(news(tier="medium"), in_place=True)) == [OPEN]
+    assert actions(build_message(news(kind="output"), in_place=True)) == [OPEN]
+    ended = NotificationBuilder().build(resolved("r1"), CAUSE)
     assert ended is not None
-    assert actions(message(ended, in_place=True)) == []
+    assert actions(build_message(ended, in_place=True)) == []
 
 
 def test_a_second_look_does_not_lead_to_the_first() -> None:
     """Its message names neither agent nor action, and its end names neither person nor verdict."""
-    room = Newsroom()
-    found = room.news(opened("r2", kind="second_review"), CAUSE)
-    ended = room.news(resolved("r2", "denied", kind="second_review"), CAUSE)
+    room = NotificationBuilder()
+    found = room.build(opened("r2", kind="second_review"), CAUSE)
+    ended = room.build(resolved("r2", "denied", kind="second_review"), CAUSE)
     assert found is not None
     assert ended is not None
     assert (found.agent_id, found.topic, found.reason) == (None, None, None)
@@ -105,12 +105,12 @@ def test_a_second_look_does_not_lead_to_the_first() -> None:
 
 def test_who_comes_later_hears_of_it() -> None:
     """A request that is moved to another queue, or takes one more person before its grant, is told anew."""
-    room = Newsroom()
-    room.see(opened("r1", tier="high"))
+    room = NotificationBuilder()
+    room.remember(opened("r1", tier="high"))
     about: dict[str, Any] = {"request_id": "r1", "job_id": "j1"}
     moved = Handled(**journal(), **about, handling_id="h1", word="move", by="oversight/oversight", queue="leads")
     drawn: dict[str, Any] = {"agent_id": "a", "probability": "1", "drawn": True, "epoch": 1}
-    found = room.news(moved, CAUSE)
+    found = room.build(moved, CAUSE)
     assert found is not None
     assert (found.subject, found.title, found.queue, found.topic) == (
         "opened",
@@ -118,17 +118,17 @@ def test_who_comes_later_hears_of_it() -> None:
         "leads",
         "job.mail.send",
     )
-    assert room.news(msgspec.structs.replace(moved, word="claim"), CAUSE) is None
-    second = room.news(SecondReviewDrawn(**journal(), **about, **drawn, before_grant=True), CAUSE)
+    assert room.build(msgspec.structs.replace(moved, word="claim"), CAUSE) is None
+    second = room.build(SecondReviewDrawn(**journal(), **about, **drawn, before_grant=True), CAUSE)
     assert second is not None
     assert (second.title, second.queue) == ("One more approval needed", "ops")
-    assert room.news(SecondReviewDrawn(**journal(), **about, **drawn, before_grant=False), CAUSE) is None
+    assert room.build(SecondReviewDrawn(**journal(), **about, **drawn, before_grant=False), CAUSE) is None
 
 
 def test_each_channel_sends(outside: World) -> None:
     """Slack says what the message is called; the webhook's signature is right; one mail goes to all addresses."""
     found = channels(outside)
-    assert send(found["slack"]) == Answer("sent", ref=f"{CHANNEL}/1700000000.000000")
+    assert send(found["slack"]) == SendResult("sent", ref=f"{CHANNEL}/1700000000.000000")
     assert send(found["slack"], ref=f"{CHANNEL}/1700000000.000000").word == "sent"
     assert (len(outside.slack.posted), len(outside.slack.updated), outside.slack.faults) == (1, 1, [])
     assert send(found["hook"]).word == "sent"
@@ -171,7 +171,7 @@ def test_a_mail_server_may_refuse_until_it_has_the_text(outside: World) -> None:
     outside.mail.refuses = {"RCPT": "550 no such person"}
     assert send(mail).word == "refused"
     outside.mail.refuses = {"DATA": "451 later"}
-    assert send(mail) == Answer("refused", "451 later")
+    assert send(mail) == SendResult("refused", "451 later")
     outside.mail.refuses, outside.mail.closes_after_data = {}, True
     assert send(mail).word == "unknown"
 
@@ -185,7 +185,7 @@ def test_without_a_connection_nobody_was_told(outside: World) -> None:
         document["slack"]["url"] = url
         document["mail"]["port"] = taken.getsockname()[1]
         document["channels"]["mail"] = {"mail": ["a@example.com"], "tell": TELL}
-        for channel in channels_of(NotifyDocument.model_validate(document)).values():
+        for channel in build_channels(NotifyDocument.model_validate(document)).values():
             answer = send(channel)
             assert answer.word == "refused"
             assert "no connection" in (answer.detail or "")
@@ -196,15 +196,15 @@ def test_a_title_is_only_text_in_slack_and_mail(outside: World) -> None:
     line = f"Pay “<!channel> =?utf-8?q?=E2=80=9D?= x” {'now ' * 40}!"
     titled, mail = msgspec.structs.replace(news(), job_title=line), channels(outside)["mail"]
     assert isinstance(mail, MailChannel)
-    assert mail.mail(titled, "n")["Subject"].count("”") == 1
-    said = message(titled, in_place=False)
+    assert mail.build_mail(titled, "n")["Subject"].count("”") == 1
+    said = build_message(titled, in_place=False)
     assert said["text"].startswith("Approval needed: Pay “&lt;!channel&gt;")
     assert said["blocks"][1]["text"] == {"type": "plain_text", "text": line, "emoji": False}
 
 
 def test_the_message_about_a_held_output_has_its_title() -> None:
     """It comes with the request."""
-    room, sealed = Newsroom(), seal_title(Title((Piece("List all"),)), NoKeyring(), "")
-    told = room.news(opened("r1", kind="output", title=sealed), CAUSE)
+    room, sealed = NotificationBuilder(), seal_title(Title((TitlePart("List all"),)), NoKeyring(), "")
+    told = room.build(opened("r1", kind="output", title=sealed), CAUSE)
     assert told is not None
-    assert asyncio.run(NewsTitles(room, KeyringTitles(NoKeyring())).added(told)).job_title == "List all"
+    assert asyncio.run(TitleResolver(room, KeyringTitleReader(NoKeyring())).add_title(told)).job_title == "List all"

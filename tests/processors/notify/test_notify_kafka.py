@@ -51,7 +51,7 @@ def test_a_request_is_told_and_its_message_shows_the_outcome(
         desk.resolve("r1")
         outside.slack.wait(lambda slack: len(slack.updated) == 1)
         outside.receiver.wait(4)
-        found = desk.notices(lambda notices: len([each for each in notices if each.word == "sent"]) >= 7)
+        found = desk.notices(lambda notices: len([notice for notice in notices if notice.word == "sent"]) >= 7)
         assert process.health()["ready"] is True
         assert process.terminate() == 0
     assert outside.slack.faults == []
@@ -75,13 +75,17 @@ def test_a_channel_that_does_not_get_through_is_an_alarm(
     outside.slack.fates = ["not_in_channel"] * 5
     with notifying(settings, tmp_path) as process:
         desk.open("given-up")
-        found = desk.notices(lambda notices: any(each.subject == "warning" and each.word == "sent" for each in notices))
+        found = desk.notices(
+            lambda notices: any(notice.subject == "warning" and notice.word == "sent" for notice in notices)
+        )
         health = until(lambda: {} if (found := process.health())["ready"] else found)
         assert health["running"] is True
         assert health["trouble"] == "channel `ops` fails: not_in_channel"
         assert "Subject: Channel ops fails" in outside.mail.mails[0]
         desk.open("told")  # its first attempt is refused, the second gets through
-        found = desk.notices(lambda notices: any(each.subject == "channel" and each.word == "sent" for each in notices))
+        found = desk.notices(
+            lambda notices: any(notice.subject == "channel" and notice.word == "sent" for notice in notices)
+        )
         until(lambda: process.health()["ready"])
     words = [(notice.request_id, notice.word, notice.attempt) for notice in found if notice.subject == "opened"]
     given_up = [("given-up", word, attempt) for attempt in (1, 2, 3, 4) for word in ("intended", "refused")]

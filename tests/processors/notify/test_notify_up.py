@@ -14,8 +14,8 @@ from notify_world import CHANNEL, SIGNING_SECRET, world
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.reviewer import Reviewer
-from sluicegate.streams.process.slack import APPROVE, signature
-from sluicegate.web.slack_actions import slack_actions
+from sluicegate.streams.process.slack import APPROVE, compute_signature
+from sluicegate.web.slack_actions import create_slack_actions
 
 pytestmark = pytest.mark.campaign
 
@@ -34,7 +34,7 @@ def test_a_request_is_decided_in_slack(
                 outside.slack.wait(lambda slack: len(slack.posted) == 1)
                 buttons = outside.slack.posted[0]["blocks"][-2]["elements"]
                 assert buttons[0]["action_id"] == APPROVE, outside.slack.posted
-                actions = slack_actions(settings, {"U1": "rosa"}.get, lambda _: rosa)
+                actions = create_slack_actions(settings, {"U1": "rosa"}.get, lambda _: rosa)
                 assert actions is not None
                 payload = {
                     "type": "block_actions",
@@ -44,7 +44,10 @@ def test_a_request_is_decided_in_slack(
                 }
                 body = urllib.parse.urlencode({"payload": json.dumps(payload)}).encode()
                 now = str(int(time.time()))
-                headers = {"x-slack-request-timestamp": now, "x-slack-signature": signature(SIGNING_SECRET, now, body)}
+                headers = {
+                    "x-slack-request-timestamp": now,
+                    "x-slack-signature": compute_signature(SIGNING_SECRET, now, body),
+                }
                 assert actions.handle(headers, body).status == 200
                 outside.slack.wait(lambda slack: len(slack.updated) == 1)
                 actions.close()

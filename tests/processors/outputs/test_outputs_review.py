@@ -88,7 +88,7 @@ def test_what_is_for_nobody_outside_is_taken_out(world: World) -> None:
     found = result(world)
     assert opened(found) == {"customer": {"name": "Ann", "ssn": "[REDACTED]"}, "total": 12.5}
     assert found.output_safety_decision == "REDACT"
-    details = {(each.field, each.reason, each.action) for each in found.redaction_details}
+    details = {(detail.field, detail.reason, detail.action) for detail in found.redaction_details}
     assert details == {
         ("customer.ssn", "PII detected", "replaced with [REDACTED]"),
         ("internal_notes", "Internal-only data in customer-facing output", "field removed"),

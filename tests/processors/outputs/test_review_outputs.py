@@ -11,13 +11,13 @@ from urllib.parse import quote, quote_plus
 import pytest
 from growth import grows_with_its_input
 
-from sluicegate.policies.documents.output import AudienceWord
+from sluicegate.policies.documents.output import AudienceKind
 from sluicegate.policies.output.policy import OutputPolicy
 from sluicegate.policies.output.review import Review, review
 from sluicegate.policies.snapshot.compile import compile_bundle
-from sluicegate.policies.snapshot.load import OUTPUT_POLICY_FILE, parse_bundle, shipped_output_policy
+from sluicegate.policies.snapshot.load import OUTPUT_POLICY_FILE, load_shipped_output_policy, parse_bundle
 
-SHIPPED = OutputPolicy(shipped_output_policy())
+SHIPPED = OutputPolicy(load_shipped_output_policy())
 
 SSN = "536-22-8471"
 CARD = "4111111111111111"
@@ -26,13 +26,13 @@ IBAN = "GB82WEST12345698765432"
 KEY = "AKIAQ4J7XW2MN5RTB3KD"
 
 
-def reviewed(document: Any, policy: OutputPolicy = SHIPPED, audience: AudienceWord = "internal") -> Review:
+def reviewed(document: Any, policy: OutputPolicy = SHIPPED, audience: AudienceKind = "internal") -> Review:
     """A review for colleagues, who may see addresses, and for whom nothing is held."""
     content = document if isinstance(document, bytes) else json.dumps(document).encode()
     return review(content, topic="job.x", audience=audience, tenant=None, policy=policy)
 
 
-def leaves(document: Any, audience: AudienceWord = "customer") -> Any:
+def leaves(document: Any, audience: AudienceKind = "customer") -> Any:
     """The document that leaves, or would by `release_redacted`."""
     said = reviewed(document, audience=audience)
     assert said.redacted is not None
@@ -164,7 +164,7 @@ def test_what_only_looks_like_it_stays(document: Any) -> None:
 
 
 @pytest.mark.parametrize("audience", ["customer", "internal", "agent"])
-def test_a_key_that_tells_something_is_in_no_detail(audience: AudienceWord) -> None:
+def test_a_key_that_tells_something_is_in_no_detail(audience: AudienceKind) -> None:
     """Details are kept for ever and in the clear: no key stands there in which anything was found, allowed or not."""
     document = {MAIL: {"inner": [{"ssn": SSN}]}, f"n {SSN}": {"x": KEY}, "10.1.2.3": {"iban": IBAN}}
     said = reviewed(document, audience=audience)

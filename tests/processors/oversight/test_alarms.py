@@ -6,22 +6,22 @@ import pytest
 from desk_day import MIN, Day, terms
 
 from sluicegate.processors.oversight.alarms import (
-    AGAIN_MS,
-    NEAR_MS,
-    WELL_MS,
-    Alarms,
-    Wrong,
-    late_queues,
-    unserved_queues,
+    CLEARED_MS,
+    DEADLINE_WARNING_MS,
+    REPEAT_MS,
+    AlarmTracker,
+    Problem,
+    find_late_queues,
+    find_unserved_queues,
 )
 
-LATE = Wrong("median_wait", "ops", "late", 1_000, 900)
+LATE = Problem("median_wait", "ops", "late", 1_000, 900)
 
 
 def late(day: Day) -> list[tuple[str, str, int | None, int | None]]:
     return [
-        (each.code, each.queue, each.measured_sec, each.target_sec)
-        for each in late_queues(day.levels, day.terms, day.now_ms)
+        (queue.code, queue.queue, queue.measured_sec, queue.target_sec)
+        for queue in find_late_queues(day.levels, day.terms, day.now_ms)
     ]
 
 
@@ -85,41 +85,41 @@ def test_a_queue_with_nobody_there_needs_somebody_before_its_deadlines() -> None
     day.open("audit", lasts_sec=3_600, kind="audit")
 
     def unserved() -> list[str]:
-        return [each.message for each in unserved_queues(day.levels, day.staff, day.now_ms)]
+        return [queue.message for queue in find_unserved_queues(day.levels, day.staff, day.now_ms)]
 
     assert unserved() == []
     day.later(45 * MIN - 1)
     assert unserved() == []
     day.later(1)
     assert unserved() == ["queue `ops` has no available reviewer, and 1 request expires within 15 minutes"]
-    day.later(NEAR_MS // 1000)
+    day.later(DEADLINE_WARNING_MS // 1000)
     assert unserved() == []
 
 
 def test_what_lasts_is_said_once_an_hour() -> None:
     """Whether the journal holds it or the desk has refused it."""
-    day, alarms = Day(), Alarms()
+    day, alarms = Day(), AlarmTracker()
     for heard in (True, False):
-        (alarm,) = alarms.due([LATE], day.levels, "desk", day.now_ms)
+        (alarm,) = alarms.collect_due([LATE], day.levels, "desk", day.now_ms)
         assert (alarm.code, alarm.queue, alarm.measured_sec, alarm.target_sec) == ("median_wait", "ops", 1_000, 900)
         if heard:
             day.answer(alarm, 0)
-        alarms.said(alarm, day.now_ms)
-        day.later(AGAIN_MS / 1000 - 1)
-        assert alarms.due([LATE], day.levels, "desk", day.now_ms) == []
+        alarms.mark_sent(alarm, day.now_ms)
+        day.later(REPEAT_MS / 1000 - 1)
+        assert alarms.collect_due([LATE], day.levels, "desk", day.now_ms) == []
         day.later(1)
 
 
-@pytest.mark.parametrize(("well_ms", "count"), [(WELL_MS, 1), (WELL_MS - 1_000, 0)])
+@pytest.mark.parametrize(("well_ms", "count"), [(CLEARED_MS, 1), (CLEARED_MS - 1_000, 0)])
 def test_what_was_well_for_a_while_is_said_at_once(well_ms: int, count: int) -> None:
     """Ten minutes; a moment's peace is none."""
-    day, alarms = Day(), Alarms()
-    (alarm,) = alarms.due([LATE], day.levels, "desk", day.now_ms)
+    day, alarms = Day(), AlarmTracker()
+    (alarm,) = alarms.collect_due([LATE], day.levels, "desk", day.now_ms)
     day.answer(alarm, 0)
     day.later(MIN)
-    assert alarms.due([], day.levels, "desk", day.now_ms) == []
+    assert alarms.collect_due([], day.levels, "desk", day.now_ms) == []
     day.later(well_ms / 1000)
-    again = alarms.due([LATE], day.levels, "desk", day.now_ms)
+    again = alarms.collect_due([LATE], day.levels, "desk", day.now_ms)
     assert len(again) == count
     assert alarm.alarm_id not in [each.alarm_id for each in again]
 
@@ -127,8 +127,10 @@ def test_what_was_well_for_a_while_is_said_at_once(well_ms: int, count: int) -> 
 def test_another_queue_is_another_matter() -> None:
     """What was said of one says nothing of the next; who begins anew says what the journal holds no second time."""
     day = Day()
-    (alarm,) = Alarms().due([LATE], day.levels, "desk", day.now_ms)
-    assert Alarms().due([LATE], day.levels, "desk", day.now_ms) == [alarm]
+    (alarm,) = AlarmTracker().collect_due([LATE], day.levels, "desk", day.now_ms)
+    assert AlarmTracker().collect_due([LATE], day.levels, "desk", day.now_ms) == [alarm]
     day.answer(alarm, 0)
-    other = Wrong("median_wait", "leads", "late", 1_000, 900)
-    assert [each.queue for each in Alarms().due([LATE, other], day.levels, "desk", day.now_ms)] == ["leads"]
+    other = Problem("median_wait", "leads", "late", 1_000, 900)
+    assert [each.queue for each in AlarmTracker().collect_due([LATE, other], day.levels, "desk", day.now_ms)] == [
+        "leads"
+    ]

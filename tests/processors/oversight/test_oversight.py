@@ -11,9 +11,16 @@ from fixtures_kafka import TenantFactory
 from test_audits import AUDIT, begin_epoch, files, run
 from world import CODEC, OPERATORS, World
 
+from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.processors.oversight import process as oversight
-from sluicegate.processors.oversight.process import AGAIN_MS, MARGIN_MS, Due, Oversight, due, mix_of
-from sluicegate.processors.turn.control import Control, snapshot_terms
+from sluicegate.processors.oversight.process import (
+    MARGIN_MS,
+    RETRY_MS,
+    DueCommand,
+    EpochScheduler,
+    count_strata,
+    find_due_command,
+)
 from sluicegate.schemas.events import AuditDrawn, Cause, Command
 from sluicegate.streams.contract.topics import AUDITS, TOPICS
 from sluicegate.streams.control.epochs import (
@@ -21,13 +28,13 @@ from sluicegate.streams.control.epochs import (
     REVEAL_AFTER_MS,
     UNREVEALED_MAX,
     Epoch,
-    after,
-    commitment_of,
-    epoch_key,
+    apply_epoch_command,
+    compute_commitment,
+    derive_epoch_key,
 )
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import ControlState
-from sluicegate.streams.kafka.client import Publisher, event_headers
+from sluicegate.streams.kafka.client import Publisher, build_event_headers
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier
 
 pytestmark = pytest.mark.kafka
@@ -38,26 +45,26 @@ OVERSIGHT = Ed25519Signer("oversight/oversight", b"v" * 32)
 
 
 def epoch(number: int, began: int, ended: int = 0, master: bytes = MASTER) -> Epoch:
-    return Epoch(number, commitment_of(epoch_key(master, number)), "1", began, ended)
+    return Epoch(number, compute_commitment(derive_epoch_key(master, number)), "1", began, ended)
 
 
 @pytest.mark.parametrize(
     ("epochs", "now_ms", "expected"),
     [
-        ((), 0, Due(begins=1)),
+        ((), 0, DueCommand(begins=1)),
         ((epoch(1, 0),), 1_000, None),
         ((epoch(1, 0),), DAY * 1_000 - 1, None),
-        ((epoch(1, 0),), DAY * 1_000, Due(begins=2)),
-        ((epoch(4, 0, master=b"x" * 32),), 1_000, Due(begins=5)),
+        ((epoch(1, 0),), DAY * 1_000, DueCommand(begins=2)),
+        ((epoch(4, 0, master=b"x" * 32),), 1_000, DueCommand(begins=5)),
         ((epoch(1, 0, 1_000), epoch(2, 1_000)), 1_000 + REVEAL_AFTER_MS, None),
-        ((epoch(1, 0, 1_000), epoch(2, 1_000)), 1_000 + REVEAL_AFTER_MS + MARGIN_MS, Due(tells=1)),
+        ((epoch(1, 0, 1_000), epoch(2, 1_000)), 1_000 + REVEAL_AFTER_MS + MARGIN_MS, DueCommand(tells=1)),
         ((epoch(1, 0, 1_000, b"x" * 32), epoch(2, 1_000)), 500_000, None),
-        ((epoch(1, 0, 9), epoch(2, 9, 99), epoch(3, 99)), 500_000, Due(tells=1)),
+        ((epoch(1, 0, 9), epoch(2, 9, 99), epoch(3, 99)), 500_000, DueCommand(tells=1)),
     ],
 )
-def test_what_is_due_follows_from_the_log(epochs: tuple[Epoch, ...], now_ms: int, expected: Due | None) -> None:
+def test_what_is_due_follows_from_the_log(epochs: tuple[Epoch, ...], now_ms: int, expected: DueCommand | None) -> None:
     """Begin the first, the next after its time or at once where the key is not ours; tell what is over for long."""
-    assert due(ControlState(epochs=epochs), now_ms, DAY, MASTER) == expected
+    assert find_due_command(ControlState(epochs=epochs), now_ms, DAY, MASTER) == expected
 
 
 class Running:
@@ -65,7 +72,7 @@ class Running:
 
     def __init__(self, world: World) -> None:
         self.world = world
-        self.oversight = Oversight(self.control, MASTER, DAY, self.write, self.mix, "operator/olga")
+        self.oversight = EpochScheduler(self.control, MASTER, DAY, self.write, self.mix, "operator/olga")
 
     def control(self) -> Control:
         return Control(self.world.state(), "default", None, OPERATORS)
@@ -76,11 +83,11 @@ class Running:
         return self.world.log.records("control.commands")[-1].offset
 
     def mix(self, of: Epoch) -> Counter[str]:
-        return mix_of(self.world.events("agent.audits", AuditDrawn), of.number)
+        return count_strata(self.world.events("agent.audits", AuditDrawn), of.number)
 
     def tick(self) -> str | None:
         now_ms = self.world.log.clock_ms
-        self.oversight.heed(self.world.state(), now_ms)
+        self.oversight.back_off_if_refused(self.world.state(), now_ms)
         found = self.oversight.tick(now_ms)
         return None if found is None else f"{found.kind} {found.epoch}"
 
@@ -120,7 +127,7 @@ def test_what_is_refused_is_not_said_again_at_once() -> None:
     running.oversight._control = running.control
     world.log.advance(DAY * 1_000)
     assert running.tick() is None
-    world.log.advance(AGAIN_MS)
+    world.log.advance(RETRY_MS)
     assert running.tick() == "epoch 2"
 
 
@@ -172,11 +179,13 @@ def test_oversight_gives_epochs_and_revokes_single_jobs_and_nothing_else(
     command = Command(command_id=kind, kind=kind, scope=scope, by=OVERSIGHT.key_id, level=3, reason="x", **EPOCH)
     record = world.signed(OVERSIGHT, "control.commands", scope, command)
     trusted = {**OPERATORS, OVERSIGHT.key_id: Ed25519Verifier(OVERSIGHT.public())}
-    for terms_of in (snapshot_terms, None):
+    for terms_of in (load_snapshot_terms, None):
         state = ControlFold(CODEC, "default", trusted, terms_of)(ControlState(), record)
         assert state.last is not None
         assert state.last.code == code
-        assert [each.scope for each in state.revocations] == (["job:a/j1"] if (kind, code) == ("revoke", None) else [])
+        assert [revocation.scope for revocation in state.revocations] == (
+            ["job:a/j1"] if (kind, code) == ("revoke", None) else []
+        )
         assert (state.pauses, state.stops, state.levels) == ((), (), {})
 
 
@@ -188,10 +197,10 @@ def test_at_the_limit_no_secret_epoch_is_dropped_and_the_next_is_refused() -> No
     state = world.state()
     assert state.last is not None
     assert (state.last.code, state.epochs[0].number, len(state.epochs)) == ("too_many_epochs", 1, UNREVEALED_MAX)
-    assert due(state, 0, DAY, MASTER) == Due(begins=UNREVEALED_MAX + 1)
+    assert find_due_command(state, 0, DAY, MASTER) == DueCommand(begins=UNREVEALED_MAX + 1)
     fields: dict[str, Any] = {"epoch": UNREVEALED_MAX + 1, "commitment": "0" * 64, "scale": "1"}
     command = Command(command_id="c", kind="epoch", scope="everything", by=OVERSIGHT.key_id, **fields)
-    assert len(after(state.epochs, command, OVERSIGHT.key_id, state.at_ms)) == UNREVEALED_MAX + 1
+    assert len(apply_epoch_command(state.epochs, command, OVERSIGHT.key_id, state.at_ms)) == UNREVEALED_MAX + 1
     world.log.advance(ABANDONED_AFTER_MS)
     begin_epoch(world, UNREVEALED_MAX + 1)
     assert [epoch.number for epoch in world.state().epochs] == list(range(2, UNREVEALED_MAX + 2))
@@ -222,11 +231,11 @@ def test_the_mix_is_read_from_the_log(tenant: TenantFactory) -> None:
     try:
         for number in range(20):
             event = msgspec.structs.replace(drawn, job_id=f"j{number}", stratum="read" if number % 4 else "prod")
-            headers = event_headers(event, "test", f"record-{number}")
+            headers = build_event_headers(event, "test", f"record-{number}")
             publisher.publish(AUDITS, f"agent-{number}".encode(), CODEC.encode(event), headers)
     finally:
         publisher.close()
-    found = mix_of(oversight._drawn_since(settings, CODEC, 0), 1)
+    found = count_strata(oversight._read_audit_events(settings, CODEC, 0), 1)
     assert found == {"read": 15, "prod": 5}
     spec = next(spec for spec in TOPICS if spec.name == AUDITS)
     assert "oversight" in spec.readers

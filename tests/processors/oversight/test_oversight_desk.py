@@ -12,14 +12,14 @@ from fixtures_kafka import TenantFactory
 from test_oversight import OVERSIGHT
 from world import CODEC, OPERATORS, TENANT, World, policy_files
 
-from sluicegate.processors.oversight.desk import AGAIN_MS, ANSWER_MS_MAX, EVENTS, DeskJournal, DeskOversight
+from sluicegate.processors.base.context import DEFAULT_DESK
+from sluicegate.processors.base.control import Control, load_snapshot_terms
+from sluicegate.processors.oversight.desk import ANSWER_MS_MAX, EVENTS, RETRY_MS, DeskJournalReader, DeskOversight
 from sluicegate.processors.oversight.service_levels import DAY_MS
-from sluicegate.processors.turn.control import Control, snapshot_terms
-from sluicegate.processors.turn.turn import DEFAULT_DESK
 from sluicegate.schemas.events import Alarm, Command, Event, Handling
 from sluicegate.streams.contract.topics import COMMANDS, VERDICTS
 from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.kafka.client import Publisher, event_headers
+from sluicegate.streams.kafka.client import Publisher, build_event_headers
 from sluicegate.streams.keys.identity import Ed25519Verifier
 
 pytestmark = pytest.mark.kafka
@@ -35,7 +35,7 @@ class Overseen:
         people = json.dumps({"people": PEOPLE, "queues": QUEUES})
         files = {"reviewer-ops-contract.json": json.dumps(contract), "reviewers.yaml": people}
         self.world = World(policy_files(**files))
-        self.world.fold = ControlFold(CODEC, TENANT, TRUSTED, snapshot_terms)
+        self.world.fold = ControlFold(CODEC, TENANT, TRUSTED, load_snapshot_terms)
         self.world.log.clock_ms = BEGAN_MS
         self.day = Day()
         self.said: list[Alarm | Handling] = []
@@ -62,14 +62,14 @@ class Overseen:
     def look(self) -> list[str]:
         """One look: what is said in it."""
         for event in self.day.events[self.seen :]:
-            self.oversight.see(event)
+            self.oversight.apply(event)
         self.seen, before = len(self.day.events), len(self.said)
         self.world.log.clock_ms = self.day.now_ms
         self.oversight.tick(Control(self.world.state(), TENANT, None, TRUSTED), self.day.now_ms)
         return [event.code if isinstance(event, Alarm) else event.word for event in self.said[before:]]
 
     def revoked(self) -> bool:
-        found = self.world.state().revoked(0, "deployer", "job.x", (), "job-r")
+        found = self.world.state().find_revocation(0, "deployer", "job.x", (), "job-r")
         return found is not None and found.by == OVERSIGHT.key_id
 
 
@@ -165,9 +165,9 @@ def test_an_old_disagreement_revokes_nothing(overseen: Overseen) -> None:
 
 def test_a_revocation_that_does_not_count_is_tried_again_after_a_minute(overseen: Overseen) -> None:
     """Where nobody trusts oversight's key yet, say: no flood, and no end either."""
-    overseen.world.fold = ControlFold(CODEC, TENANT, OPERATORS, snapshot_terms)
+    overseen.world.fold = ControlFold(CODEC, TENANT, OPERATORS, load_snapshot_terms)
     disagree(overseen.day)
-    for sec in (0, 1, AGAIN_MS / 1000):
+    for sec in (0, 1, RETRY_MS / 1000):
         overseen.day.later(sec)
         overseen.look()
     assert (overseen.commands, overseen.revoked()) == (2, False)
@@ -181,11 +181,11 @@ def test_the_journal_is_read_back_and_answered_to(tenant: TenantFactory) -> None
     desk, oversight = Publisher(settings, "desk"), Publisher(settings, "oversight")
     try:
         for number, event in enumerate(day.events):
-            headers = event_headers(event, "test", f"record-{number}")
+            headers = build_event_headers(event, "test", f"record-{number}")
             desk.publish(EVENTS, DEFAULT_DESK.encode(), CODEC.encode(event), headers)
         alarm = Alarm(alarm_id="a", desk=DEFAULT_DESK, code="median_wait", message="late")
         place = oversight.publish_signed(OVERSIGHT, CODEC, VERDICTS, DEFAULT_DESK.encode(), alarm, "a")
-        journal = DeskJournal(settings, CODEC, "oversight", time.time_ns() // 1_000_000)
+        journal = DeskJournalReader(settings, CODEC, "oversight", time.time_ns() // 1_000_000)
         try:
             assert journal.inputs_end == place.offset + 1 == 1
             assert not journal.caught_up
@@ -195,7 +195,9 @@ def test_the_journal_is_read_back_and_answered_to(tenant: TenantFactory) -> None
             assert found == day.events
             late(day)
             for event in day.events[5:]:
-                desk.publish(EVENTS, DEFAULT_DESK.encode(), CODEC.encode(event), event_headers(event, "test", "x"))
+                desk.publish(
+                    EVENTS, DEFAULT_DESK.encode(), CODEC.encode(event), build_event_headers(event, "test", "x")
+                )
             while len(found) < len(day.events):
                 found += journal.read(1)
         finally:

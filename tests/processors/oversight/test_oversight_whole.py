@@ -5,8 +5,8 @@ from __future__ import annotations
 from desk_world import CONTRACT, OVERSIGHT, Desk, changed
 from world import CODEC, TENANT
 
+from sluicegate.processors.base.control import Control
 from sluicegate.processors.oversight.desk import EVENTS, DeskOversight
-from sluicegate.processors.turn.control import Control
 from sluicegate.schemas.events import Alarm, Alarmed, Command, Handled, Handling, Refused, RequestOpened
 from sluicegate.streams.contract.topics import COMMANDS, VERDICTS
 
@@ -35,7 +35,7 @@ class Overseen:
         before = len(desk.log.records(VERDICTS)) + len(desk.log.records(COMMANDS))
         journal = desk.log.records(EVENTS)
         for record in journal[self.read :]:
-            self.oversight.see(CODEC.decode(record.value))
+            self.oversight.apply(CODEC.decode(record.value))
         self.read = len(journal)
         control = Control(desk.state(), TENANT, None, dict(desk.trusted))
         self.oversight.tick(control, desk.log.clock_ms)
@@ -97,7 +97,7 @@ def test_a_second_persons_denial_revokes_the_job() -> None:
     granted_under = desk.state().offset
     assert desk.judge(second.request_id, "deny", "bob") is None
     assert overseen.look() == 2
-    revocation = desk.state().revoked(granted_under, "deployer", "job.crm.update", (), "job-r1")
+    revocation = desk.state().find_revocation(granted_under, "deployer", "job.crm.update", (), "job-r1")
     assert revocation is not None
     assert revocation.by == OVERSIGHT.key_id
     assert [alarm.code for alarm in desk.events(EVENTS, Alarmed)] == ["disagreement"]

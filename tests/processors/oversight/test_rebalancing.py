@@ -9,12 +9,12 @@ from desk_day import CONTRACT, MIN, PEOPLE, QUEUES, Day, person, terms
 
 from sluicegate.policies.documents.desk import ReviewersDocument
 from sluicegate.policies.people.terms import DeskTerms
-from sluicegate.processors.oversight.rebalancing import MOVES_MAX, Move, moves
+from sluicegate.processors.oversight.rebalancing import MOVES_MAX, Move, plan_moves
 from sluicegate.schemas.events import Handling
 
 
 def found(day: Day, behind: Any = (), owner: str | None = None) -> list[Move]:
-    return moves(day.levels, day.staff, behind, lambda _: owner, day.now_ms)
+    return plan_moves(day.levels, day.staff, behind, lambda _: owner, day.now_ms)
 
 
 def ways(day: Day, behind: Any = (), owner: str | None = None) -> list[tuple[str, str]]:
@@ -132,7 +132,7 @@ def test_a_moved_request_stays_for_an_hour() -> None:
     assert ways(day) == []
     day.levels.open["r0"].expires_at_ms += 7_200_000
     day.later(3_600)
-    assert [each for each in ways(day) if each[0] == "r0"] == [("r0", "same")]
+    assert [way for way in ways(day) if way[0] == "r0"] == [("r0", "same")]
     assert found(day)[0].handling_id != move.handling_id
 
 

@@ -6,14 +6,14 @@ import pytest
 from desk_day import MIN, Day, person, terms
 
 from sluicegate.processors.oversight import service_levels
-from sluicegate.processors.oversight.service_levels import ALL, LAST_COUNT, Spread, spread_of
+from sluicegate.processors.oversight.service_levels import ALL, LAST_COUNT, WaitStats, compute_wait_stats
 
 
 def test_percentiles_are_waits_that_somebody_had() -> None:
     """By nearest rank: of 20 the 10th and the 19th."""
-    assert spread_of(range(1, 21)) == Spread(20, 10, 19)
-    assert spread_of([7]) == Spread(1, 7, 7)
-    assert spread_of([]) is None
+    assert compute_wait_stats(range(1, 21)) == WaitStats(20, 10, 19)
+    assert compute_wait_stats([7]) == WaitStats(1, 7, 7)
+    assert compute_wait_stats([]) is None
 
 
 def test_waits_count_by_queue_and_in_all_over_the_last_fifty_and_the_last_hour() -> None:
@@ -22,12 +22,12 @@ def test_waits_count_by_queue_and_in_all_over_the_last_fifty_and_the_last_hour()
     for number in range(LAST_COUNT + 1):
         day.end(f"r{number}", 10_000 if number == 0 else 60, queue="ops" if number % 2 else "leads")
     ops, whole = day.levels.waits["ops"], day.levels.waits[ALL]
-    assert ops.last() == Spread(25, 60_000, 60_000)
-    assert whole.last() == Spread(LAST_COUNT, 60_000, 60_000)
-    assert whole.last_hour(day.now_ms) == Spread(LAST_COUNT + 1, 60_000, 60_000)
+    assert ops.summarize_latest() == WaitStats(25, 60_000, 60_000)
+    assert whole.summarize_latest() == WaitStats(LAST_COUNT, 60_000, 60_000)
+    assert whole.summarize_last_hour(day.now_ms) == WaitStats(LAST_COUNT + 1, 60_000, 60_000)
     day.later(3_600)
-    assert (whole.last_hour(day.now_ms), ops.last_hour(day.now_ms)) == (None, None)
-    assert ops.last() is not None
+    assert (whole.summarize_last_hour(day.now_ms), ops.summarize_last_hour(day.now_ms)) == (None, None)
+    assert ops.summarize_latest() is not None
 
 
 @pytest.mark.parametrize(
@@ -47,7 +47,7 @@ def test_only_what_waited_for_a_person_and_was_ended_by_one_counts(ending: dict[
     day = Day()
     day.open("r")
     day.end("r", 60, **ending)
-    assert day.levels.waits[ALL].last() is None
+    assert day.levels.waits[ALL].summarize_latest() is None
     assert not day.levels.open
 
 
@@ -77,27 +77,27 @@ def test_who_is_there_follows_from_hours_absence_and_rest() -> None:
     away = {"from": "2026-01-05T00:00Z", "until": "2026-01-06T00:00Z", "deputy": "fin"}
     people = [person("ole", away=[away]), person("oda", hours={"from": "09:00", "until": "17:00"}), person("fin")]
     day = Day(terms(people, {"ops": {"members": ["ole", "oda"]}}))
-    assert day.staff.serving("ops") == {"oda", "fin"}
+    assert day.staff.get_available("ops") == {"oda", "fin"}
     day.duty("rest", "oda")
     day.duty("rest", "oda", by=None)
     day.duty("back", "oda")
-    assert day.staff.serving("ops") == {"fin"}
+    assert day.staff.get_available("ops") == {"fin"}
     day.later(900)
-    assert day.staff.serving("ops") == {"oda", "fin"}
+    assert day.staff.get_available("ops") == {"oda", "fin"}
     day.later(8 * 3_600)
-    assert day.staff.serving("ops") == {"fin"}
+    assert day.staff.get_available("ops") == {"fin"}
     day.later(12 * 3_600)  # the next morning, before nine; the deputy's day is over
-    assert day.staff.serving("ops") == {"ole"}
+    assert day.staff.get_available("ops") == {"ole"}
 
 
 def test_who_acts_for_somebody_serves_their_queues() -> None:
     """In the queues that were named, until it is taken back."""
     day = Day()
     day.duty("delegate", "fay", to="ole", queues=["finance"])
-    assert day.staff.serving("finance") == {"fay", "ole"}
-    assert "fay" not in day.staff.serving("leads")
+    assert day.staff.get_available("finance") == {"fay", "ole"}
+    assert "fay" not in day.staff.get_available("leads")
     day.duty("undelegate", "fay", to="ole")
-    assert day.staff.serving("finance") == {"fay"}
+    assert day.staff.get_available("finance") == {"fay"}
 
 
 def test_whoever_holds_as_many_as_the_contract_lets_has_no_room() -> None:
@@ -106,12 +106,12 @@ def test_whoever_holds_as_many_as_the_contract_lets_has_no_room() -> None:
     for name, queue in (("a", "ops"), ("b", "leads")):
         day.open(name, queue)
         day.handle(name, "claim", "person/fin")
-    assert day.staff.free("leads") == set()
-    assert day.staff.free("ops") == {"ole", "oda"}
-    assert day.staff.places(("fin", "ole")) == 2
+    assert day.staff.get_free("leads") == set()
+    assert day.staff.get_free("ops") == {"ole", "oda"}
+    assert day.staff.count_free_slots(("fin", "ole")) == 2
     day.later(5 * MIN)
-    assert day.staff.free("leads") == {"fin"}
-    assert day.staff.places(("fin", "ole")) == 4
+    assert day.staff.get_free("leads") == {"fin"}
+    assert day.staff.count_free_slots(("fin", "ole")) == 4
 
 
 def test_memory_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -125,5 +125,5 @@ def test_memory_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
         day.end(f"second{number}", kind="second_review", outcome="denied")
     assert list(day.levels.open) == ["r0", "r1", "r2", "r3", "r4"]
     assert list(day.levels.waits) == [ALL, "q0", "q1"]
-    assert day.levels.waits[ALL].last() == Spread(5, 1_000, 1_000)
+    assert day.levels.waits[ALL].summarize_latest() == WaitStats(5, 1_000, 1_000)
     assert list(day.levels.disagreements) == ["second3", "second4"]

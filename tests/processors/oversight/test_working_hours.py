@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from sluicegate.policies.parsing.hours import Hours, zone_of
-from sluicegate.processors.oversight.working_hours import works
+from sluicegate.policies.parsing.hours import Hours, find_time_zone
+from sluicegate.processors.oversight.working_hours import is_working
 
 
 def at(text: str) -> int:
@@ -33,7 +33,7 @@ def hours(begin: str, end: str, **more: Any) -> Hours:
 )
 def test_hours_are_those_of_the_persons_zone(moment: str, expected: bool) -> None:
     """Nine to five there, Monday to Friday, summer and winter; the end is not in it."""
-    assert works(hours("09:00", "17:00", zone="Europe/Stockholm"), at(moment)) is expected
+    assert is_working(hours("09:00", "17:00", zone="Europe/Stockholm"), at(moment)) is expected
 
 
 @pytest.mark.parametrize(
@@ -49,12 +49,12 @@ def test_hours_are_those_of_the_persons_zone(moment: str, expected: bool) -> Non
 )
 def test_a_shift_may_go_over_midnight(moment: str, expected: bool) -> None:
     """It belongs to the day on which it begins."""
-    assert works(hours("22:00", "06:00", zone="UTC"), at(moment)) is expected
+    assert is_working(hours("22:00", "06:00", zone="UTC"), at(moment)) is expected
 
 
 def test_who_names_no_hours_or_an_unknown_zone_always_works() -> None:
     """Nobody's work vanishes for a slip of the pen."""
-    assert works(None, 0)
-    assert zone_of("Europe/Stokholm") is None
-    assert zone_of("Europe") is None
-    assert works(hours("09:00", "17:00", zone="Europe/Stokholm"), at("2026-01-04T03:00"))
+    assert is_working(None, 0)
+    assert find_time_zone("Europe/Stokholm") is None
+    assert find_time_zone("Europe") is None
+    assert is_working(hours("09:00", "17:00", zone="Europe/Stokholm"), at("2026-01-04T03:00"))

@@ -14,7 +14,7 @@ from test_audits import AUDIT, begin_epoch, files, find, reveal, run
 from test_control_world import say
 from world import CODEC, World
 
-from sluicegate.processors.reports.allocation import deviation, neyman
+from sluicegate.processors.reports.allocation import compute_deviation, compute_neyman_rates
 from sluicegate.schemas.events import AuditDrawn, Command
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control.epochs import REVEAL_AFTER_MS
@@ -63,7 +63,7 @@ def test_a_report_of_one_agent_has_its_jobs_only() -> None:
     report = of_log(log(), agent="reader")
     jobs = [each for each in second.jobs_of(log(), 0, 2**60) if each[0].agent_id == "reader"]
     assert {"name": "all", **second.rate_of(jobs)} == msgspec.to_builtins(report.whole)
-    assert {each.agent_id for each in report.errors} == {"reader"}
+    assert {error.agent_id for error in report.errors} == {"reader"}
     assert report.detection == of_log(log()).detection
 
 
@@ -87,10 +87,10 @@ def test_the_allocation_is_neymans_with_as_many_samples() -> None:
         judged = sum(each[1] is not None for each in mine)
         strata[name] = (len(mine), judged, sum(map(second.is_wrong, mine)), rate)
     expected = second.neyman(strata)
-    for each in allocation.shares:
-        assert (each.jobs, each.judged, each.wrong, each.rate) == strata[each.stratum]
-        assert each.suggested == pytest.approx(expected[each.stratum], abs=2e-6)
-    assert sum(each.suggested_expected for each in allocation.shares) == pytest.approx(allocation.expected, abs=1e-4)
+    for share in allocation.shares:
+        assert (share.jobs, share.judged, share.wrong, share.rate) == strata[share.stratum]
+        assert share.suggested == pytest.approx(expected[share.stratum], abs=2e-6)
+    assert sum(share.suggested_expected for share in allocation.shares) == pytest.approx(allocation.expected, abs=1e-4)
     assert allocation.expected == sum(jobs * rate for jobs, _, _, rate in strata.values())
     assert allocation.mandatory == sum(each.mandatory for each in drawn_in(log()))
 
@@ -106,15 +106,15 @@ def test_the_weights_give_what_is_suggested_when_they_are_written() -> None:
     )
     run(world, "j", "job.x")
     after = {each.stratum: each.rate for each in of_log(world.records()).detection}
-    assert after == pytest.approx({each.stratum: each.suggested for each in allocation.shares}, abs=1e-5)
+    assert after == pytest.approx({share.stratum: share.suggested for share in allocation.shares}, abs=1e-5)
 
 
 def test_a_rate_ends_at_certainty_and_the_others_get_the_rest() -> None:
     """Capped strata give what they cannot use to the others."""
     strata = {"few": (2, 0, 0, 1.0), "many": (100, 98, 0, 0.2), "more": (50, 40, 3, 0.76)}
-    found = neyman(
+    found = compute_neyman_rates(
         {name: each[0] for name, each in strata.items()},
-        {name: deviation(each[2], each[1]) for name, each in strata.items()},
+        {name: compute_deviation(each[2], each[1]) for name, each in strata.items()},
         Decimal(60),
     )
     assert {name: float(rate) for name, rate in found.items()} == pytest.approx(second.neyman(strata), abs=1e-9)
@@ -127,11 +127,13 @@ def test_errors_stand_one_by_one_and_counted() -> None:
     report = of_log(log())
     wrong = [each for each in second.jobs_of(log(), 0, 2**60) if second.is_wrong(each)]
     assert report.errors_count == len(report.errors) == len(wrong) > 5
-    told = {(each.at_ms, each.agent_id, each.job_id, each.error_class, each.note, each.by) for each in report.errors}
+    told = {
+        (error.at_ms, error.agent_id, error.job_id, error.error_class, error.note, error.by) for error in report.errors
+    }
     findings = [each[1] for each in wrong if each[1] is not None]
     assert told == {(e.at_ms, e.agent_id, e.job_id, e.error_class, e.note, e.by) for e in findings}
     assert report.errors_by_class == {"wrong-customer": len(wrong)}
-    assert report.errors_by_severity == Counter(each.severity for each in findings)
+    assert report.errors_by_severity == Counter(finding.severity for finding in findings)
 
 
 def test_samples_that_wait_say_how_long_and_how_often_overdue() -> None:
@@ -218,7 +220,7 @@ def test_a_broken_glass_is_told_with_the_jobs_under_it_and_their_reviews() -> No
     assert glass.at_ms is not None
     assert glass.until_ms is not None
     assert glass.at_ms < glass.until_ms <= glass.at_ms + 60_000
-    assert [(each.job_id, each.review) for each in glass.jobs] == [("g1", "denied"), ("g2", "open")]
+    assert [(job.job_id, job.review) for job in glass.jobs] == [("g1", "denied"), ("g2", "open")]
 
 
 def test_a_glass_under_which_nothing_ran_is_told_too() -> None:
@@ -249,7 +251,7 @@ def test_a_decision_under_a_glass_that_was_never_accepted_is_told() -> None:
     """It must not be overlooked that somebody let a job run by it."""
     world = audit_world()
     broken(world)
-    without = [each for each in world.records() if each.topic != "control.commands"]
+    without = [record for record in world.records() if record.topic != "control.commands"]
     (gone,) = of_log(without).break_glass
     assert (gone.counted, gone.at_ms, gone.by) == (False, None, "unknown")
     records = world.records()
@@ -289,10 +291,10 @@ def test_evidence_names_the_log_that_was_read() -> None:
     found = of_log(records).evidence
     assert found.records == len(records)
     ends: Counter[str] = Counter()
-    for each in records:
-        if each.topic == "agent.audits":
-            place = f"agent.audits/{each.partition}"
-            ends[place] = max(ends[place], each.offset + 1)
+    for record in records:
+        if record.topic == "agent.audits":
+            place = f"agent.audits/{record.partition}"
+            ends[place] = max(ends[place], record.offset + 1)
     assert found.ends == ends
     active = world.state().active
     assert active is not None

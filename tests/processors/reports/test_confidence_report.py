@@ -14,7 +14,7 @@ from audit_world import audit_world, lived
 from test_audits import find, run
 from world import CODEC
 
-from sluicegate.processors.reports.confidence import Calibration, ConfidenceReport, report_of_log
+from sluicegate.processors.reports.confidence import Calibration, ConfidenceReport, build_confidence_report
 from sluicegate.streams.contract.engine import Record
 
 EVER = (0, 2**60)
@@ -26,7 +26,7 @@ def whole() -> tuple[Record, ...]:
 
 
 def reported(records: Sequence[Record] | None = None, agent: str | None = None) -> ConfidenceReport:
-    return report_of_log(list(whole()) if records is None else records, CODEC, EVER, agent)
+    return build_confidence_report(list(whole()) if records is None else records, CODEC, EVER, agent)
 
 
 def told(job: second.Job) -> tuple[bool | None, Fraction]:
@@ -46,7 +46,7 @@ def exact(number: float | None) -> Fraction:
 
 def expected(jobs: Sequence[second.Job]) -> dict[str, object]:
     """A calibration, straight from the events."""
-    stated = [(exact(each[0].confidence), *told(each)) for each in jobs if each[0].confidence is not None]
+    stated = [(exact(job[0].confidence), *told(job)) for job in jobs if job[0].confidence is not None]
     labelled = [each for each in stated if each[1] is not None]
     bins = []
     for low, high in ((0.0, 0.5), (0.5, 0.7), (0.7, 0.9), (0.9, 1.0)):
@@ -104,7 +104,7 @@ def test_the_world_has_all_kinds_of_labels() -> None:
     """Else what follows would hold nothing."""
     stated = [each for each in second.jobs_of(whole(), *EVER) if each[0].confidence is not None]
     kinds = {(told(each)[0], each[0].outcome, each[1] is None, bool(each[0].approved_by)) for each in stated}
-    assert {each[0] for each in kinds} == {True, False, None}
+    assert {kind[0] for kind in kinds} == {True, False, None}
     assert (False, "succeeded", True, True) in kinds  # approved, and nobody looked
     assert any(told(each)[1] > 1 and told(each)[0] for each in stated)  # an error that stands for several
 
@@ -113,17 +113,17 @@ def test_all_jobs_are_those_of_a_second_computation() -> None:
     """Bins, exact bounds, means, gaps, Brier score, thresholds with weights."""
     jobs = second.jobs_of(whole(), *EVER)
     assert plain(reported().whole) == expected(jobs)
-    assert reported().silent == sum(each[0].confidence is None for each in jobs) > 0
+    assert reported().silent == sum(job[0].confidence is None for job in jobs) > 0
 
 
 def test_each_agent_and_topic_is_that_of_a_second_computation() -> None:
     """None is left out."""
     jobs = [each for each in second.jobs_of(whole(), *EVER) if each[0].confidence is not None]
-    names = sorted({(each[0].agent_id, each[0].topic) for each in jobs})
-    assert [(each.agent_id, each.topic) for each in reported().groups] == names
+    names = sorted({(job[0].agent_id, job[0].topic) for job in jobs})
+    assert [(group.agent_id, group.topic) for group in reported().groups] == names
     assert len(names) > 10
     for found, name in zip(reported().groups, names, strict=True):
-        assert plain(found) == expected([each for each in jobs if (each[0].agent_id, each[0].topic) == name])
+        assert plain(found) == expected([job for job in jobs if (job[0].agent_id, job[0].topic) == name])
 
 
 def test_a_report_of_one_agent_has_its_jobs_only() -> None:
@@ -163,7 +163,7 @@ def test_the_edges_of_the_bins_belong_above() -> None:
         run(world, f"j{number}", "job.deploy", confidence=confidence)
     found = reported(world.records()).whole
     assert [each.jobs for each in found.bins] == [1, 1, 1, 2]
-    assert [each.held for each in found.thresholds] == [1, 2, 2, 3, 3, 4]
+    assert [threshold.held for threshold in found.thresholds] == [1, 2, 2, 3, 3, 4]
     assert math.isclose(found.thresholds[0].held_share, 0.2)
 
 

@@ -13,8 +13,8 @@ from world import CODEC, OPERATOR, PEOPLE, TENANT, World, policy_files
 
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
-from sluicegate.processors.reports.impact import Report
-from sluicegate.processors.reports.replay import ERASED, GONE, NEEDED, SEALED, impact_of_log
+from sluicegate.processors.reports.impact import ImpactReport
+from sluicegate.processors.reports.replay import ERASED, GONE, REQUIRED_TOPICS, SEALED, compute_log_impact
 from sluicegate.schemas.events import Ask, Command, Decision, Incident, Intent
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.contract.engine import Record
@@ -62,13 +62,13 @@ def policy(rules: str, **extra: str) -> CompiledPolicy:
     return compile_bundle(parse_bundle(files(rules, **extra)))
 
 
-def impact(world: World, rules: str, **extra: str) -> Report:
+def impact(world: World, rules: str, **extra: str) -> ImpactReport:
     return impact_since(world, 0, rules, **extra)
 
 
-def impact_since(world: World, since_ms: int, rules: str, **extra: str) -> Report:
-    read = [record for record in world.records() if record.topic in NEEDED]
-    return impact_of_log(read, CODEC, policy(rules, **extra), since_ms)
+def impact_since(world: World, since_ms: int, rules: str, **extra: str) -> ImpactReport:
+    read = [record for record in world.records() if record.topic in REQUIRED_TOPICS]
+    return compute_log_impact(read, CODEC, policy(rules, **extra), since_ms)
 
 
 def refund(world: World, job: str, amount: Any = 20, order: str = "", **fields: Any) -> Intent:
@@ -157,7 +157,7 @@ def test_a_job_counts_once_however_often_it_was_judged() -> None:
     world.activate(files(PASS + "# again\n", bundle="version: v2\n"))
     (grant,) = world.grants("j3")
     world.lapse(grant)
-    assert [each.job_id for each in world.events("job.decisions", Decision)] == ["j1", "j2", "j1", "j3", "j3"]
+    assert [event.job_id for event in world.events("job.decisions", Decision)] == ["j1", "j2", "j1", "j3", "j3"]
     report = impact(world, PASS)
     assert (report.intents, report.skipped, report.widened_count) == (3, {}, 2)
 
@@ -195,7 +195,7 @@ def test_a_job_that_waited_for_room_counts_from_when_it_was_first_judged() -> No
     refund(world, "j3", 60)
     world.decide("j3", "deny")
     world.advance(20)
-    assert [each.job_id for each in world.events("job.decisions", Decision)] == ["j1", "j3", "j2"]
+    assert [event.job_id for event in world.events("job.decisions", Decision)] == ["j1", "j3", "j2"]
     assert impact(world, SPLIT).after.decisions == {"REQUIRE_APPROVAL": 2, "ALLOW": 1}
 
 
@@ -373,7 +373,7 @@ def test_what_cannot_be_known_is_skipped_and_said() -> None:
     records = world.records()
     first, second = [record for record in records if record.topic == "job.intents"][:2]
     kept = [sealed(record) if record is second else record for record in records if record is not first]
-    report = impact_of_log(kept, CODEC, policy(ASK))
+    report = compute_log_impact(kept, CODEC, policy(ASK))
     assert (report.intents, report.skipped) == (1, {GONE: 1, SEALED: 1})
 
 
@@ -412,9 +412,9 @@ def test_a_sealed_payload_is_judged_again_and_an_erased_one_counted_apart(tmp_pa
     for job in ("j1", "j2", "j3"):
         refund(world, job)
     KeyStore(tmp_path / "keystore.db").erase_job(TENANT, "deployer", "j2", "asked to", "operator/olga")
-    report = impact_of_log(world.records(), CODEC, policy(ASK), 0, world.keys)
+    report = compute_log_impact(world.records(), CODEC, policy(ASK), 0, world.keys)
     assert (report.intents, report.skipped) == (2, {ERASED: 1})
-    without = impact_of_log(world.records(), CODEC, policy(ASK))
+    without = compute_log_impact(world.records(), CODEC, policy(ASK))
     assert (without.intents, without.skipped) == (0, {SEALED: 3})
 
 

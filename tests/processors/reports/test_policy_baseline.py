@@ -18,8 +18,8 @@ from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.anomaly import COLD_START_EVENTS, SKETCH_BYTES
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
-from sluicegate.processors.reports.baseline import Learned, baseline_of
-from sluicegate.processors.reports.replay import impact_of_log
+from sluicegate.processors.reports.baseline import LearnedBaseline, learn_baseline
+from sluicegate.processors.reports.replay import compute_log_impact
 from sluicegate.schemas.events import Decision, Result
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.log.copy import write_copy
@@ -77,11 +77,11 @@ def world() -> World:
 
 
 @pytest.fixture(scope="module")
-def learned(world: World) -> Learned:
-    return baseline_of(world.records(), CODEC)
+def learned(world: World) -> LearnedBaseline:
+    return learn_baseline(world.records(), CODEC)
 
 
-def test_an_agent_that_is_new_is_judged_by_the_baseline_of_all(world: World, learned: Learned) -> None:
+def test_an_agent_that_is_new_is_judged_by_the_baseline_of_all(world: World, learned: LearnedBaseline) -> None:
     """Its first strange intent is held, the score says that it is pooled, and verify recomputes it."""
     assert score(pay(world, "before", "reader", odd())) == (0.0, "cold_start")
     world.activate(files(**{"baseline.json": rfc8785.dumps(learned.document).decode()}))
@@ -92,14 +92,14 @@ def test_an_agent_that_is_new_is_judged_by_the_baseline_of_all(world: World, lea
     assert world.verified().faults == []
 
 
-def test_one_log_gives_one_baseline(world: World, learned: Learned) -> None:
+def test_one_log_gives_one_baseline(world: World, learned: LearnedBaseline) -> None:
     """The same bytes, in whatever order the partitions were read."""
     records = world.records()
     random.Random(7).shuffle(records)
-    assert rfc8785.dumps(baseline_of(records, CODEC).document) == rfc8785.dumps(learned.document)
+    assert rfc8785.dumps(learn_baseline(records, CODEC).document) == rfc8785.dumps(learned.document)
 
 
-def test_a_topic_with_too_few_results_is_left_out_and_named(learned: Learned) -> None:
+def test_a_topic_with_too_few_results_is_left_out_and_named(learned: LearnedBaseline) -> None:
     """Fewer than 300 events would never be asked."""
     assert learned.topics == {"job.pay": COLD_START_EVENTS}
     assert learned.too_few == {"job.seldom": 1}
@@ -107,7 +107,7 @@ def test_a_topic_with_too_few_results_is_left_out_and_named(learned: Learned) ->
 
 def test_what_ended_before_the_time_is_not_learned(world: World) -> None:
     """A baseline of last week knows nothing of last year."""
-    assert baseline_of(world.records(), CODEC, world.log.clock_ms + 1).too_few == {}
+    assert learn_baseline(world.records(), CODEC, world.log.clock_ms + 1).too_few == {}
 
 
 def test_a_result_that_was_not_clean_is_not_learned() -> None:
@@ -122,7 +122,7 @@ def test_a_result_that_was_not_clean_is_not_learned() -> None:
         quarantined = msgspec.structs.replace(result, output_safety_decision="QUARANTINE")
         return msgspec.structs.replace(record, value=CODEC.encode(quarantined))
 
-    assert baseline_of(map(kept_back, world.records()), CODEC).too_few == {"job.pay": 2}
+    assert learn_baseline(map(kept_back, world.records()), CODEC).too_few == {"job.pay": 2}
 
 
 def test_jobs_whose_decision_holds_no_features_are_counted() -> None:
@@ -132,7 +132,7 @@ def test_jobs_whose_decision_holds_no_features_are_counted() -> None:
     (grant,) = world.grants("j1")
     world.start(grant)
     world.finish(grant)
-    found = baseline_of(world.records(), CODEC)
+    found = learn_baseline(world.records(), CODEC)
     assert (found.featureless, found.topics, found.too_few) == (1, {}, {})
 
 
@@ -141,12 +141,12 @@ def test_impact_knows_the_anomaly_score_that_the_gate_would_have_had(world: Worl
     before_ms = world.log.clock_ms
     decision = pay(world, "own", "deployer", odd())
     assert (decision.decision, score(decision)[1]) == ("REQUIRE_APPROVAL", "own")
-    report = impact_of_log(world.records(), CODEC, compile_bundle(parse_bundle(files())), before_ms)
+    report = compute_log_impact(world.records(), CODEC, compile_bundle(parse_bundle(files())), before_ms)
     assert (report.widened, report.tightened_count) == ([], 0)
     assert report.after.held == 1
 
 
-def test_a_damaged_baseline_is_a_fault_with_its_place(learned: Learned) -> None:
+def test_a_damaged_baseline_is_a_fault_with_its_place(learned: LearnedBaseline) -> None:
     """Whoever edits a sketch, or brings one of another format, is told where, before it is published."""
     document = json.loads(rfc8785.dumps(learned.document))
     document["topics"]["job.pay"]["n"] += 1
@@ -168,7 +168,7 @@ def test_the_command_writes_canonical_bytes(
     """Twice the same file from one copy of the log, under the name that a bundle reads."""
     monkeypatch.chdir(tmp_path)
     write_copy(tmp_path / "log", "default", 3, {}, world.records())
-    wanted = baseline_of(world.records(), CODEC)
+    wanted = learn_baseline(world.records(), CODEC)
     for folder in ("a", "b"):
         (tmp_path / folder).mkdir()
         assert run(["policy", "impact", "--baseline", "--log", "log", "--out", f"{folder}/baseline.json"]) == 0

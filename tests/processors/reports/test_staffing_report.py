@@ -9,8 +9,14 @@ from desk_day import BEGAN_MS, MIN, QUEUES, Day, person, terms
 from world import CODEC
 
 from sluicegate.processors.oversight.service_levels import HOUR_MS
-from sluicegate.processors.reports.staffing import Given, Limit, QueueStaff, StaffReport, staff_report
-from sluicegate.processors.reports.workload import Flow, Workload, workload_of
+from sluicegate.processors.reports.staffing import (
+    Assumptions,
+    ClaimLimitCheck,
+    QueueStaff,
+    StaffReport,
+    build_staff_report,
+)
+from sluicegate.processors.reports.workload import QueueFlow, Workload, measure_workload
 from sluicegate.schemas.events import Cause, Decision, Event
 from sluicegate.schemas.records import RuleRef
 from sluicegate.streams.contract.engine import Record
@@ -21,7 +27,7 @@ def record(event: Event, number: int) -> Record:
 
 
 def measured(events: list[Event], since_ms: int = 0) -> Workload:
-    return workload_of([record(event, number) for number, event in enumerate(events)], CODEC, since_ms)
+    return measure_workload([record(event, number) for number, event in enumerate(events)], CODEC, since_ms)
 
 
 def decision(number: int, word: Any, rule: str = "prod", **more: Any) -> Decision:
@@ -100,7 +106,7 @@ def test_rules_that_people_always_approve_are_known() -> None:
             day.end(f"r{number}", by="policy:safety/money")
     work = measured([*events, *day.events])
     assert (work.jobs, work.held, work.held_share, work.held_place) == (100, 50, 0.5, "above")
-    assert [(each.rule, each.held, each.decided, each.approved, each.always_approved) for each in work.rules] == [
+    assert [(rule.rule, rule.held, rule.decided, rule.approved, rule.always_approved) for rule in work.rules] == [
         ("safety/money", 30, 20, 19, False),
         ("safety/prod", 20, 20, 20, True),
     ]
@@ -109,12 +115,12 @@ def test_rules_that_people_always_approve_are_known() -> None:
 # --- whether people can keep the targets
 
 
-def report(people: Any, queues: Any, given: Given, work: Workload | None = None, **contract: Any) -> StaffReport:
-    return staff_report(terms(people, queues, **contract), given, work, BEGAN_MS)
+def report(people: Any, queues: Any, given: Assumptions, work: Workload | None = None, **contract: Any) -> StaffReport:
+    return build_staff_report(terms(people, queues, **contract), given, work, BEGAN_MS)
 
 
 def queue_of(found: StaffReport, name: str = "q") -> QueueStaff:
-    return next(each for each in found.queues if each.queue == name)
+    return next(queue for queue in found.queues if queue.queue == name)
 
 
 def team(size: int, **more: Any) -> list[dict[str, Any]]:
@@ -125,7 +131,7 @@ def team(size: int, **more: Any) -> list[dict[str, Any]]:
 def test_a_queue_holds_with_enough_people(size: int, expected: bool) -> None:
     """Forty an hour at four minutes each: three are too few, and it is said what would do."""
     everybody = {"q": {"members": [f"p{number}" for number in range(size)]}}
-    found = queue_of(report(team(size), everybody, Given(40, 240)))
+    found = queue_of(report(team(size), everybody, Assumptions(40, 240)))
     assert (found.holds, found.at_work, found.busy_elsewhere) == (expected, size, 0)
     if expected:
         assert (found.people_needed, found.handling_sec_max) == (None, None)
@@ -137,11 +143,11 @@ def test_a_queue_holds_with_enough_people(size: int, expected: bool) -> None:
 def test_people_of_two_queues_have_the_work_of_both() -> None:
     """As if it were one queue, where it is the same people; one of two people has half of what comes to both."""
     both = {"q": {"members": ["p0", "p1"]}, "other": {"members": ["p0", "p1"]}}
-    shared = queue_of(report(team(2), both, Given(10, 240)))
-    alone = queue_of(report(team(2), {"q": {"members": ["p0", "p1"]}}, Given(20, 240)))
+    shared = queue_of(report(team(2), both, Assumptions(10, 240)))
+    alone = queue_of(report(team(2), {"q": {"members": ["p0", "p1"]}}, Assumptions(20, 240)))
     assert (shared.p95_wait_sec, shared.busy_elsewhere) == (alone.p95_wait_sec, 0.3333)
-    half = queue_of(report(team(2), {**both, "q": {"members": ["p0"]}}, Given(5, 240)))
-    single = queue_of(report(team(1), {"q": {"members": ["p0"]}}, Given(7.5, 240)))
+    half = queue_of(report(team(2), {**both, "q": {"members": ["p0"]}}, Assumptions(5, 240)))
+    single = queue_of(report(team(1), {"q": {"members": ["p0"]}}, Assumptions(7.5, 240)))
     assert (half.p95_wait_sec, half.busy_elsewhere) == (single.p95_wait_sec, 0.1667)
     assert half.per_hour_max == pytest.approx(single.per_hour_max - 2.5)
 
@@ -150,25 +156,25 @@ def test_a_queue_above_others_only_gets_what_goes_up() -> None:
     """Unless the contract sends it work; in a log, what did not come is nothing, and takes nobody's time."""
     people = [person(name) for name in ("ole", "oda", "fin", "fay")]
     for routed, per_hour in ((frozenset[str](), 0), (frozenset({"leads"}), 5)):
-        found = report(people, QUEUES, Given(5, 60, routed))
-        assert {each.queue: each.per_hour for each in found.queues} == {"finance": 5, "ops": 5, "leads": per_hour}
-    quiet = report(people, QUEUES, Given(), Workload(0, 0, 0, "below", 60, {"ops": Flow(6, 1)}, []))
+        found = report(people, QUEUES, Assumptions(5, 60, routed))
+        assert {queue.queue: queue.per_hour for queue in found.queues} == {"finance": 5, "ops": 5, "leads": per_hour}
+    quiet = report(people, QUEUES, Assumptions(), Workload(0, 0, 0, "below", 60, {"ops": QueueFlow(6, 1)}, []))
     assert (queue_of(quiet, "leads").per_hour, queue_of(quiet, "ops").busy_elsewhere) == (0, 0)
 
 
 def test_the_articles_contract_asks_for_45_seconds_a_decision() -> None:
     """Forty held at once within half an hour: at four minutes each a person can hold seven."""
     alone = {"q": {"members": ["p0"]}}
-    found = report(team(1), alone, Given())
-    assert found.limit == Limit(40, 1_800, 45, 240, "assumed", False, 7)
+    found = report(team(1), alone, Assumptions())
+    assert found.limit == ClaimLimitCheck(40, 1_800, 45, 240, "assumed", False, 7)
     assert not found.holds
-    assert report(team(1), alone, Given(), max_open_requests_per_reviewer=7).holds
-    assert report(team(1), alone, Given(handling_sec=45)).holds
+    assert report(team(1), alone, Assumptions(), max_open_requests_per_reviewer=7).holds
+    assert report(team(1), alone, Assumptions(handling_sec=45)).holds
 
 
 def test_without_requests_an_hour_it_says_how_many_would_do() -> None:
     """Nothing is said of waits, and nothing fails for want of a measurement."""
-    found = queue_of(report(team(4), {"q": {"members": ["p0", "p1", "p2", "p3"]}}, Given()))
+    found = queue_of(report(team(4), {"q": {"members": ["p0", "p1", "p2", "p3"]}}, Assumptions()))
     assert (found.per_hour, found.holds, found.p95_wait_sec) == (None, None, None)
     assert 40 < found.per_hour_max < 60
 
@@ -182,8 +188,8 @@ def test_hours_that_nobody_serves_are_named() -> None:
     queues = {"q": {"members": ["early", "late"]}}
     noon = BEGAN_MS + 2 * HOUR_MS
     came = tuple(at_ms // (HOUR_MS // 2) for at_ms in (noon, noon + HOUR_MS))
-    work = Workload(0, 0, 0, "below", 10, {"q": Flow(2, 2, came=came)}, [])
-    whole = report(people, queues, Given(), work)
+    work = Workload(0, 0, 0, "below", 10, {"q": QueueFlow(2, 2, came=came)}, [])
+    whole = report(people, queues, Assumptions(), work)
     found = queue_of(whole)
     assert found.unserved[:2] == ["mon 12:00 to mon 13:00", "tue 12:00 to tue 13:00"]
     assert found.unserved[-1] == "sat 00:00 to mon 00:00"
@@ -194,6 +200,6 @@ def test_hours_that_nobody_serves_are_named() -> None:
 def test_unknown_zones_and_queues_without_a_way_up_are_named() -> None:
     """The top of a ladder has none and needs none."""
     people = [person("ole", hours={"zone": "Europe/Oslu", "from": "09:00", "until": "17:00"}), person("fin")]
-    found = report(people, {**QUEUES, "alone": {"members": ["ole"]}}, Given())
+    found = report(people, {**QUEUES, "alone": {"members": ["ole"]}}, Assumptions())
     assert found.unknown_zones == {"ole": "Europe/Oslu"}
-    assert [each.queue for each in found.queues if each.no_way_up] == ["alone", "finance"]
+    assert [queue.queue for queue in found.queues if queue.no_way_up] == ["alone", "finance"]

@@ -15,9 +15,9 @@ from aiokafka.partitioner import (  # type: ignore[import-untyped]  # published 
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.streams.contract import partitioner
 from sluicegate.streams.contract.topics import APPLICATIONS
-from sluicegate.streams.engines.faust_app import FaustConfig, changelog_table, make_app, murmur2_partitioner
+from sluicegate.streams.engines.faust_app import FaustConfig, add_changelog_table, make_app, murmur2_partitioner
 
-CONFIG = FaustConfig(APPLICATIONS["watch"], "1", "broker-1:9092,broker-2:9093", Path("unused"), tenant="acme")
+CONFIG = FaustConfig(APPLICATIONS["timers"], "1", "broker-1:9092,broker-2:9093", Path("unused"), tenant="acme")
 JAVA_VECTORS = {b"21": -973932308, b"foobar": -790332482, b"a-little-bit-long-string": -985981536, b"abc": 479470107}
 """Keys and hashes from the tests of Kafka's own Java client."""
 
@@ -33,7 +33,7 @@ def test_the_partitioner_is_javas() -> None:
         for count in (1, 3, 7, 50):
             every = list(range(count))
             expected = DefaultPartitioner()(key, every, every)
-            assert murmur2_partitioner(key, every, every) == expected == partitioner.partition_for(key, count)
+            assert murmur2_partitioner(key, every, every) == expected == partitioner.choose_partition(key, count)
 
 
 def test_a_record_without_a_key_is_refused() -> None:
@@ -46,7 +46,7 @@ def test_a_record_without_a_key_is_refused() -> None:
 def app(tmp_path: Path) -> faust.App:
     """The application of one instance, not started."""
     return make_app(
-        FaustConfig(APPLICATIONS["watch"], "1", CONFIG.bootstrap, tmp_path / "state", credentials=None, tenant="acme")
+        FaustConfig(APPLICATIONS["timers"], "1", CONFIG.bootstrap, tmp_path / "state", credentials=None, tenant="acme")
     )
 
 
@@ -57,13 +57,13 @@ def test_it_is_never_exactly_once(app: faust.App) -> None:
 
 def test_it_is_a_static_member_of_the_group_in_the_access_lists(app: faust.App) -> None:
     """Group and member id follow from tenant, application and instance, so a restart takes its partitions back."""
-    assert app.conf.id == "acme.watch"
-    assert app.conf.consumer_group_instance_id == "acme.watch.1"
+    assert app.conf.id == "acme.timers"
+    assert app.conf.consumer_group_instance_id == "acme.timers.1"
     assert (app.conf.broker_session_timeout, app.conf.broker_heartbeat_interval) == (6.0, 2.0)
 
 
 def test_it_makes_no_topics_and_opens_no_port(app: faust.App) -> None:
-    """It has no right to create, and a web server nobody asked for is an open door."""
+    """It has no right to create, and a web server nobody asked for is an open api."""
     assert not app.conf.topic_allow_declare
     assert app.conf.topic_disable_leader
     assert not app.conf.web_enabled
@@ -76,9 +76,9 @@ def test_every_server_of_the_list_is_known(app: faust.App) -> None:
 
 def test_the_changelogs_name_is_the_one_given(app: faust.App) -> None:
     """It is made and guarded beforehand, so Faust must not invent another."""
-    table = changelog_table(app, "timers", "acme.watch-timers-changelog")
-    assert table.changelog_topic_name == "acme.watch-timers-changelog"
-    assert app.tables.changelog_topics == {"acme.watch-timers-changelog"}
+    table = add_changelog_table(app, "timers", "acme.timers-changelog")
+    assert table.changelog_topic_name == "acme.timers-changelog"
+    assert app.tables.changelog_topics == {"acme.timers-changelog"}
 
 
 def test_the_state_folder_is_private(app: faust.App, tmp_path: Path) -> None:

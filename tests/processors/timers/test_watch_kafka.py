@@ -1,4 +1,4 @@
-"""The watch as a process on the real broker, under its own login: killed, denied, and fed by transactions."""
+"""The timer service as a process on the real broker, under its own login: killed, denied, and fed by transactions."""
 
 from __future__ import annotations
 
@@ -29,19 +29,19 @@ from confluent_kafka.admin import AclBindingFilter, AclOperation, AclPermissionT
 from fixtures_kafka import TenantFactory
 from waiting import until
 
-from sluicegate.infra.admin import admin_client
+from sluicegate.infra.admin import connect_admin
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command, TimerFired, TimerRequest
-from sluicegate.streams.contract.changelog import WATCH_CHANGELOG
-from sluicegate.streams.contract.partitioner import partition_for
-from sluicegate.streams.contract.registry import registry_for
-from sluicegate.streams.contract.topics import physical
-from sluicegate.streams.keys.logins import kafka_config, login_of
+from sluicegate.streams.contract.changelog import TIMERS_CHANGELOG
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.keys.logins import build_kafka_config, resolve_login
 from sluicegate.streams.settings import Settings
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
-CODEC = Codec(registry_for(""))
+CODEC = Codec(get_registry(""))
 HOUR_MS = 60 * 60 * 1000
 WAIT_SEC_MAX = 60.0
 CHILD = """
@@ -53,7 +53,7 @@ from sluicegate.streams.settings import Settings
 
 def on_start(watch):
     status = lambda: msgspec.to_builtins(watch.status())
-    server = HealthServer(lambda: Health(watch.status().ready, status()), {"application": "watch"})
+    server = HealthServer(lambda: Health(watch.status().ready, status()), {"application": "timers"})
     print(server.endpoint, flush=True)
 
 try:
@@ -64,7 +64,7 @@ except SluicegateError as error:
 
 
 class WatchProcess:
-    """One watch in a process of its own, as `sluicegate run watch` starts it."""
+    """One watch in a process of its own, as `sluicegate run timers` starts it."""
 
     def __init__(self, settings: Settings, errors: Path) -> None:
         self.errors = errors
@@ -110,15 +110,18 @@ class Desk:
     """Asks for timers as the desk does, in transactions, and reads every firing as the auditor may."""
 
     def __init__(self, settings: Settings) -> None:
-        self.settings, self._admin = settings, admin_client(settings)
-        self.requests = physical(settings.tenant, "timer.requests")
-        fired = physical(settings.tenant, "timer.fired.desk")
-        login = login_of(settings, "desk")
+        self.settings, self._admin = settings, connect_admin(settings)
+        self.requests = to_kafka_name(settings.tenant, "timer.requests")
+        fired = to_kafka_name(settings.tenant, "timer.fired.desk")
+        login = resolve_login(settings, "desk")
         self._producer = Producer(
-            kafka_config(settings, "desk") | {"transactional.id": f"{login}.test", "partitioner": "murmur2_random"}
+            build_kafka_config(settings, "desk")
+            | {"transactional.id": f"{login}.test", "partitioner": "murmur2_random"}
         )
         self._producer.init_transactions()
-        self._consumer = Consumer(kafka_config(settings, "auditor") | {"group.id": login_of(settings, "auditor")})
+        self._consumer = Consumer(
+            build_kafka_config(settings, "auditor") | {"group.id": resolve_login(settings, "auditor")}
+        )
         self._consumer.assign([TopicPartition(fired, p, OFFSET_BEGINNING) for p in range(settings.partitions)])
 
     def ask(self, timers: Iterable[tuple[bytes, str, int]], *, abort: bool = False, after: int | None = None) -> None:
@@ -148,12 +151,12 @@ class Desk:
         return found
 
     def await_commits(self, lag_max: int, wait_sec: float = WAIT_SEC_MAX) -> None:
-        """Until the watch has committed all but so many records of `timer.requests`; fails after ``wait_sec``."""
+        """Until the service has committed all but so many records of `timer.requests`; fails after ``wait_sec``."""
         until(lambda: self.lag() <= lag_max, lambda: f"{self.lag()} records are behind the commits", wait_sec)
 
     def forget_commits(self) -> None:
-        """Delete the watch's group, once its session has ended: a static member does not leave when it stops."""
-        group = login_of(self.settings, "watch")
+        """Delete the service's group, once its session has ended: a static member does not leave when it stops."""
+        group = resolve_login(self.settings, "timers")
 
         def deleted() -> bool:
             try:
@@ -164,12 +167,12 @@ class Desk:
                 return False
             return True
 
-        until(deleted, lambda: "the watch is still a member of its group", WAIT_SEC_MAX)
+        until(deleted, lambda: "the timer service is still a member of its group", WAIT_SEC_MAX)
 
     def lag(self) -> int:
-        """Records of `timer.requests` behind the watch's commits; a transaction's last marker counts as one."""
+        """Records of `timer.requests` behind the timer service's commits; a transaction's last marker counts as one."""
         tps = [TopicPartition(self.requests, partition) for partition in range(self.settings.partitions)]
-        group = login_of(self.settings, "watch")
+        group = resolve_login(self.settings, "timers")
         answers = self._admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group, tps)])
         lag = 0
         for at in answers[group].result().topic_partitions:
@@ -181,7 +184,7 @@ class Desk:
 @pytest.fixture
 def settings(tenant: TenantFactory) -> Settings:
     """A tenant of its own."""
-    return tenant(services=("watch", "desk", "auditor"))
+    return tenant(services=("timers", "desk", "auditor"))
 
 
 @pytest.fixture
@@ -283,7 +286,7 @@ def test_a_firing_comes_once_and_not_early(settings: Settings, desk: Desk, tmp_p
 
 def test_what_was_aborted_never_fires(settings: Settings, desk: Desk, tmp_path: Path) -> None:
     """Only committed requests count, and a hole right behind the first record does not stop the commits."""
-    key, partition = b"key", partition_for(b"key", settings.partitions)
+    key, partition = b"key", choose_partition(b"key", settings.partitions)
     desk.ask([(key, "a", now_ms())])
     desk.ask([(key, "aborted", now_ms())] * 3, abort=True)
     desk.ask([(key, "b", now_ms())])
@@ -295,7 +298,7 @@ def test_what_was_aborted_never_fires(settings: Settings, desk: Desk, tmp_path: 
 
 
 def test_a_recovery_passes_over_no_request(settings: Settings, desk: Desk, tmp_path: Path) -> None:
-    """A watch that died before its first commit reads every request again; Faust alone throws some away."""
+    """A timer service that died before its first commit reads every request again; Faust alone throws some away."""
     timers = [(b"key-%d" % number, f"timer-{number}", now_ms()) for number in range(90)]
     desk.ask(timers)
     with watching(settings, tmp_path) as process:
@@ -325,25 +328,25 @@ def test_a_firing_stands_under_the_very_key_of_its_request(settings: Settings, d
         found = desk.read_until(len(keys))
     assert {message.key() for message in found} == set(keys)
     for message in found:
-        assert message.partition() == partition_for(message.key() or b"", settings.partitions)
+        assert message.partition() == choose_partition(message.key() or b"", settings.partitions)
         headers = dict(message.headers() or ())
         assert headers["ce_type"] == b"sluicegate.TimerFired.v1"
-        assert headers["ce_id"].startswith(b"watch/desk/")
+        assert headers["ce_id"].startswith(b"timers/desk/")
 
 
 def test_a_watch_that_may_not_store_ends_and_says_why(settings: Settings, desk: Desk, tmp_path: Path) -> None:
     """Faust alone would warn and go on, and forget every timer at the next restart."""
-    changelog = physical(settings.tenant, WATCH_CHANGELOG)
+    changelog = to_kafka_name(settings.tenant, TIMERS_CHANGELOG)
     right = AclBindingFilter(
         ResourceType.TOPIC,
         changelog,
         ResourcePatternType.LITERAL,
-        f"User:{login_of(settings, 'watch')}",
+        f"User:{resolve_login(settings, 'timers')}",
         None,
         AclOperation.WRITE,
         AclPermissionType.ALLOW,
     )
-    admin = admin_client(settings)
+    admin = connect_admin(settings)
     (deleted,) = admin.delete_acls([right]).values()
     assert len(deleted.result()) == 1
     until(lambda: not admin.describe_acls(right).result())
@@ -358,7 +361,7 @@ def test_a_watch_that_may_not_store_ends_and_says_why(settings: Settings, desk: 
 def test_a_refused_login_ends_the_process(settings: Settings, tmp_path: Path) -> None:
     """A wrong password is said at once, without the password."""
     logins = tmp_path / "logins.json"
-    logins.write_text(json.dumps({login_of(settings, "watch"): "not the password"}))
+    logins.write_text(json.dumps({resolve_login(settings, "timers"): "not the password"}))
     logins.chmod(0o600)
     with watching(settings.model_copy(update={"logins_file": logins}), tmp_path) as process:
         assert process.wait() == 1
@@ -384,12 +387,12 @@ def test_ten_thousand_open_timers_delay_none(settings: Settings, desk: Desk, tmp
 
 def test_the_timer_of_a_paused_job_fires_after_a_resume(tenant: TenantFactory, tmp_path: Path) -> None:
     """Not before, although its time is long past."""
-    settings = tenant(services=("watch", "desk", "auditor", "operator"))
-    desk, operator = Desk(settings), Producer(kafka_config(settings, "operator"))
+    settings = tenant(services=("timers", "desk", "auditor", "operator"))
+    desk, operator = Desk(settings), Producer(build_kafka_config(settings, "operator"))
 
     def command(kind: Any) -> None:
         event = Command(command_id=kind, kind=kind, scope="everything", by="operator/olga")
-        operator.produce(physical(settings.tenant, "control.commands"), CODEC.encode(event), b"everything")
+        operator.produce(to_kafka_name(settings.tenant, "control.commands"), CODEC.encode(event), b"everything")
         operator.flush(WAIT_SEC_MAX)
 
     command("resume")

@@ -1,4 +1,4 @@
-"""The pure half of the watch: requests folded to due firings, and what survives a crash between any two writes."""
+"""The pure half of the service: requests folded to due firings, and what survives a crash between any two writes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import random
 import msgspec
 import pytest
 
-from sluicegate.processors.timers.schedule import Timer, TimerBook, Write
+from sluicegate.processors.timers.schedule import Timer, TimerSchedule, Write
 from sluicegate.schemas.errors import InvariantBroken
 
 
@@ -26,112 +26,115 @@ def store(entries: dict[bytes, bytes], writes: list[Write]) -> None:
 def test_the_timer_of_a_paused_job_needs_its_time_and_a_later_command() -> None:
     """Also after a restart, and however often other timers are replaced meanwhile."""
     entries: dict[bytes, bytes] = {}
-    store(entries, TimerBook(0).fold(paused := Timer("gate", b"a", "a", "hold/j", 1_000, 0, 0, after_control_offset=7)))
-    book = TimerBook(0)
+    store(
+        entries,
+        TimerSchedule(0).fold(paused := Timer("gate", b"a", "a", "hold/j", 1_000, 0, 0, after_control_offset=7)),
+    )
+    book = TimerSchedule(0)
     book.restore(entries)
     for offset in range(1, 100):
         book.fold(request(offset, 9_000))
     book.wake(7)
-    assert book.due(5_000) == []
+    assert book.pop_due(5_000) == []
     book.wake(8)
     book.wake(9)
-    assert (book.due(999), book.due(1_000)) == ([], [paused])
+    assert (book.pop_due(999), book.pop_due(1_000)) == ([], [paused])
 
 
 def test_a_timer_is_due_from_its_time_on() -> None:
     """Not one millisecond early, and at its time it is."""
-    book = TimerBook(0)
+    book = TimerSchedule(0)
     book.fold(request(0, 1_000))
-    assert book.due(999) == []
-    assert book.due(1_000) == [request(0, 1_000)]
+    assert book.pop_due(999) == []
+    assert book.pop_due(1_000) == [request(0, 1_000)]
 
 
 def test_due_timers_come_earliest_first_and_bounded() -> None:
     """A turn takes at most its limit, the most overdue of all."""
-    book = TimerBook(0)
+    book = TimerSchedule(0)
     for offset in range(10):
         book.fold(request(offset, 1_000 - offset, timer_id=str(offset)))
-    assert [timer.fire_at_ms for timer in book.due(2_000, limit=3)] == [991, 992, 993]
+    assert [timer.fire_at_ms for timer in book.pop_due(2_000, limit=3)] == [991, 992, 993]
 
 
 @pytest.mark.parametrize("second_ms", [500, 2_000])
 def test_the_same_timer_again_replaces_the_earlier(second_ms: int) -> None:
     """Earlier or later: only the younger request fires."""
-    book = TimerBook(0)
+    book = TimerSchedule(0)
     book.fold(request(0, 1_000))
     book.fold(request(1, second_ms))
-    assert book.due(10_000) == [request(1, second_ms)]
+    assert book.pop_due(10_000) == [request(1, second_ms)]
     assert len(book) == 1
 
 
 @pytest.mark.parametrize("other", [{"owner": "gate"}, {"key": "l"}, {"timer_id": "u"}])
 def test_owner_key_and_id_tell_timers_apart(other: dict[str, str]) -> None:
     """A timer of another owner, key or id replaces nothing."""
-    book = TimerBook(0)
+    book = TimerSchedule(0)
     book.fold(request(0, 1_000))
     book.fold(request(1, 1_000, **other))
-    assert len(book.due(1_000)) == 2
+    assert len(book.pop_due(1_000)) == 2
 
 
 def test_a_request_read_again_changes_nothing() -> None:
     """What is at or below the folded offset is skipped: nothing to store, nothing to fire twice."""
-    book = TimerBook(0)
+    book = TimerSchedule(0)
     book.fold(request(5, 1_000))
     assert book.fold(request(5, 1_000)) == []
     assert book.fold(request(4, 900, timer_id="older")) == []
-    assert len(book.due(2_000)) == 1
+    assert len(book.pop_due(2_000)) == 1
 
 
 def test_a_fired_timer_read_again_after_a_restart_does_not_fire_again() -> None:
     """The mark is stored before the deletion, so an old request is known to be old even when its entry is gone."""
     entries: dict[bytes, bytes] = {}
-    book = TimerBook(0)
+    book = TimerSchedule(0)
     store(entries, book.fold(request(7, 1_000)))
-    store(entries, book.settle(book.due(1_000)))
-    again = TimerBook(0)
+    store(entries, book.complete(book.pop_due(1_000)))
+    again = TimerSchedule(0)
     again.restore(entries)
     assert again.fold(request(7, 1_000)) == []
-    assert again.due(5_000) == []
+    assert again.pop_due(5_000) == []
 
 
 def test_no_crash_while_settling_makes_a_fired_timer_new() -> None:
     """After any number of the writes of a settlement a request read again is open already, or known to be old."""
     for done in range(4):
         entries: dict[bytes, bytes] = {}
-        book = TimerBook(0)
+        book = TimerSchedule(0)
         for offset in range(2):
             store(entries, book.fold(request(offset, 1_000, timer_id=str(offset))))
-        writes = book.settle(book.due(1_000))
+        writes = book.complete(book.pop_due(1_000))
         assert len(writes) == 3
         store(entries, writes[:done])
-        again = TimerBook(0)
+        again = TimerSchedule(0)
         again.restore(entries)
         assert [again.fold(request(offset, 1_000, timer_id=str(offset))) for offset in range(2)] == [[], []]
 
 
 def test_a_firing_replaced_meanwhile_leaves_the_younger_open() -> None:
     """Settling a firing closes the request it came from, never a younger one of the same timer."""
-    book = TimerBook(0)
+    book = TimerSchedule(0)
     book.fold(request(0, 1_000))
-    fired = book.due(1_000)
+    fired = book.pop_due(1_000)
     book.fold(request(1, 2_000))
-    assert book.settle(fired) == []
-    assert book.due(2_000) == [request(1, 2_000)]
+    assert book.complete(fired) == []
+    assert book.pop_due(2_000) == [request(1, 2_000)]
 
 
 def test_an_early_firing_comes_again() -> None:
     """What the broker appended before its time stays open and is handed out once more."""
-    book = TimerBook(0)
+    book = TimerSchedule(0)
     book.fold(request(0, 1_000))
-    (timer,) = book.due(1_000)
-    book.again(timer, 1_040)
-    assert book.due(1_039) == []
-    assert book.due(1_040) == [timer]
+    (timer,) = book.pop_due(1_000)
+    book.reschedule(timer, 1_040)
+    assert book.pop_due(1_039) == []
+    assert book.pop_due(1_040) == [timer]
 
 
 def test_the_heap_is_bounded_by_the_open_timers() -> None:
     """Ten thousand renewals of one timer leave no ten thousand places behind."""
-    book = TimerBook(0)
+    book = TimerSchedule(0)
     for offset in range(10_000):
         book.fold(request(offset, 1_000 + offset))
     assert len(book) == 1
@@ -141,27 +144,27 @@ def test_the_heap_is_bounded_by_the_open_timers() -> None:
 def test_another_partitions_request_is_refused() -> None:
     """A book never mixes partitions."""
     with pytest.raises(InvariantBroken):
-        TimerBook(3).fold(request(0, 1_000))
+        TimerSchedule(3).fold(request(0, 1_000))
 
 
 def test_a_foreign_entry_is_named() -> None:
     """A stored timer under a key that is not its own ends the process instead of being guessed at."""
     timer = msgspec.msgpack.encode(request(0, 1_000))
     with pytest.raises(InvariantBroken, match="belongs to another key"):
-        TimerBook(0).restore({b"something else": timer})
+        TimerSchedule(0).restore({b"something else": timer})
 
 
 def test_an_entry_under_the_key_of_another_is_refused() -> None:
     """Stored state that contradicts itself is not used."""
     entries: dict[bytes, bytes] = {}
-    store(entries, TimerBook(0).fold(request(1, 1_000)))
+    store(entries, TimerSchedule(0).fold(request(1, 1_000)))
     (value,) = entries.values()
     with pytest.raises(InvariantBroken, match="another"):
-        TimerBook(0).restore({request(2, 1_000).entry: value})
+        TimerSchedule(0).restore({request(2, 1_000).storage_key: value})
 
 
 class World:
-    """A log of requests, a store, and a watch that may die between any two effects and begin anew."""
+    """A log of requests, a store, and a timer service that may die between any two effects and begin anew."""
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
@@ -174,7 +177,7 @@ class World:
         self.begin()
 
     def begin(self) -> None:
-        self.book = TimerBook(0)
+        self.book = TimerSchedule(0)
         self.position = self.committed
         for write in self.book.restore(self.entries):
             store(self.entries, [write])
@@ -201,13 +204,13 @@ class World:
         self.position += len(taken)
         if self.rng.random() < 0.3:
             self.committed = self.position
-        due = self.book.due(self.now_ms, limit=3)
+        due = self.book.pop_due(self.now_ms, limit=3)
         for timer in due:
             if self.dies():
                 return
             assert timer.fire_at_ms <= self.now_ms
             self.fired.append(timer)
-        self.stored(self.book.settle(due))
+        self.stored(self.book.complete(due))
 
 
 @pytest.mark.parametrize("seed", range(60))

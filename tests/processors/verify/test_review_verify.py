@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from world import CODEC, World
 
-from sluicegate.streams.contract.partitioner import partition_for
+from sluicegate.streams.contract.partitioner import choose_partition
 
 
 @pytest.fixture
@@ -66,7 +66,7 @@ def test_verify_finds_a_judgement_under_a_control_that_was_long_past(world: Worl
 
 def test_verify_finds_an_input_that_was_passed_over_for_hours(world: World) -> None:
     """One partition that nobody judges while others are judged is no queue any more."""
-    agents = {partition_for(name.encode(), 3): name for name in ("deployer", "reader", "other")}
+    agents = {choose_partition(name.encode(), 3): name for name in ("deployer", "reader", "other")}
     assert len(agents) > 1
     first, second = list(agents.values())[:2]
     world.submit("j1", "job.crm.read", agent=first)

@@ -13,10 +13,10 @@ from world import CODEC, World
 
 from sluicegate.policies.rules import evaluate
 from sluicegate.processors.verify import verifier as verify
-from sluicegate.processors.verify.report import Report
+from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.events import EVENT_TYPES, Acknowledged, Started, TimerFired
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.partitioner import partition_for
+from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.testing import tenant
 
 JOURNALED = ("job.decisions", "job.results", "approval.events")
@@ -118,7 +118,7 @@ def samples(world: World) -> Iterator[tuple[Record, str]]:
                     yield record, field
 
 
-def with_one(world: World, changed: Record) -> Report:
+def with_one(world: World, changed: Record) -> VerifyReport:
     place = (changed.topic, changed.partition, changed.offset)
     return world.verified(
         [changed if (item.topic, item.partition, item.offset) == place else item for item in world.records()]
@@ -191,7 +191,7 @@ def test_where_others_write_too_only_what_is_missing_is_found(world: World, monk
 
 
 def test_a_firing_that_nobody_asked_for_is_found(world: World) -> None:
-    """Time is told by the watch and only on request; the same firing a second time means nothing and is no fault."""
+    """Time is told by the service and only on request; the same firing a second time means nothing and is no fault."""
     records = world.records()
     asked = next(record for record in records if record.topic.startswith("timer.fired."))
     event = CODEC.decode(asked.value)
@@ -216,7 +216,13 @@ def test_a_forged_snapshot_is_a_fault_until_a_gate_has_refused_it(world: World) 
             instance="0", control_offset=1000, command_id=digest, accepted=False, code=code, topic="policy.snapshots"
         )
         spoken = Record(
-            "job.decisions", partition_for(b"gate/0", 3), 1000, b"gate/0", CODEC.encode(said), (), forged.timestamp_ms
+            "job.decisions",
+            choose_partition(b"gate/0", 3),
+            1000,
+            b"gate/0",
+            CODEC.encode(said),
+            (),
+            forged.timestamp_ms,
         )
         assert [fault.kind for fault in world.verified([*records, forged, spoken]).faults] == kinds
 
@@ -228,7 +234,9 @@ DAY_MS: Final = 24 * 3_600_000
 @pytest.mark.parametrize("moved_ms", [-DAY_MS, DAY_MS])
 def test_a_moved_append_time_is_found(world: World, topic: str, moved_ms: int) -> None:
     """Every "when" of the reading room is an append time: nothing goes back by hours, or stands before its own time."""
-    records = [each for each in world.log.records(topic) if each.partition == world.log.records(topic)[0].partition]
+    records = [
+        record for record in world.log.records(topic) if record.partition == world.log.records(topic)[0].partition
+    ]
     for record in records[:-1]:
         faults = with_one(world, msgspec.structs.replace(record, timestamp_ms=record.timestamp_ms + moved_ms)).faults
         assert "time" in [fault.kind for fault in faults], record.offset
@@ -257,13 +265,13 @@ def test_a_start_says_what_its_grant_says(world: World, field: str) -> None:
 
 def test_another_meaning_of_a_rule_is_found(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """A build in which DENY is weaker than ALLOW recomputes other decisions, and says which."""
-    from sluicegate.processors.turn import control
+    from sluicegate.processors.base import control
 
-    control._compiled.cache_clear()
+    control._compile_snapshot.cache_clear()
     monkeypatch.setattr(evaluate, "_WORDS", ("ALLOW_WITH_CONSTRAINTS", "ALLOW", "REQUIRE_APPROVAL", "DENY"))
     report = world.verified()
     monkeypatch.undo()
-    control._compiled.cache_clear()
+    control._compile_snapshot.cache_clear()
     assert any("`Decision` differs" in fault.message and "`decision`" in fault.message for fault in report.faults)
 
 

@@ -8,11 +8,11 @@ import msgspec
 import pytest
 from world import CODEC, GATE, MASTER, OPERATORS, PEOPLE, TENANT, World
 
-from sluicegate.processors.verify.checkpoint import Checkpoint, compare_chains, opened, sealed
-from sluicegate.processors.verify.report import Report
+from sluicegate.processors.verify.checkpoint import Checkpoint, compare_chains, decode_checkpoint, encode_checkpoint
+from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.processors.verify.verifier import PROCESSORS, WRITTEN_BY_STEPS, Verifier
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.contract.engine import Record, position_of
+from sluicegate.streams.contract.engine import Record, get_position
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.engines.memory import run_until_idle
 from sluicegate.streams.keys.identity import Ed25519Verifier
@@ -76,18 +76,18 @@ def cut(moments: list[Ends], at: int) -> Ends:
 
 def gone_on(
     records: list[Record], ends: Ends, since: Checkpoint | None, starts: Ends | None = None
-) -> tuple[Report, Checkpoint]:
+) -> tuple[VerifyReport, Checkpoint]:
     """Verify what is new, as the command line reads it; the checkpoint goes through a file."""
     after = since.ends if since is not None else {}
     new = [
         record
         for record in records
-        if record.offset < ends.get(position_of(record)[:2], 0)
-        and (record.topic in (COMMANDS, SNAPSHOTS) or record.offset >= after.get(position_of(record)[:2], 0))
+        if record.offset < ends.get(get_position(record)[:2], 0)
+        and (record.topic in (COMMANDS, SNAPSHOTS) or record.offset >= after.get(get_position(record)[:2], 0))
     ]
     run = verifier(starts or {})
     report = run.run(new, ends, since)
-    return report, opened(sealed(run.checkpoint(), MASTER), MASTER)
+    return report, decode_checkpoint(encode_checkpoint(run.checkpoint(), MASTER), MASTER)
 
 
 @pytest.mark.parametrize("stride", [1, 3, 7])
@@ -117,7 +117,7 @@ def test_what_is_altered_behind_a_checkpoint_is_found(lived: tuple[list[Record],
     """A new decision, another answer to an old input, a grant that nobody wrote or that is gone: as in a whole run."""
     records, moments = lived
     _, since = gone_on(records, cut(moments, 10), None)
-    new = [record for record in records if record.offset >= since.ends.get(position_of(record)[:2], 0)]
+    new = [record for record in records if record.offset >= since.ends.get(get_position(record)[:2], 0)]
     kept = msgspec.msgpack.encode(since)
 
     def faults(changed: list[Record]) -> set[str]:
@@ -131,9 +131,9 @@ def test_what_is_altered_behind_a_checkpoint_is_found(lived: tuple[list[Record],
     altered = CODEC.encode(msgspec.structs.replace(CODEC.decode(decision.value), reason="it was fine"))
     swapped = msgspec.structs.replace(decision, value=altered)
     assert "differs" in faults([swapped if record is decision else record for record in records])
-    end = moments[-1][position_of(grant)[:2]]
+    end = moments[-1][get_position(grant)[:2]]
     assert "foreign" in faults([*records, msgspec.structs.replace(grant, offset=end)])
-    end = moments[-1][position_of(again)[:2]]
+    end = moments[-1][get_position(again)[:2]]
     assert "missing_input" in faults([*records, msgspec.structs.replace(again, offset=end)])
 
 
@@ -145,7 +145,7 @@ def test_what_kafka_let_go_of_since_is_not_missed(lived: tuple[list[Record], lis
     starts = {at: since.ends[at] for at in aged}
     assert gone_on(records, moments[-1], since, starts)[0].faults == []
     grants = [record for record in records if record.topic == "job.grants.default"]
-    new = [record for record in grants if record.offset >= since.ends.get(position_of(record)[:2], 0)]
+    new = [record for record in grants if record.offset >= since.ends.get(get_position(record)[:2], 0)]
     left = [record for record in records if record is not new[0]]
     assert "missing" in {fault.kind for fault in gone_on(left, moments[-1], since, starts)[0].faults}
 
@@ -181,24 +181,24 @@ def test_a_whole_run_finds_what_was_altered_below_a_checkpoint(lived: tuple[list
         (records, []),
         (
             [
-                msgspec.structs.replace(old, timestamp_ms=old.timestamp_ms + 1) if each is old else each
-                for each in records
+                msgspec.structs.replace(old, timestamp_ms=old.timestamp_ms + 1) if record is old else record
+                for record in records
             ],
             [("altered", old.topic, old.partition)],
         ),
-        ([each for each in records if each is not old], [("altered", old.topic, old.partition)]),
+        ([record for record in records if record is not old], [("altered", old.topic, old.partition)]),
     ):
-        report = Report(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
+        report = VerifyReport(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
         compare_chains(before, changed, {}, report)
         assert [(fault.kind, fault.topic, fault.partition) for fault in report.faults] == found
 
 
 def test_a_changed_checkpoint_is_refused() -> None:
     """Only who has the agents' master key can write one, and only the build that wrote it goes on from it."""
-    content = sealed(Checkpoint(TENANT, 3), MASTER)
-    assert opened(content, MASTER) == Checkpoint(TENANT, 3)
-    for changed in (content[:-1] + bytes([content[-1] ^ 1]), b"", sealed(Checkpoint(TENANT, 3), b"x" * 32)):
+    content = encode_checkpoint(Checkpoint(TENANT, 3), MASTER)
+    assert decode_checkpoint(content, MASTER) == Checkpoint(TENANT, 3)
+    for changed in (content[:-1] + bytes([content[-1] ^ 1]), b"", encode_checkpoint(Checkpoint(TENANT, 3), b"x" * 32)):
         with pytest.raises(BadInput, match="was changed or made with other keys"):
-            opened(changed, MASTER)
+            decode_checkpoint(changed, MASTER)
     with pytest.raises(BadInput, match="by another build"):
-        opened(sealed(Checkpoint(TENANT, 3, logic_version=0), MASTER), MASTER)
+        decode_checkpoint(encode_checkpoint(Checkpoint(TENANT, 3, logic_version=0), MASTER), MASTER)

@@ -22,7 +22,7 @@ from world import CODEC, World, ids, policy_files
 from sluicegate.processors.verify.verifier import WRITTEN_BY_STEPS
 from sluicegate.schemas.events import Ask, Breached, Progressed
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.streams.contract.engine import Position, Record, position_of
+from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import TOPICS
 
 CLASSES: Final = sorted({name for spec in TOPICS if spec.name in WRITTEN_BY_STEPS for name in spec.types})
@@ -53,7 +53,7 @@ def troubled() -> World:
     broken = Breached(**ids(breach), worker_id="w1", constraint="network_allowlist", detail="x", prevented=True)
     world.plain("job.starts", "deployer", broken)
     world.finish(breach)
-    world.let_pass(3_700_000)
+    world.advance_ms(3_700_000)
     world.finish(late)
     return world
 
@@ -127,7 +127,7 @@ def specimens() -> dict[str, Specimen]:
     for world in lives():
         known = places(world, world.records())
         for record in world.records():
-            if record.topic.startswith(WRITTEN_BY_STEPS) and position_of(record) not in known:
+            if record.topic.startswith(WRITTEN_BY_STEPS) and get_position(record) not in known:
                 found.setdefault(type(CODEC.decode(record.value)).__name__, Specimen(world, record, known))
     return found
 
@@ -144,4 +144,4 @@ def test_an_altered_event_is_named(specimens: dict[str, Specimen], name: str) ->
     own = [field for field in event.__struct_fields__ if field not in JOURNALS_OWN]
     changed = next(found for field in own if (found := altered(one.record, field)) is not None)
     records = [changed if record is one.record else record for record in one.world.records()]
-    assert position_of(one.record) in places(one.world, records) - one.known
+    assert get_position(one.record) in places(one.world, records) - one.known

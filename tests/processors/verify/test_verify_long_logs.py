@@ -16,11 +16,11 @@ from world import CODEC, MASTER, OPERATORS, TENANT, World
 
 from sluicegate.processors.verify import parallel, payloads
 from sluicegate.processors.verify.checkpoint import Checkpoint
-from sluicegate.processors.verify.report import Report
+from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.processors.verify.verifier import Verifier
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.partitioner import partition_for
+from sluicegate.streams.contract.partitioner import choose_partition
 
 
 @pytest.fixture(scope="module")
@@ -41,7 +41,7 @@ def as_if_long(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(payloads, "CHANGES_BYTES_MAX", 0)
 
 
-def verified(records: list[Record]) -> tuple[Report, Checkpoint]:
+def verified(records: list[Record]) -> tuple[VerifyReport, Checkpoint]:
     verifier = Verifier(CODEC, TENANT, 3, MASTER, dict(OPERATORS), audit_master=World.audit_master)
     ends = {(record.topic, record.partition): record.offset + 1 for record in records}
     return verifier.run(records, ends), verifier.checkpoint()
@@ -50,7 +50,8 @@ def verified(records: list[Record]) -> tuple[Report, Checkpoint]:
 def test_a_long_log_gives_the_same_report_and_checkpoint(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing is lost between processes, or between memory and files."""
     logs = [
-        [each for each in world.records() if each.topic != gone] for gone in ("", "job.decisions", "job.grants.default")
+        [record for record in world.records() if record.topic != gone]
+        for gone in ("", "job.decisions", "job.grants.default")
     ]
     short = [verified(log) for log in logs]
     assert [report.clean for report, _ in short[:2]] == [True, False]
@@ -61,8 +62,8 @@ def test_a_long_log_gives_the_same_report_and_checkpoint(world: World, monkeypat
 def test_a_second_answer_on_another_partition_is_found(world: World) -> None:
     """Partitions are replayed apart only if none refers to another."""
     first = world.log.records("job.results")[0]
-    key = next(key for key in (b"a", b"b", b"c", b"d") if partition_for(key, 3) != first.partition)
-    again = replace(first, key=key, partition=partition_for(key, 3), offset=1_000)
+    key = next(key for key in (b"a", b"b", b"c", b"d") if choose_partition(key, 3) != first.partition)
+    again = replace(first, key=key, partition=choose_partition(key, 3), offset=1_000)
     assert "twice" in {fault.kind for fault in world.verified([*world.records(), again]).faults}
 
 

@@ -12,14 +12,14 @@ from world import CODEC, TENANT, World
 
 from sluicegate.admin import verify_log
 from sluicegate.clients.auditor import Auditor
-from sluicegate.processors.clickhouse.ddl import ddl
-from sluicegate.processors.clickhouse.projection import rows_of
-from sluicegate.processors.clickhouse.service import Audit, AuditService
-from sluicegate.processors.verify.report import Report
-from sluicegate.processors.verify.rows import RoomReport, RoomVerifier, Spans, columns_of
+from sluicegate.processors.clickhouse.ddl import build_ddl
+from sluicegate.processors.clickhouse.projection import to_rows
+from sluicegate.processors.clickhouse.service import AuditQueries, AuditService
+from sluicegate.processors.verify.report import VerifyReport
+from sluicegate.processors.verify.rows import PartitionOffsets, RowReport, RowVerifier, list_columns
 from sluicegate.schemas.events import AttemptStarted
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.log.clickhouse import ReadingRoom
+from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.log.reading import Log
 from sluicegate.streams.settings import Settings
 
@@ -42,12 +42,12 @@ def records() -> list[Record]:
 
 
 class Compared:
-    """A projected log, its reading room, and the door through which `verify` reads it."""
+    """A projected log, its reading room, and the agent API through which `verify` reads it."""
 
-    def __init__(self, room: ReadingRoom, records: list[Record], run_dir: Path) -> None:
+    def __init__(self, room: AuditStore, records: list[Record], run_dir: Path) -> None:
         self.room = room
         self.records = records
-        self.service = AuditService(Audit(room), Settings(run_dir=run_dir))
+        self.service = AuditService(AuditQueries(room), Settings(run_dir=run_dir))
         self.service.start()
         self.auditor = Auditor(Settings(run_dir=run_dir))
         project(room, records)
@@ -56,13 +56,16 @@ class Compared:
         room.insert("log_ends", names, list(zip(*covered, strict=True)))
 
     def verified(
-        self, records: list[Record] | None = None, starts: Spans | None = None, read_to: Spans | None = None
-    ) -> tuple[Report, RoomReport]:
+        self,
+        records: list[Record] | None = None,
+        starts: PartitionOffsets | None = None,
+        read_to: PartitionOffsets | None = None,
+    ) -> tuple[VerifyReport, RowReport]:
         """Compare with these records instead of all, of a log that began and was read to these offsets."""
-        report = Report(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
+        report = VerifyReport(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
         read = self.records if records is None else records
         log = Log(TENANT, 3, dict(starts or {}), dict(read_to or ends_of(read)), read)
-        return report, verify_log.verify_room(self.auditor, CODEC, log, lambda: ends_of(self.records), report)
+        return report, verify_log.verify_audit_store(self.auditor, CODEC, log, lambda: ends_of(self.records), report)
 
 
 def ends_of(records: list[Record]) -> dict[tuple[str, int], int]:
@@ -78,8 +81,8 @@ def compared(
     clickhouse_dsn: str, records: list[Record], tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Compared]:
     """Nobody changes this one."""
-    room = ReadingRoom(clickhouse_dsn, "sluicegate_compared")
-    room.prepare(ddl("sluicegate_compared"))
+    room = AuditStore(clickhouse_dsn, "sluicegate_compared")
+    room.prepare(build_ddl("sluicegate_compared"))
     found = Compared(room, records, tmp_path_factory.mktemp("compared"))
     yield found
     found.service.stop()
@@ -87,10 +90,10 @@ def compared(
 
 
 def test_an_untouched_reading_room_is_the_log(compared: Compared, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every record has its row in `events` and, but for rubbish, one in its class's table, whatever a page holds."""
+    """Every record has its row in `events` and, but for rubbish, one in its class's table, whatever a web UI holds."""
     report, found = compared.verified()
     assert report.clean, report.faults
-    assert found == RoomReport(rows=2 * len(compared.records) - 1)
+    assert found == RowReport(rows=2 * len(compared.records) - 1)
     monkeypatch.setattr(verify_log, "PAGE_ROWS", 7)
     assert compared.verified() == (report, found)
 
@@ -140,7 +143,7 @@ CHANGES = {
 """What somebody with the server's password could do to the rows of one record, and the kind of its fault."""
 
 
-def test_each_changed_row_is_named(room: ReadingRoom, records: list[Record], tmp_path: Path) -> None:
+def test_each_changed_row_is_named(room: AuditStore, records: list[Record], tmp_path: Path) -> None:
     """One row changed, taken out or put in: one fault of its kind, at the place of the record it is about."""
     changed = Compared(room, records, tmp_path / "run")
     starts = [place_of(each) for each in records if isinstance(CODEC.decode_or_none(each.value), AttemptStarted)]
@@ -156,7 +159,7 @@ def test_each_changed_row_is_named(room: ReadingRoom, records: list[Record], tmp
     room.insert("events", ["topic", "partition", "offset"], list(zip(*made_up, strict=True)))
     report, _ = changed.verified()
     changed.service.stop()
-    found = [(each.kind, (each.topic, each.partition, each.offset)) for each in report.faults]
+    found = [(fault.kind, (fault.topic, fault.partition, fault.offset)) for fault in report.faults]
     assert sorted(found) == sorted([*expected, *[("row_foreign", place) for place in made_up]])
 
 
@@ -177,16 +180,18 @@ CELLS_BLANKED: Final = (
 def test_a_blanked_cell_is_named() -> None:
     """Whatever is not in a row was taken out."""
     one = record("approval.requests", 0, CODEC.encode(sample("ApprovalRequest")))
-    made = rows_of(one, CODEC)
+    made = to_rows(one, CODEC)
     honest = {
-        "events": dict(zip(columns_of("events"), made.event, strict=True)),
-        "approval_requests": dict(zip(columns_of("approval_requests"), made.typed, strict=True)),
+        "events": dict(zip(list_columns("events"), made.event, strict=True)),
+        "approval_requests": dict(zip(list_columns("approval_requests"), made.typed, strict=True)),
     }
 
     def faults(table: str, changed: dict[str, Any]) -> list[str]:
         ends = {("approval.requests", 0): 1}
-        report = Report(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
-        RoomVerifier(CODEC, [one], ({}, ends), ends, report).take(table, [list((honest[table] | changed).values())])
+        report = VerifyReport(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
+        RowVerifier(CODEC, [one], ({}, ends), ends, report).compare_rows(
+            table, [list((honest[table] | changed).values())]
+        )
         return [fault.message for fault in report.faults]
 
     assert faults("events", {}) + faults("approval_requests", {}) == []
@@ -198,13 +203,13 @@ def test_a_blanked_cell_is_named() -> None:
 def test_an_event_on_a_wrong_topic_is_no_evidence(topic: str) -> None:
     """Agents, workers and reviewers can write anything to their topics. It was stored as if the desk had said it."""
     forged, ends = record(topic, 0, CODEC.encode(sample("Resolution"))), {(topic, 0): 1}
-    made = rows_of(forged, CODEC)
-    row = dict(zip(columns_of("events"), made.event, strict=True))
+    made = to_rows(forged, CODEC)
+    row = dict(zip(list_columns("events"), made.event, strict=True))
     assert (made.table, row["type"], row["job_id"], row["request_id"]) == (None, "misplaced", "", "")
-    report = Report(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
-    verifier = RoomVerifier(CODEC, [forged], ({}, ends), ends, report)
-    verifier.take("events", [made.event])
+    report = VerifyReport(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
+    verifier = RowVerifier(CODEC, [forged], ({}, ends), ends, report)
+    verifier.compare_rows("events", [made.event])
     verifier.finish(ends)
     assert report.faults == []
-    verifier.take("resolutions", [(topic, 0, 0)])  # as an older projector wrote it
+    verifier.compare_rows("resolutions", [(topic, 0, 0)])  # as an older projector wrote it
     assert report.faults_count == 1

@@ -7,15 +7,15 @@ import yaml
 from workflow_runs import acts, journal, told
 
 from sluicegate.policies.snapshot.workflow_files import read_workflows
-from sluicegate.policies.workflows.run import Act, AskPeople, Said
+from sluicegate.policies.workflows.run import OpenRequest, StepEvent, SubmitAction
 
 
 def test_an_action_beside_an_approval_does_not_wait_for_it() -> None:
     """People are asked with the intent of an action only where that begins upon their word."""
     run = journal("{ ask: { type: approval, reason: much }, act: { type: action, topic: t } }")
-    assert [each for each in run.effects if isinstance(each, Act | AskPeople)] == [
-        AskPeople("ask", 1, "much"),
-        Act("act", 1),
+    assert [effect for effect in run.effects if isinstance(effect, SubmitAction | OpenRequest)] == [
+        OpenRequest("ask", 1, "much"),
+        SubmitAction("act", 1),
     ]
 
 
@@ -30,7 +30,7 @@ def test_nothing_begins_upon_an_approval_that_was_refused(word: str) -> None:
     """
     outcome, events = told(steps, f"ask: {{ {word} }}\na: {{ result: {{}}, after_sec: 9 }}")
     assert outcome == "completed"
-    assert not any("pay" in each for each in events)
+    assert not any("pay" in event for event in events)
 
 
 def test_a_paused_run_asks_nobody_again() -> None:
@@ -39,7 +39,7 @@ def test_a_paused_run_asks_nobody_again() -> None:
     run.meet(("postponed", ("a", 1, "full")))
     run.meet(("pause", ()))
     assert run.meet(("fired", ("a", 1, "again"))) == (True, [])
-    assert run.meet(("resume", ()))[1][-1] == Act("a", 2, "ask")
+    assert run.meet(("resume", ()))[1][-1] == SubmitAction("a", 2, "ask")
 
 
 @pytest.mark.parametrize(
@@ -64,16 +64,24 @@ def test_a_paused_run_asks_nobody_again() -> None:
 def test_what_people_approved_with_an_action_they_approve_again_when_it_is_retried(steps: str) -> None:
     """Whichever way leads from the approval to it, and though the run pauses: their word was for one attempt."""
     run = journal(steps)
-    (first,) = (each for each in run.effects if isinstance(each, Act))
+    (first,) = (effect for effect in run.effects if isinstance(effect, SubmitAction))
     assert first.approval == "ask"
     run.meet(("granted", (first.step, 1)))
     run.meet(("failed", (first.step, 1, "failed", "no")))
-    assert run.meet(("retry", ("sub",)))[1][-2:] == [Said("ask", "requested", 2, "much"), Act(first.step, 2, "ask")]
+    assert run.meet(("retry", ("sub",)))[1][-2:] == [
+        StepEvent("ask", "requested", 2, "much"),
+        SubmitAction(first.step, 2, "ask"),
+    ]
     run.meet(("postponed", (first.step, 2, "no room")))
     run.meet(("pause", ()))
     run.meet(("fired", (first.step, 2, "again")))
-    assert [each for each in run.meet(("resume", ()))[1] if isinstance(each, Act)] == [Act(first.step, 3, "ask")]
-    assert run.meet(("granted", (first.step, 3)))[1] == [Said("ask", "approved", 3), Said(first.step, "started", 3)]
+    assert [each for each in run.meet(("resume", ()))[1] if isinstance(each, SubmitAction)] == [
+        SubmitAction(first.step, 3, "ask")
+    ]
+    assert run.meet(("granted", (first.step, 3)))[1] == [
+        StepEvent("ask", "approved", 3),
+        StepEvent(first.step, "started", 3),
+    ]
 
 
 @pytest.mark.parametrize(
@@ -92,8 +100,8 @@ def test_what_people_do_not_approve_again_does_not_run_again(word: str, on_timeo
     run.meet(("granted", ("pay", 1)))
     run.meet(("failed", ("pay", 1, "failed", "no")))
     run.meet(("retry", ("pay",)))
-    acts = [each for each in run.meet(("failed", ("pay", 2, word, "")))[1] if isinstance(each, Act)]
-    assert (run.run.outcome, acts) == (ends, [] if ends else [Act("pay", 3)])
+    acts = [each for each in run.meet(("failed", ("pay", 2, word, "")))[1] if isinstance(each, SubmitAction)]
+    assert (run.run.outcome, acts) == (ends, [] if ends else [SubmitAction("pay", 3)])
 
 
 def test_each_approval_of_a_step_is_asked_anew_when_what_it_waits_for_is_retried() -> None:
@@ -109,8 +117,8 @@ def test_each_approval_of_a_step_is_asked_anew_when_what_it_waits_for_is_retried
     run.meet(("completed", ("slow", 1)))
     run.meet(("granted", ("pay", 1)))
     run.meet(("failed", ("pay", 1, "failed", "no")))
-    assert run.meet(("retry", ("first",)))[1][-1] == AskPeople("first", 2, "one")
-    assert run.meet(("resolved", ("first", 2, "done")))[1][-1] == Act("pay", 2, "second")
+    assert run.meet(("retry", ("first",)))[1][-1] == OpenRequest("first", 2, "one")
+    assert run.meet(("resolved", ("first", 2, "done")))[1][-1] == SubmitAction("pay", 2, "second")
 
 
 @pytest.mark.parametrize("around", ["type: subworkflow, workflow: inner", "type: parallel, steps: [a]"])
@@ -123,16 +131,16 @@ def test_what_is_approved_while_a_run_pauses_is_not_left_out(around: str) -> Non
     last: {{ type: action, topic: t, depends_on: [around] }}
     """
     run = journal(steps)
-    (first,) = (each for each in run.effects if isinstance(each, Act))
+    (first,) = (effect for effect in run.effects if isinstance(effect, SubmitAction))
     run.meet(("pause", ()))
-    said = [each for each in run.meet(("granted", (first.step, 1)))[1] if isinstance(each, Said)]
+    said = [each for each in run.meet(("granted", (first.step, 1)))[1] if isinstance(each, StepEvent)]
     assert [(each.step, each.word) for each in said] == [
         ("ask", "approved"),
         ("around", "started"),
         (first.step, "started"),
     ]
-    assert not any(isinstance(each, Act) for each in run.meet(("completed", (first.step, 1)))[1])
-    assert any(isinstance(each, Act) for each in run.meet(("resume", ()))[1])
+    assert not any(isinstance(each, SubmitAction) for each in run.meet(("completed", (first.step, 1)))[1])
+    assert any(isinstance(each, SubmitAction) for each in run.meet(("resume", ()))[1])
 
 
 @pytest.mark.parametrize("waits", ["", ", depends_on: [slow]"])
@@ -179,10 +187,10 @@ def test_an_action_does_not_run_twice_when_people_approve_as_their_time_ends() -
     """Its intent was withdrawn, and perhaps was granted before: it is submitted anew only once that is known."""
     for word, more in (("completed", ()), ("failed", ("withdrawn", ""))):
         run = journal(LATE)
-        assert run.meet(("completed", ("a", 1)))[1][-1] == Act("pay", 1, "ask")
-        assert not any(isinstance(each, Act) for each in run.meet(("fired", ("both", 1, "timeout")))[1])
-        acts = [each for each in run.meet((word, ("pay", 1, *more)))[1] if isinstance(each, Act)]
-        assert acts == ([] if word == "completed" else [Act("pay", 2)])
+        assert run.meet(("completed", ("a", 1)))[1][-1] == SubmitAction("pay", 1, "ask")
+        assert not any(isinstance(each, SubmitAction) for each in run.meet(("fired", ("both", 1, "timeout")))[1])
+        acts = [each for each in run.meet((word, ("pay", 1, *more)))[1] if isinstance(each, SubmitAction)]
+        assert acts == ([] if word == "completed" else [SubmitAction("pay", 2)])
         assert run.run.outcome == ("completed" if word == "completed" else None)
 
 
@@ -236,10 +244,10 @@ def test_the_result_of_a_condition_that_is_unclear_does_not_choose_who_approves(
     pay: { type: action, topic: t, depends_on: [which] }
     """
     run = journal(steps)
-    assert run.effects[-1] == AskPeople("which", 1, "no branch clearly matches", ("large", "middle"))
-    assert run.meet(("resolved", ("which", 1, "done", "", "large")))[1][-1] == Act("pay", 1, "board")
+    assert run.effects[-1] == OpenRequest("which", 1, "no branch clearly matches", ("large", "middle"))
+    assert run.meet(("resolved", ("which", 1, "done", "", "large")))[1][-1] == SubmitAction("pay", 1, "board")
     run = journal(steps.replace("next: lead", "next: board"))
-    assert run.effects[-1] == Act("pay", 1, "board")
+    assert run.effects[-1] == SubmitAction("pay", 1, "board")
 
 
 def test_a_denied_review_of_one_of_a_race_does_not_end_the_run() -> None:
@@ -267,9 +275,9 @@ def test_people_are_not_asked_about_what_has_lost_its_race() -> None:
     slow: { type: action, topic: t, depends_on: [ask] }
     """
     run = journal(steps)
-    assert Act("slow", 1, "ask") in run.effects
+    assert SubmitAction("slow", 1, "ask") in run.effects
     said = run.meet(("completed", ("fast", 1)))[1]
-    assert not any(isinstance(each, AskPeople) for each in said)
+    assert not any(isinstance(each, OpenRequest) for each in said)
     run.meet(("failed", ("slow", 1, "withdrawn", "")))
     assert run.run.outcome == "completed"
 
@@ -284,7 +292,7 @@ def test_an_approval_answers_for_one_condition() -> None:
     b: { type: action, topic: t, depends_on: [two] }
     """
     text = yaml.safe_dump({"name": "outer", "trigger": "begun", "steps": yaml.safe_load(steps)})
-    (fault,) = {each.message for each in read_workflows({"outer.yaml": text}, {}).faults}
+    (fault,) = {fault.message for fault in read_workflows({"outer.yaml": text}, {}).faults}
     assert fault.endswith("both lead to `ask`, so one answer would count for both")
 
 
@@ -294,14 +302,14 @@ def test_people_s_word_covers_the_tries_of_what_they_approved() -> None:
     run = journal(f"{{ {ask}, pay: {{ type: action, topic: t, depends_on: [ask], {more} }} }}")
     run.meet(("granted", ("pay", 1)))
     run.meet(("failed", ("pay", 1, "failed", "no")))
-    assert run.meet(("fired", ("pay", 1, "again")))[1] == [Said("pay", "started", 2), Act("pay", 2)]
+    assert run.meet(("fired", ("pay", 1, "again")))[1] == [StepEvent("pay", "started", 2), SubmitAction("pay", 2)]
     run.meet(("failed", ("pay", 2, "failed", "no")))
     run.meet(("pause", ()))
     run.meet(("fired", ("pay", 2, "again")))
-    assert run.meet(("resume", ()))[1] == [Said("pay", "started", 3), Act("pay", 3)]
+    assert run.meet(("resume", ()))[1] == [StepEvent("pay", "started", 3), SubmitAction("pay", 3)]
     run.meet(("failed", ("pay", 3, "failed", "no")))
     assert run.run.outcome == "failed"
-    assert run.meet(("retry", ("pay",)))[1][-1] == Act("pay", 4, "ask")
+    assert run.meet(("retry", ("pay",)))[1][-1] == SubmitAction("pay", 4, "ask")
 
 
 CHAIN = """
@@ -319,7 +327,9 @@ def test_approvals_that_lead_to_one_another_give_control_back_after_the_last(sma
     for name in asked[:-1]:
         assert run.run.steps["pay"].attempt == 0
         run.meet(("resolved", (name, 1, "done")))
-    assert [each for each in run.effects if isinstance(each, Act)] == [Act("pay", 1, "director")]
+    assert [effect for effect in run.effects if isinstance(effect, SubmitAction)] == [
+        SubmitAction("pay", 1, "director")
+    ]
     run.meet(("granted", ("pay", 1)))
     run.meet(("completed", ("pay", 1)))
     assert run.run.outcome == "completed"
@@ -338,7 +348,7 @@ def test_an_approval_whose_next_step_has_run_is_asked_for_all_the_same() -> None
     """)
     for step in ("pay", "note", "check"):
         run.meet(("completed", (step, 1)))
-    assert run.effects[-1] == AskPeople("audit", 1, "look at every payment")
+    assert run.effects[-1] == OpenRequest("audit", 1, "look at every payment")
 
 
 @pytest.mark.parametrize("around", ["type: subworkflow, workflow: plain", "type: parallel, steps: [one, two, three]"])

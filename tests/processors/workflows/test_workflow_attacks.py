@@ -270,5 +270,5 @@ def test_a_workflow_says_which_agents_may_begin_it() -> None:
     refused = flow.last("workflow.runs", Refused)
     assert (refused.code, "`reader` may not start workflow `chain`" in refused.message) == ("not_permitted", True)
     flow.begin("r2", "chain.begun", agent="deployer")
-    assert [each.run_id for each in flow.events("workflow.runs", RunStarted)] == ["r2"]
+    assert [event.run_id for event in flow.events("workflow.runs", RunStarted)] == ["r2"]
     assert flow.verified().clean

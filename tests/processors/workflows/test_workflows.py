@@ -58,7 +58,7 @@ def test_a_large_refund_waits_for_one_request_and_then_runs(flow: Flow) -> None:
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 1400, "prior_refunds": 0})
     requests = flow.events("approval.requests", ApprovalRequest)
-    assert [(each.job_id, each.on_timeout) for each in requests] == [("r1/process/1", "escalate")]
+    assert [(request.job_id, request.on_timeout) for request in requests] == [("r1/process/1", "escalate")]
     assert requests[0].expires_at_ms - requests[0].created_at_ms == 14_400_000
     assert requests[0].context is not None
     chain = json.loads(flow.keys.open(requests[0].context)[0])
@@ -177,7 +177,7 @@ def test_a_failed_run_goes_on_from_a_step(flow: Flow) -> None:
     flow.steer("r1", "retry", step="analyze")
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0}, attempt=2)
     flow.work("r1", "process", {"ok": True})
-    assert [each.outcome for each in flow.events("workflow.runs", RunEnded)] == ["failed", "completed"]
+    assert [event.outcome for event in flow.events("workflow.runs", RunEnded)] == ["failed", "completed"]
     assert flow.verified().clean
 
 

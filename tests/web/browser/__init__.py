@@ -1,1 +1,1 @@
-"""The page in Chromium. A package, so that browser and `make play` end with its last test."""
+"""The web UI in Chromium. A package, so that browser and `make play` end with its last test."""

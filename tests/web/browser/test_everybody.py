@@ -8,7 +8,7 @@ import web_world
 from browsing import Enter, address, faults_of
 from playwright.sync_api import expect
 
-from bench.page.history import tenant
+from bench.page.history import generate_history
 
 CONTROLS = {"link", "button", "textbox", "searchbox", "combobox", "checkbox", "radio", "spinbutton", "image"}
 STOPS_MAX = 200
@@ -46,7 +46,7 @@ def test_language_colours_and_times_are_the_readers(shown: Enter, world: web_wor
 
 def test_keyboard_and_screen_reader_reach_everything(shown: Enter, world: web_world.Page) -> None:
     """On each page the tree has one main heading and names for all controls; Tab shows where it is, and gets out."""
-    world.desk.see(*tenant(jobs=6, waiting=1, agents=2, now_ms=world.world.clock()))
+    world.desk.see(*generate_history(jobs=6, waiting=1, agents=2, now_ms=world.world.clock()))
     world.desk.ask("r1")
     page = shown("mei", viewport={"width": 640, "height": 450})  # a desktop at 200 % zoom
     debugger, faults = page.context.new_cdp_session(page), []

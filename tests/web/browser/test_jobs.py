@@ -12,7 +12,7 @@ from browsing import Enter, address, faults_of
 from playwright.sync_api import expect
 from waiting import until
 
-from bench.page.history import History, tenant
+from bench.page.history import History, generate_history
 from sluicegate.clients.agent import Agent
 from sluicegate.streams.settings import Settings
 
@@ -20,7 +20,7 @@ from sluicegate.streams.settings import Settings
 def test_an_auditor_finds_large_payments_that_nobody_approved(world: web_world.Page, shown: Enter) -> None:
     """With three clicks after the login; the address keeps the search."""
     for fate, amount in (("timeout", 7_200), ("approved", 8_000), ("denied", 9_000), ("allowed", 40)):
-        world.index.see(History().job(fate, fate=fate, amount_usd=amount))
+        world.index.apply(History().job(fate, fate=fate, amount_usd=amount))
     page = shown("ada")
     page.get_by_role("link", name="Jobs", exact=True).click()
     page.get_by_role("link", name="Payments that nobody approved").click()
@@ -36,9 +36,9 @@ def test_new_jobs_appear_but_move_nothing_under_a_reader(world: web_world.Page, 
     page = shown("ken")
     page.goto(f"{address(page)}/jobs")
     page.mouse.move(0, 0)
-    world.index.see(History().job("first"))
+    world.index.apply(History().job("first"))
     page.locator("#jobs .name").focus()
-    world.index.see(History().job("second"))
+    world.index.apply(History().job("second"))
     expect(page.locator("#job-news")).to_be_visible()
     expect(page.locator("#jobs .name")).to_be_focused()
     page.locator("#job-news").click()
@@ -50,7 +50,9 @@ def test_new_jobs_appear_but_move_nothing_under_a_reader(world: web_world.Page, 
 
 def test_everybody_can_use_the_jobs_pages(world: web_world.Page, shown: Enter, tmp_path: Path) -> None:
     """In German, whose words are longer."""
-    world.index.see([*tenant(10, 1), *History().job("paid", fate="approved", amount_usd=7_200, title="Refund |o-7|")])
+    world.index.apply(
+        [*generate_history(10, 1), *History().job("paid", fate="approved", amount_usd=7_200, title="Refund |o-7|")]
+    )
     page = shown("ada", locale="de-DE")
     paths = ("/jobs?sort=amount", "/jobs/paid?events=yes", "/jobs/paid?as=print")
     assert faults_of([(page, path) for path in paths], tmp_path) == []

@@ -1,4 +1,4 @@
-"""The page on a phone: one thumb, installation, notifications, no connection."""
+"""The web UI on a phone: one thumb, installation, notifications, no connection."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_one_thumb_reaches_every_page_and_pauses_everything(shown: Enter, world:
     pages.get_by_role("button", name="More").tap()
     links = pages.get_by_role("link").all()
     assert len(links) == len({each.get_attribute("href") for each in pages.locator("a").all()})
-    for box in (each.bounding_box() for each in links):
+    for box in (link.bounding_box() for link in links):
         assert box is not None
         assert min(box["width"], box["height"]) >= 44
         assert 0 <= box["x"] <= 360 - box["width"]
@@ -49,14 +49,14 @@ def test_the_app_can_be_installed_and_rings(chromium: Browser, world: web_world.
         logged_in(page).goto(f"{origin}/settings")
         page.get_by_label("Tell me when").tap()
         expect(page.locator("#push")).to_contain_text("On.", timeout=WAIT_MS)
-        assert [each.endpoint for each in world.world.devices.all()] == [ENDPOINT]
+        assert [each.endpoint for each in world.world.devices.list_all()] == [ENDPOINT]
 
         debugger, workers = phone.new_cdp_session(page), list[Any]()
         assert debugger.send("Page.getInstallabilityErrors")["installabilityErrors"] == []
         debugger.on("ServiceWorker.workerRegistrationUpdated", lambda told: workers.extend(told["registrations"]))
         debugger.send("ServiceWorker.enable")
         until(lambda: page.title() and origin in str(workers))
-        ours = next(each for each in workers if each["scopeURL"].startswith(origin))
+        ours = next(worker for worker in workers if worker["scopeURL"].startswith(origin))
 
         def pushed() -> list[str]:
             push = {"origin": origin, "registrationId": ours["registrationId"], "data": ""}
@@ -67,7 +67,7 @@ def test_the_app_can_be_installed_and_rings(chromium: Browser, world: web_world.
         assert until(pushed) == ["A request needs your decision."]
         page.get_by_label("Tell me when").tap()
         expect(page.locator("#push")).to_contain_text("Off.", timeout=WAIT_MS)
-        assert world.world.devices.all() == []
+        assert world.world.devices.list_all() == []
 
         phone.set_offline(True)
         page.goto(origin)

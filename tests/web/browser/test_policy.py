@@ -13,14 +13,14 @@ from browsing import Enter, address, faults_of
 from playwright.sync_api import Page, expect
 from policy_world import Tenancy
 
-from bench.page.history import tenant as history
-from sluicegate.admin.active_policy import control_state
-from sluicegate.infra.supervisor import settings_environment
+from bench.page.history import generate_history as history
+from sluicegate.admin.active_policy import load_control_state
+from sluicegate.infra.supervisor import settings_to_env
 from sluicegate.streams.contract.wall_clock import now_ms
-from sluicegate.streams.keys.seeds import auditor_keyring
+from sluicegate.streams.keys.seeds import create_auditor_keyring
 from sluicegate.streams.settings import Settings
-from sluicegate.web.services.replay import report
-from sluicegate.web.site.people import ActivePolicy
+from sluicegate.web.services.replay import build_report
+from sluicegate.web.site.permissions import ActivePolicy
 
 REPORT_MS = 90_000
 
@@ -40,7 +40,7 @@ def upload(page: Page, name: str, text: str) -> None:
 def test_from_a_rule_to_a_proposal(world: web_world.Page, shown: Enter, tmp_path: Path) -> None:
     """An error leads to its line, the report arrives beside the rule, and axe finds nothing on the way."""
     tenant = Tenancy(world)
-    world.index.see(list(history(jobs=300, waiting=0, agents=5, now_ms=now_ms())))
+    world.index.apply(list(history(jobs=300, waiting=0, agents=5, now_ms=now_ms())))
     for at, total in enumerate((20, 120, 180, 900)):
         payload = json.dumps({"order": {"id": f"o-{at}", "total_usd": total}}).encode()
         tenant.submit(f"refund-{at}", "job.support.refund", payload, "supporter", confidence=0.9)
@@ -77,11 +77,11 @@ def test_a_link_finds_a_rule_on_a_later_page(world: web_world.Page, shown: Enter
 
 
 def test_a_policy_is_published_and_signed_off_on_kafka(play: Settings, enter: Enter, tmp_path: Path) -> None:
-    """Rosa asks for sign-offs on the page, and takes that back on the command line; Mei signs both. It verifies."""
+    """Rosa asks for sign-offs in the web UI, and takes that back on the command line; Mei signs both. It verifies."""
 
     def run(*words: str) -> None:
         command = [str(Path(sys.executable).with_name("sluicegate")), *words]
-        place = {**os.environ, **settings_environment(play)}
+        place = {**os.environ, **settings_to_env(play)}
         done = subprocess.run(command, env=place, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=90)
         assert done.returncode == 0, done.stdout + done.stderr
 
@@ -91,7 +91,7 @@ def test_a_policy_is_published_and_signed_off_on_kafka(play: Settings, enter: En
         press(mei, "Sign off")
         expect(mei.locator("#notice")).to_contain_text("is active")
 
-    before, rosa, mei = control_state(play), enter("rosa"), enter("mei")
+    before, rosa, mei = load_control_state(play), enter("rosa"), enter("mei")
     rosa.goto(address(rosa) + "/policy/file?name=bundle.yaml")
     original = rosa.locator("[name=text]").input_value()
     upload(rosa, "bundle.yaml", original + "sign_off: { people: 1 }\n")
@@ -100,20 +100,20 @@ def test_a_policy_is_published_and_signed_off_on_kafka(play: Settings, enter: En
     expect(rosa.locator(".policy-impact")).not_to_contain_text("no key")
     press(rosa, "Propose for sign-off")
     sign_off("four eyes")
-    assert control_state(play).active != before.active
+    assert load_control_state(play).active != before.active
     expect(mei.locator('[id="change-control/hold-production-changes"]')).to_contain_text("Last fired")
     assert before.active is not None
     # By its name, because it is the built-in policy, which replaces a user's only if they say so.
     run("policy", "publish", "--rollback", before.active.name, "--as", "rosa", "--reason", "as before")
     sign_off("as before")
-    after = control_state(play)
+    after = load_control_state(play)
     assert (after.active, after.settings, after.proposed) == (before.active, before.settings, None)
     run("verify")
 
 
 def test_of_a_long_log_only_the_newest_part_is_judged_again(play: Settings) -> None:
     """And the report says so."""
-    policy, keys = web_world.POLICY.compiled, auditor_keyring(play)
-    whole, part = report(play, policy, keys), report(play, policy, keys, records_max=20)
+    policy, keys = web_world.POLICY.compiled, create_auditor_keyring(play)
+    whole, part = build_report(play, policy, keys), build_report(play, policy, keys, records_max=20)
     assert (whole["cut"], part["cut"]) == (False, True)
     assert part["intents"] <= 10 < whole["intents"]

@@ -12,7 +12,7 @@ from playwright.sync_api import Page, expect
 
 from sluicegate.clients.agent import Agent
 from sluicegate.streams.settings import Settings
-from sluicegate.web.services.presence import missing
+from sluicegate.web.services.presence import find_missing_services
 
 SCREENS: Final = ("/", "/?several=yes", "/me", "/board", "/jobs/deploy-001", "/playground")
 
@@ -80,7 +80,7 @@ def test_of_two_who_decide_at_once_the_loser_is_told(deployer: Agent, enter: Ent
 
 
 def test_offline_nothing_is_lost_and_nothing_pretended(deployer: Agent, enter: Enter) -> None:
-    """The page says that it is cut off, keeps what was typed, and goes on when the line is back."""
+    """The web UI says that it is cut off, keeps what was typed, and goes on when the line is back."""
     request_id = ask(deployer, "tunnel")
     page = enter("ken")
     page.goto(f"{address(page)}/requests/{request_id}")
@@ -97,7 +97,7 @@ def test_offline_nothing_is_lost_and_nothing_pretended(deployer: Agent, enter: E
 
 
 def test_an_operator_sees_what_a_switch_hits_and_throws_it(deployer: Agent, enter: Enter) -> None:
-    """The pause is signed by who is logged in, every gate obeys, and the page says what is paused until it is not."""
+    """The pause is signed by who is logged in, every gate obeys, and the web UI says what is paused until it is not."""
     ask(deployer, "held-here")
     page = enter("rosa")
     page.goto(f"{address(page)}/control")
@@ -131,7 +131,7 @@ def test_a_page_that_was_killed_comes_back_where_it_was(play: Settings, deployer
 
 def test_the_page_may_ask_kafka_whether_gate_and_desk_run(play: Settings) -> None:
     """With its own login."""
-    assert missing(play) == ()
+    assert find_missing_services(play) == ()
 
 
 @pytest.mark.campaign

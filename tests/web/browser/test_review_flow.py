@@ -13,7 +13,7 @@ from reviewing import advance, refund, rich, verdicts
 from web_world import Page as World
 
 from sluicegate.clients.desk.request import VerdictAnswer
-from sluicegate.web.review.sending import UNDO_MS
+from sluicegate.web.review.delivery import UNDO_MS
 
 UNCOVERED = """it => {
     const box = it.getBoundingClientRect();
@@ -175,7 +175,7 @@ def test_drafts_are_bounded_personal_and_end_with_the_logout(shown: Enter) -> No
 
 
 def test_a_lost_session_loses_no_reason(world: World, shown: Enter) -> None:
-    """The page says so, and goes on after a login in another tab."""
+    """The web UI says so, and goes on after a login in another tab."""
     page = at(shown("ken"), "/requests/r1")
     page.locator("#reason").fill("half a thought")
     page.context.clear_cookies()
@@ -259,11 +259,11 @@ def test_a_slow_line_is_said_and_sends_nothing_twice(world: World, shown: Enter)
     expect(page.locator("#busy")).to_be_visible()
     held[0].abort()
     expect(page.locator("#no-answer")).to_be_visible()
-    assert world.world.outbox.all() == []
+    assert world.world.outbox.list_entries() == []
     button(page, "Deny").click()
     button(page, "Undo").click()
     expect(page.locator("#no-answer")).to_be_visible()
-    assert [each.given["reason"] for each in world.world.outbox.all()] == ["not today"]
+    assert [each.given["reason"] for each in world.world.outbox.list_entries()] == ["not today"]
 
 
 def test_a_gate_or_desk_that_is_away_is_said(world: World, shown: Enter) -> None:

@@ -58,7 +58,7 @@ def test_only_a_channel_that_asks_gets_titles(play: Settings, deployer: Agent, t
         with notifying(play.model_copy(update={"notify_file": tmp_path / "notify.yaml"}), tmp_path):
             request = ask(deployer, "told")
             until(lambda: any(each["text"] == "Approval needed: Deploy “told” “2”" for each in outside.slack.posted))
-            (mail,) = until(lambda: [each for each in outside.mail.mails if request in each])
+            (mail,) = until(lambda: [mail for mail in outside.mail.mails if request in mail])
     assert "Subject: Approval needed: job.deploy.web" in mail
     assert "Job:" not in mail
     deployer.find("told").cancel()

@@ -1,6 +1,14 @@
 {{- /* The roles that answer others: their port, and how their settings begin. */}}
-{{- $ports := dict "keys" 7443 "projector" 7444 "web" 8443 "door" 8444 }}
-{{- $prefixes := dict "keys" "keys" "projector" "audit" "web" "web" "door" "door" }}
+{{- $ports := dict "keys" 7443 "projector" 7444 "web" 8443 "api" 8444 }}
+{{- $prefixes := dict "keys" "keys" "projector" "audit" "web" "web" "api" "api" }}
+
+{{- /* Values under the former name of a role count for the new one. */}}
+{{- range $old, $new := dict "door" "api" "watch" "timers" }}
+  {{- if hasKey $.Values.roles $old }}
+    {{- $_ := set $.Values.roles $new (mergeOverwrite (get $.Values.roles $new | default dict) (get $.Values.roles $old)) }}
+    {{- $_ := unset $.Values.roles $old }}
+  {{- end }}
+{{- end }}
 
 {{- range $role, $own := .Values.roles }}
 {{- $v := mergeOverwrite (deepCopy $.Values.defaults) $own }}
@@ -11,7 +19,7 @@
 {{- end }}
 {{- $labels := dict "app.kubernetes.io/name" "sluicegate" "app.kubernetes.io/instance" $.Release.Name "app.kubernetes.io/component" $role | toJson }}
 {{- $port := get $ports $role }}
-{{- $tls := get (dict "web" $v.tlsSecret "door" ($v.tlsSecret | default (print $name "-tls"))) $role }}
+{{- $tls := get (dict "web" $v.tlsSecret "api" ($v.tlsSecret | default (print $name "-tls"))) $role }}
 
 {{- $settings := dict "config" "/etc/sluicegate/enrolment.yaml" "run_dir" "/data/run" "metrics_host" "0.0.0.0" "metrics_port" 9400 }}
 {{- range $server := list "keys" "projector" }}

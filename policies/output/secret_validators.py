@@ -1,0 +1,287 @@
+"""Validators for secrets: whether a value looks random, and is not a placeholder or a word.
+
+`sluicegate.policies.output.validators` lists all validators by name.
+"""
+
+from __future__ import annotations
+
+import binascii
+import json
+import math
+import re
+from collections import Counter
+from typing import Final
+
+Span = tuple[int, int]
+
+_UUID: Final = re.compile(rb"(?i)[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
+_HEX: Final = re.compile(rb"(?i)[0-9a-f]+")
+_NUMBER: Final = re.compile(rb"[-+]?[0-9][0-9.,:_-]*")
+_WORDS: Final = re.compile(rb"[A-Za-z]+(?:[-_./: ][A-Za-z]+)*[.,;:!?]?")
+_TIME: Final = re.compile(rb"[0-9]{4}-[0-9]{2}-[0-9]{2}(?:[T ].*)?")
+_PLACEHOLDER: Final = re.compile(
+    rb"(?i)[$%][{(].*|(?-i:\$[A-Z_][A-Z0-9_]*|%[A-Z_]+%)|\{\{.*|<[^>]*>?|\[[^\]]*\]?|(.)\1*|[x*.#_-]+|.*\*{3,}.*|(?:.*[^a-z0-9])?example.*|.*(?:redacted|placeholder|"
+    rb"change[-_]?me|your[-_ ]|dummy|fake).*|process\.env.*|os\.environ.*|secrets\..*|vault:.*|arn:.*|https?://[^@]*|"
+    rb"[a-z_.]+\(.*|\$[a-z_]+|\$[0-9]|#?\{[\w.:?!\[\]]*\}?|%[sdvqr]\W*|.*(?:\.\.\.|\xe2\x80\xa6)|\(sensitive.*"
+)
+_REFERENCE: Final = re.compile(
+    rb"(?:\.{0,2}|~)/[a-z_.][a-z0-9_.-]*(?:/[\w.@ -]*)*|/Users/.*|[A-Z]:\\.*|#/.*|"  # a path
+    rb"#[a-z]+(?:-[a-z]+){2,}|"  # a heading of a page
+    rb"AWS4-HMAC-SHA256|"  # a scheme of authorization
+    rb"[\w./-]+\.(?:json|ya?ml|txt|pem|key|crt|[cm]?js|ts|py|go|html|md)|"  # a file
+    rb"[~^<>=v ]*[0-9]+\.[0-9x]+\.[0-9x]+(?:[ -].*)?|[~^][0-9.]+|sha[0-9]+[-:].*|"  # a version, a hash
+    rb"(?:https?://|urn:)[^@]*|"  # an address
+    rb".*(?:\$\{[A-Za-z_{]|\{\{[ .-]|\{% |%\(\w+\)s|\$\([a-z]+ |\{[a-z_.]{3,}\}|[ :=]%[sv]\b|=\{\}).*"  # a template
+)
+_WORD: Final = re.compile(rb"[A-Z]?[a-z]{2,}|[A-Z]{3,}(?![a-z])")
+_UNPRONOUNCEABLE: Final = re.compile(rb"[^aeiouy]{5}|^[^aeiouy]+$|q[^ul]|[jvz][^aeiouysw]|[^aeiount]x")
+_SHORT_WORDS: Final = frozenset(
+    b"id to of by in on is as at or no db my http https ssl tls ssh jwt xml ctx cfg".split()
+)
+_FILE_NAME: Final = re.compile(rb"[\w/.=-]+\.[a-z][a-z0-9]{1,3}")
+_TOKEN: Final = re.compile(rb"[\w+/.~=-]+")
+_ALPHABET: Final = b"abcdefghijklmnopqrstuvwxyz"
+_EXAMPLE_LOGIN: Final = re.compile(
+    rb"(?i)username:password@|user:pass@|\w*:+(?:password|pass|pwd|secret)@"
+    rb"(?:localhost|127\.0\.0\.1|host|hostname(?:\.com)?)(?![\w.-])"
+)
+"""Example logins as manuals show them in URLs. At a real host, `admin:password` may be a real login."""
+_BASE64: Final = re.compile(rb"[A-Za-z0-9+/_\r\n\\-]{100}")
+WORDY_SHARE_MIN: Final = 0.72
+RANDOM_CHARS_MIN: Final = 16
+PASSWORD_WORDS: Final = (
+    "password passwords passwd passphrase passphrases passcode pwd pass pw passwort kennwort motdepasse mdp contrasena "
+    "contraseña senha wachtwoord haslo hasło losenord lösenord adgangskode sifre şifre пароль "
+    "密码 密碼 パスワード 비밀번호"
+).split()
+_LABEL_WORDS: Final = frozenset([*PASSWORD_WORDS, "api"])
+_ESCAPE: Final = re.compile(r"\\+u([0-9a-fA-F]{4})")
+NON_SECRET_WORDS: Final = frozenset(
+    b"none null nil true false required optional changed expired hidden masked invalid missing unknown empty unset "
+    b"reset disabled enabled string password passwd secret token bearer basic digest default active inactive revoked "
+    b"rotated valid incorrect wrong forgotten protected encrypted sealed private public admin internal yes no and is "
+    b"was has will must for the with not are passed passwort kennwort senha wachtwoord".split()
+)
+
+
+def is_reference(value: bytes) -> bool:
+    """Whether a value points to something else: a path, an address, a version, a hash, or a template to fill in."""
+    return _REFERENCE.fullmatch(value) is not None and not (value[:1] == b"/" and is_random(value))
+
+
+def is_wordy(value: bytes) -> bool:
+    """Check whether a value is mostly pronounceable words, as identifiers are: `getSessionsBranchEntries`."""
+    value = value[:256]
+    words = map(bytes.lower, _WORD.findall(value))
+    word_chars = sum(
+        len(word) for word in words if word in _SHORT_WORDS or (word[2:] and not _UNPRONOUNCEABLE.search(word))
+    )
+    return word_chars >= WORDY_SHARE_MIN * len(value.translate(None, b"_-./:=&"))
+
+
+def is_random(value: bytes) -> bool:
+    """Check whether a value looks randomly generated: a long run of mixed letters or digits that are not words."""
+    if len(value) < RANDOM_CHARS_MIN or not _TOKEN.fullmatch(value) or _ALPHABET in value.lower():
+        return False
+    longest = max(re.split(rb"[_./=-]", value), key=len)
+    return (
+        len(longest) >= 10
+        and _count_char_classes(longest) >= 2
+        and not is_wordy(value)
+        and compute_entropy_bits(value) >= 3.0
+    )
+
+
+def random_key(text: bytes, start: int, end: int) -> Span | None:
+    """Accept a random value that is not a UUID. For a name that often means a secret: `maps_key`."""
+    value = text[start:end]
+    return secret(text, start, end) if is_random(value) and not _UUID.search(value) else None
+
+
+def random_text(text: bytes, start: int, end: int) -> Span | None:
+    """Like `random_key`, for a name that seldom means one: `key`. Hashes and most identifiers have only one case."""
+    if _FILE_NAME.fullmatch(text, start, end):  # the key of an object in a store
+        return None
+    return random_key(text, start, end) if end - start >= 20 and _count_char_classes(text[start:end]) == 3 else None
+
+
+def password_not_words(text: bytes, start: int, end: int) -> Span | None:
+    """Like `password`, but not plain words: `credentials: same-origin`."""
+    value = text[start:end]
+    return None if _WORDS.fullmatch(value) and not is_random(value) else password(text, start, end)
+
+
+def marked_secret(text: bytes, start: int, end: int) -> Span | None:
+    """Accept anything but a placeholder. For a value that its document marks as secret."""
+    value = text[start:end]
+    empty = not value.strip(b"{}[]|>-, ") or value in (b"null", b"true", b"false")
+    return None if empty or (_PLACEHOLDER.fullmatch(value) and not value[:1].isalnum()) else (start, end)
+
+
+def no_identifier(text: bytes, start: int, end: int) -> Span | None:
+    """Accept a token with a very short prefix, unless it is an identifier or part of a long base64 text."""
+    if _BASE64.fullmatch(text, max(0, start - 100), start) or _BASE64.match(text, end):
+        return None
+    value = text[start:end]
+    may_be_identifier = value.translate(None, b"._").isalpha() or len(value) < 30
+    return (
+        None
+        if text[end : end + 1] == b"(" or (may_be_identifier and is_wordy(value[2:]))
+        else no_word(text, start, end)
+    )
+
+
+def key_material(text: bytes, start: int, end: int) -> Span | None:
+    """Accept a private key from its header line on. The header alone does not count: key parsers contain it too."""
+    return (start, end) if _KEY_BODY.match(text, start, start + 2048) else None
+
+
+_KEY_BODY: Final = re.compile(
+    rb"(?is).{0,60}?(?:PRIVATE KEY(?: BLOCK)?|File-2)-*+"
+    rb"(?:\s*\Z|(?:\s|\\+[nr])++[a-z0-9+/=]{3,}+(?:\s*(?:\Z|-)|[\r\n]|\\+[nr]|\.\.)|"
+    rb"(?:(?!-----END).){0,400}?(?-i:(?=[A-Za-z+/]{0,40}[0-9])[A-Za-z0-9+/]{32}|MII))"
+)
+
+
+def jwt(text: bytes, start: int, end: int) -> Span | None:
+    """Accept a JSON Web Token (RFC 7519): its first part is a JSON header with an algorithm or a type."""
+    try:
+        header = json.loads(decode_base64(text[start:end].partition(b".")[0]))
+    except (ValueError, RecursionError):
+        return None
+    return (start, end) if isinstance(header, dict) and ("alg" in header or "typ" in header) else None
+
+
+def decode_base64(run: bytes) -> bytes:
+    """Decode base64 in either alphabet, with or without padding. Raises ValueError."""
+    run = run.rstrip(b"=").translate(_TO_STANDARD_ALPHABET)
+    return binascii.a2b_base64(run + b"=" * (-len(run) % 4))
+
+
+_TO_STANDARD_ALPHABET: Final = bytes.maketrans(b"-_", b"+/")
+
+
+def basic(text: bytes, start: int, end: int) -> Span | None:
+    """Accept credentials of HTTP Basic (RFC 7617): base64 of `user:password`."""
+    try:
+        decoded = decode_base64(text[start:end])
+    except ValueError:
+        return None
+    return (start, end) if b":" in decoded and decoded.isascii() and decoded.decode().isprintable() else None
+
+
+def _unescape(value: bytes) -> str:
+    """The start of a value, with the letters that JSON inside a text has escaped."""
+    return _ESCAPE.sub(lambda escape: chr(int(escape[1], 16)), value[:200].decode("utf-8", "replace")).rstrip("\\")
+
+
+def _is_label(value: bytes) -> bool:
+    """Whether a value is the caption of a form's field, as in a file of translations: `Mot de passe`, `Clé API`."""
+    text = _unescape(value)
+    words = text.casefold().split()
+    if not "".join(words).isalpha() or (len(words) == 1 and text.isascii()):
+        return False
+    return not _LABEL_WORDS.isdisjoint([*words, *map("".join, zip(words, words[1:], words[2:], strict=False))])
+
+
+def password(text: bytes, start: int, end: int) -> Span | None:
+    """Accept a value in a connection string or under `password`, except a placeholder, common word or punctuation."""
+    value = text[start:end]
+    password_part = value.rpartition(b":")[2]
+    if _PLACEHOLDER.fullmatch(value) and value.startswith((b"$", b"arn:", b"vault:", b"http")):
+        return None
+    if _EXAMPLE_LOGIN.match(value.partition(b"://")[2]) or _is_label(value):
+        return None
+    if (
+        not password_part
+        or _PLACEHOLDER.fullmatch(password_part)
+        or password_part.lower().strip(b".,;:!?\\") in NON_SECRET_WORDS
+    ):
+        return None
+    return (start, end) if any(map(str.isalnum, value.decode("utf-8", "replace"))) else None
+
+
+def secret(text: bytes, start: int, end: int) -> Span | None:
+    """Accept a value that looks random: not a word, number, date, UUID or short hex, and with enough entropy."""
+    value = text[start:end]
+    if len(value) < 8 or _UUID.fullmatch(value) or (_HEX.fullmatch(value) and len(value) < 32):
+        return None
+    return (start, end) if password(text, start, end) is not None and _may_be_random(value) else None
+
+
+def _may_be_random(value: bytes) -> bool:
+    """Whether a value may be random: not a number, word or time, and with at least two kinds of characters."""
+    if _NUMBER.fullmatch(value) or _TIME.fullmatch(value) or (b"\\u" in value and _unescape(value).isalpha()):
+        return False
+    if _WORDS.fullmatch(value):
+        return value.isalpha() and is_random(value)
+    return _count_char_classes(value) + (not value.isalnum()) >= 2 and compute_entropy_bits(value) >= 2.75
+
+
+def password_in_text(text: bytes, start: int, end: int) -> Span | None:
+    """Like `secret`, for the text after `password:`. Short values and hex count too."""
+    value = text[start:end]
+    return (
+        (start, end) if len(value) >= 7 and password(text, start, end) is not None and _may_be_random(value) else None
+    )
+
+
+def secret_by_key(text: bytes, start: int, end: int) -> Span | None:
+    """Like `secret`, for a key that always means a secret. UUIDs and short hex count too, single words do not."""
+    value = text[start:end]
+    if _UUID.fullmatch(value) or (_HEX.fullmatch(value) and len(value) >= 16 and _may_be_random(value)):
+        return start, end
+    return secret(text, start, end)
+
+
+def mixed(text: bytes, start: int, end: int) -> Span | None:
+    """Accept a token after its provider's prefix: random enough, and not a placeholder such as `xxxx`."""
+    value = text[start:end]
+    return (start, end) if compute_entropy_bits(value) >= 3.0 and not _PLACEHOLDER.fullmatch(value[8:]) else None
+
+
+def discord(text: bytes, start: int, end: int) -> Span | None:
+    """Accept a Discord token: three parts, the first and the last with capitals, small letters and digits."""
+    first, _, last = text[start:end].split(b".")
+    return (
+        (start, end)
+        if _count_char_classes(first) >= 2 and _count_char_classes(last) >= 2 and _count_char_classes(first + last) == 3
+        else None
+    )
+
+
+def _count_char_classes(value: bytes) -> int:
+    """Count how many of these occur: small letters, capitals, digits."""
+    return sum(bool(re.search(pattern, value)) for pattern in (rb"[a-z]", rb"[A-Z]", rb"[0-9]"))
+
+
+def no_word(text: bytes, start: int, end: int) -> Span | None:
+    """Accept a token unless it consists of capital letters only."""
+    value = text[start:end]
+    return None if value.isalpha() and value.isupper() else (start, end)
+
+
+def no_placeholder(text: bytes, start: int, end: int) -> Span | None:
+    """Accept a `user:password` that is not a placeholder such as `${USER}:${PASSWORD}` or `user:<password>`."""
+    if _EXAMPLE_LOGIN.match(text, start):
+        return None
+    password_part = text[start:end].rpartition(b":")[2]
+    return (
+        (start, end)
+        if password_part and not _PLACEHOLDER.fullmatch(password_part) and text[start] not in b"[("
+        else None
+    )
+
+
+def has_digit_and_letter(text: bytes, start: int, end: int) -> Span | None:
+    """Accept a token without a prefix, found by the word before it, if it has digits, letters and entropy."""
+    value = text[start:end]
+    if _UUID.fullmatch(value) or value.isdigit() or value.isalpha():
+        return None
+    return (start, end) if compute_entropy_bits(value) >= 3.0 else None
+
+
+def compute_entropy_bits(value: bytes) -> float:
+    """Return the Shannon entropy in bits per byte."""
+    size = len(value)
+    return -sum(count / size * math.log2(count / size) for count in Counter(value).values()) if size else 0.0

@@ -1,0 +1,72 @@
+"""Warn about rules whose requests may be approved by a timeout. Pure.
+
+A reversible action with harmless tags and a small amount is tier low, and is approved by a timeout unless its rule says
+otherwise (see `requests`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from pydantic import BaseModel
+
+from sluicegate.policies.documents import models as docs
+from sluicegate.policies.parsing.fields import Match
+from sluicegate.policies.parsing.patterns import Glob
+from sluicegate.policies.people.requests import AMOUNT, LOW_TAGS, LOW_USD
+from sluicegate.schemas.files.source import Source
+
+Path = tuple[str | int, ...]
+_FIX = "write `on_timeout: deny` or `escalate` if a person must always decide"
+
+
+def check_timeout_approvals(sources: Mapping[str, Source], models: Mapping[str, BaseModel | None]) -> None:
+    """Record a warning at each rule that approves after a timeout, explicitly or by default."""
+    actions = [entry for model in models.values() if isinstance(model, docs.ActionsDocument) for entry in model.actions]
+    low_tier_actions = [
+        entry for entry in actions if entry.reversible and entry.risk_tags and {*entry.risk_tags} <= LOW_TAGS
+    ]
+    for file, model in models.items():
+        if isinstance(model, docs.RulesDocument):
+            _check_rules(sources[file], ("rules",), model.rules, low_tier_actions)
+        elif isinstance(model, docs.AutonomyDocument):
+            for name, level in model.autonomy_levels.items():
+                _check_rules(sources[file], ("autonomy_levels", name, "rules"), level.rules, low_tier_actions)
+
+
+def _check_rules(
+    source: Source, path: Path, rules: Iterable[docs.Rule], low_tier_actions: Iterable[docs.ActionEntry]
+) -> None:
+    for index, rule in enumerate(rules):
+        if rule.decision != "require_approval":
+            continue
+        if rule.on_timeout == "approve" and rule.tier != "high":
+            message = "if nobody answers in time, the action runs without a decision by a person"
+            source.add_fault((*path, index, "on_timeout"), message, _FIX, at_key=True, severity="warning")
+        elif rule.on_timeout is None and rule.tier in (None, "low") and not (rule.approvals or rule.thresholds):
+            topic = next(
+                (
+                    matched
+                    for entry in low_tier_actions
+                    if (matched := _find_matching_topic(rule.match, entry)) is not None
+                ),
+                None,
+            )
+            if topic is not None:
+                message = f"if nobody answers in time, `{topic}` runs: it is reversible, so its tier is `low`"
+                source.add_fault((*path, index, "decision"), message, _FIX, at_key=True, severity="warning")
+
+
+def _find_matching_topic(match: Match, entry: docs.ActionEntry) -> str | None:
+    """Return a topic of a low-tier action that this match may apply to, or None."""
+    tags = {*(match.risk_tags or LOW_TAGS)} & LOW_TAGS
+    above = match.get_fact_tests().get(f"{AMOUNT}_above", 0)
+    if not tags or not {*(match.risk_tags_all or ())} <= LOW_TAGS or above >= LOW_USD:
+        return None
+    patterns = match.topics or ["*"]
+    matching = (
+        topic
+        for topic in entry.topics
+        if any(Glob(pattern).matches(topic) or Glob(topic).matches(pattern) for pattern in patterns)
+    )
+    return next(matching, None)

@@ -1,0 +1,398 @@
+"""Apply one event to one run: an answer from the gate, a result, a decision by a person, or a timeout. Pure.
+
+The engine and the simulation use the same `RunStateMachine`. The module `steps` decides how steps follow each other.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sluicegate.policies.documents.definition import WHOLE_RUN, Step
+from sluicegate.policies.workflows.graph import iter_successors
+from sluicegate.policies.workflows.queries import is_container_of
+from sluicegate.policies.workflows.run import (
+    OpenRequest,
+    StartTimer,
+    StepOutcome,
+    StepState,
+    TimerKind,
+    Withdraw,
+    to_run_outcome,
+    to_step_event,
+)
+from sluicegate.policies.workflows.steps import ACTION_TYPES, StepScheduler
+
+POSTPONE_SEC_MAX: Final = 60.0
+"""How long a run waits at most before it tries again to submit an action, when the agent has reached its limit."""
+UNSUCCESSFUL: Final = ("failed", "denied", "expired", "withdrawn")
+"""Outcomes after which a step starts again when its run is retried."""
+
+
+class RunStateMachine(StepScheduler):
+    """Applies events to a run. Handlers return False for an unexpected event (another attempt, a finished step)."""
+
+    # --- input events
+
+    def begin(self) -> None:
+        """Start the run."""
+        self._start_run_timer()
+        self.advance()
+
+    def granted(self, name: str, attempt: int) -> bool:
+        """Handle the grant of an action's intent, which also approves the approval step that the intent carried."""
+        state = self._get_awaited_state(name, attempt)
+        if state is None or state.late or state.phase == "leaving":
+            return False
+        step, approval = self.definition.steps[name], state.approval
+        if state.phase == "asked" and approval is not None:
+            approval_state = self.run.steps[approval]
+            approval_state.carrier = None
+            if approval_state.phase == "asked":
+                self.on_approved(self.definition.steps[approval], None)
+                self.advance()
+                state = self.run.steps[name]
+                if state.phase != "asked":
+                    return True  # withdrawn because of what happened since
+            else:  # they had approved, and were asked again for one more attempt
+                self._record(approval, "approved")
+            state.phase, state.agreed = "running", True
+            self._record(name, "started")
+        elif step.timeout_sec is None:
+            return False
+        if step.timeout_sec is not None:  # the time limit starts with the grant, so time for approval does not count
+            self.effects.append(StartTimer(name, attempt, "timeout", step.timeout_sec))
+        return True
+
+    def completed(self, name: str, attempt: int) -> bool:
+        """Handle the reviewed result of an action."""
+        state = self._close_attempt(name, attempt)
+        if state is None or (state.phase == "asked" and not state.late):
+            return False
+        step = self.definition.steps[name]
+        if step.type == "action":
+            self.run.finished.append(name)
+        if state.late:
+            self._on_late_outcome(name, state)
+            return True
+        if self.run.ending is not None:
+            self._on_cleanup_ended(step, state, "done")
+            return True
+        if state.phase == "leaving" and not state.freed:  # the run went on without it, so its effect is undone
+            state.phase, state.outcome = "over", "withdrawn"
+            self._start_compensation(name)
+        else:
+            self._record(name, "completed")
+            self._complete_step(step)
+        self.advance()
+        return True
+
+    def failed(self, name: str, attempt: int, outcome: StepOutcome, reason: str, *, again: bool = False) -> bool:
+        """Handle an action without a result: it failed, or was denied, expired or withdrawn before it ran.
+
+        With ``again`` it may be retried, because it had no effect or is safe to repeat.
+        """
+        state = self._close_attempt(name, attempt)
+        if state is None:
+            return False
+        if state.late:
+            self._on_late_outcome(name, state)
+            return True
+        if state.phase == "asked" and state.approval is not None:
+            return self._on_not_approved(name, state, self.definition.steps[state.approval], outcome, reason)
+        step, state.tries = self.definition.steps[name], state.tries + 1
+        if again and state.tries < step.retry.attempts and state.phase != "leaving":
+            self._record(name, "failed", reason)
+            state.phase = "again"
+            wait_sec = step.retry.backoff_sec * step.retry.factor ** (state.tries - 1)
+            self.effects.append(StartTimer(name, attempt, "again", wait_sec))
+        elif self.run.ending is not None:
+            self._on_cleanup_ended(step, state, outcome)
+        elif state.freed:
+            self.run.steps[name] = StepState(attempt=attempt, led_by=state.led_by, follows=state.follows)
+            self.advance()
+        elif state.phase == "leaving":
+            state.phase, state.outcome = "over", "withdrawn"
+            self.advance()
+        else:
+            self._record(name, to_step_event(outcome), reason)
+            self._fail_step(step, outcome, reason)
+            self.advance()
+        return True
+
+    def unmade(self, name: str, attempt: int, reason: str) -> bool:
+        """Handle an action whose input cannot be computed, so that there is no intent.
+
+        People are still asked, then the action fails.
+        """
+        state = self.run.steps[name]
+        if state.phase != "asked" or state.approval is None:
+            return self.failed(name, attempt, "failed", reason)
+        approval, approval_state = self.definition.steps[state.approval], self.run.steps[state.approval]
+        state.open, approval_state.carrier = False, None
+        if approval_state.phase == "asked":
+            state.phase, state.approval = "waiting", None
+            self.effects.append(OpenRequest(approval.name, approval_state.attempt, approval.reason))
+            return True
+        self._record(approval.name, "withdrawn", reason)  # it was approved before, and had to be approved again
+        state.phase = "running"
+        return self.failed(name, attempt, "failed", reason)
+
+    def _on_not_approved(self, name: str, state: StepState, approval: Step, outcome: StepOutcome, reason: str) -> bool:
+        """Handle a refusal of the approval that an action carried. If this was a retry, only the action fails."""
+        approval_state, step = self.run.steps[approval.name], self.definition.steps[name]
+        if approval_state.phase == "asked":
+            return self.resolved(approval.name, approval_state.attempt, outcome, reason)
+        approval_state.carrier = None
+        self._record(approval.name, to_step_event(outcome), reason)
+        if outcome == "expired" and approval.on_timeout == "continue":
+            state.approval = None
+            self._retry_action(step, state)
+        elif outcome == "expired":
+            self._on_timeout(step, approval.on_timeout, reason, asked=True)
+        else:
+            self._fail_step(step, outcome, reason)
+        self.advance()
+        return True
+
+    def postponed(self, name: str, attempt: int, reason: str) -> bool:
+        """Submit an action's intent again later, as often as needed, because the agent has reached its limit."""
+        state = self._close_attempt(name, attempt)
+        if state is None or state.late or state.phase == "leaving":
+            return self.failed(name, attempt, "withdrawn", reason)  # it is no longer needed, and it never ran
+        self._record(name, "failed", reason)
+        state.phase, state.postponed = "again", state.postponed + 1
+        self.effects.append(StartTimer(name, attempt, "again", min(POSTPONE_SEC_MAX, 2.0 ** min(state.postponed, 10))))
+        return True
+
+    def resolved(
+        self, name: str, attempt: int, outcome: StepOutcome, reason: str = "", choice: str | None = None
+    ) -> bool:
+        """Handle the resolution of a step's approval request: an answer (``done`` means approved) or its expiry."""
+        if name == WHOLE_RUN:
+            return self._on_run_resolved(attempt, outcome, reason)
+        state = self.run.steps.get(name)
+        if state is None or state.phase != "asked" or state.attempt != attempt or self.run.ending is not None:
+            return False
+        step = self.definition.steps[name]
+        if state.carrier is not None:
+            carrier = self.run.steps[state.carrier]
+            carrier.phase, carrier.approval, state.carrier = "waiting", None, None
+        if outcome == "done":
+            self.on_approved(step, choice)
+        else:
+            self._record(name, to_step_event(outcome), reason)
+            if outcome == "expired" and step.type not in ACTION_TYPES:
+                self._on_timeout(step, step.on_timeout, reason, asked=True)
+            else:
+                self._fail_step(step, outcome, reason)
+        self.advance()
+        return True
+
+    def fired(self, name: str, attempt: int, timer_kind: TimerKind) -> bool:
+        """Handle a timer that the run has set."""
+        if name == WHOLE_RUN:
+            return attempt == self.run.clock and self._on_run_timeout()
+        state = self.run.steps.get(name)
+        expected_phase = "again" if timer_kind == "again" else "running"
+        if state is None or state.attempt != attempt or state.phase != expected_phase:
+            return False
+        step = self.definition.steps[name]
+        if timer_kind == "again":
+            self._retry_action(step, state)
+        elif timer_kind == "wait":
+            self._record(name, "completed")
+            self._complete_step(step)
+        else:
+            reason = f"took longer than {step.timeout_sec:g} s"
+            self._record(name, "timed_out", reason)
+            if step.type in ACTION_TYPES:
+                self.effects.append(Withdraw(name, attempt))
+            if self.run.ending is not None:
+                self._on_cleanup_ended(step, state, "failed")
+                return True
+            self._withdraw_children(step)
+            state.late = step.type == "action" and self._find_compensation(name) is not None
+            self._on_timeout(step, step.on_timeout, reason, asked=False)
+        self.advance()
+        return True
+
+    def cancel(self, reason: str) -> bool:
+        """Cancel the run on a person's command."""
+        if self.run.outcome is not None or self.run.ending is not None:
+            return False
+        self._end_run("cancelled", reason)
+        return True
+
+    def pause(self) -> bool:
+        """Start no more steps; running steps continue."""
+        if self.run.outcome is not None or self.run.paused:
+            return False
+        self.run.paused = True
+        return True
+
+    def resume(self) -> bool:
+        """Continue after a pause."""
+        if self.run.outcome is not None or not self.run.paused:
+            return False
+        self.run.paused = False
+        self.advance()
+        return True
+
+    def retry(self, name: str) -> str | None:
+        """Continue an ended run from a step and everything after it; returns a reason when this is not possible."""
+        run, step = self.run, self.definition.steps.get(name)
+        if step is None:
+            return f"there is no step `{name}`"
+        if run.outcome in (None, "completed"):
+            return "the run has not failed" if run.outcome else "the run has not ended"
+        if run.undone:
+            return "its completed steps were undone; start a new run"
+        is_in_parallel = any(name in other.steps for other in self.definition.steps.values())
+        if step.parent is not None or step.type == "compensate" or is_in_parallel:
+            return f"`{name}` is part of another step or undoes one; retry the step that contains it"
+        if run.steps[name].phase == "waiting":
+            return f"`{name}` was never reached; retry the step that failed"
+        downstream = self._find_downstream(name)
+        unneeded = self._find_unneeded(downstream)
+        unsuccessful = {step_name for step_name, state in run.steps.items() if state.outcome in UNSUCCESSFUL} - unneeded
+        skipped = {
+            step_name
+            for origin in unsuccessful
+            for step_name in self._find_downstream(origin)
+            if run.steps[step_name].outcome == "skipped"
+        }
+        to_restart = {name} | ((downstream | unsuccessful | skipped) - unneeded)
+        for step_name in self.definition.steps:
+            if step_name in to_restart and run.steps[step_name].open:
+                return f"`{step_name}` was submitted before the run ended and may still run; retry once its job is over"
+        for step_name in to_restart:
+            state = run.steps[step_name]
+            led_by = state.led_by if step_name == name or state.led_by not in to_restart else None
+            approval = None if state.approval in to_restart else state.approval  # people approve it again
+            run.steps[step_name] = StepState(attempt=state.attempt, led_by=led_by, follows=led_by, approval=approval)
+        for state in run.steps.values():
+            if state.phase == "waiting":
+                state.agreed, state.tries = False, 0
+        self._blocked_cache.clear()
+        run.outcome, run.ending, run.reason, run.paused = None, None, "", False
+        run.clock += 1
+        self._start_run_timer()
+        self.advance()
+        return None
+
+    # --- the run as a whole
+
+    def _start_run_timer(self) -> None:
+        if self.definition.timeout_sec is not None:
+            self.effects.append(StartTimer(WHOLE_RUN, self.run.clock, "timeout", self.definition.timeout_sec))
+
+    def _on_run_timeout(self) -> bool:
+        if self.run.outcome is not None or self.run.ending is not None:
+            return False
+        self.run.clock += 1
+        reason = f"the run took longer than {self.definition.timeout_sec:g} s"
+        self._record(WHOLE_RUN, "timed_out", reason)
+        on_timeout = self.definition.on_timeout
+        if on_timeout == "escalate":
+            self._record(WHOLE_RUN, "escalated", reason)
+            self.run.asked = True
+            self.effects.append(OpenRequest(WHOLE_RUN, self.run.clock, reason))
+        elif on_timeout != "continue":
+            self._end_run("denied" if on_timeout == "deny" else "failed", reason)
+        return True
+
+    def _on_run_resolved(self, attempt: int, outcome: StepOutcome, reason: str) -> bool:
+        """Handle the decision whether a run that timed out may continue for the same time again."""
+        if not self.run.asked or attempt != self.run.clock:
+            return False
+        self.run.asked = False
+        if outcome == "done":
+            self._record(WHOLE_RUN, "approved", reason)
+            self._start_run_timer()
+        else:
+            self._record(WHOLE_RUN, to_step_event(outcome), reason)
+            self._end_run(to_run_outcome(outcome), reason)
+        return True
+
+    # --- helpers
+
+    def _on_late_outcome(self, name: str, state: StepState) -> None:
+        """Handle an action's outcome after its timeout. If it took effect it is undone, since it counts as failed."""
+        state.late = False
+        if self.run.outcome is not None:
+            return
+        if self.run.ending is not None:
+            self._compensate_next()
+            return
+        if name in self.run.finished and state.outcome in UNSUCCESSFUL:
+            self._start_compensation(name)
+        self.advance()
+
+    def _get_awaited_state(self, name: str, attempt: int) -> StepState | None:
+        """Return the state of an action with an open intent; None while people decide whether to go on without it."""
+        state = self.run.steps.get(name)
+        if state is None or state.attempt != attempt or self.definition.steps[name].type not in ACTION_TYPES:
+            return None
+        is_open = (
+            state.late
+            or state.phase in ("running", "leaving")
+            or (state.phase == "asked" and state.approval is not None)
+        )
+        return state if is_open else None
+
+    def _close_attempt(self, name: str, attempt: int) -> StepState | None:
+        """Mark an action's intent as ended, so that it may be retried; then as `_get_awaited_state`."""
+        state = self.run.steps.get(name)
+        if state is not None and state.attempt == attempt:
+            state.open = False
+        return self._get_awaited_state(name, attempt)
+
+    def _find_unneeded(self, downstream: set[str]) -> set[str]:
+        """Return the steps that did not succeed but were not needed, because their parallel step succeeded.
+
+        They do not start again.
+        """
+        steps, states = self.definition.steps.values(), self.run.steps
+        succeeded = [step for step in steps if states[step.name].outcome == "done" and step.name not in downstream]
+        inner = {name for step in succeeded for name in step.steps}
+        stack = [name for name in inner if states[name].outcome != "done"]
+        while stack:
+            container = self.definition.steps[stack.pop()]
+            children = {child.name for child in steps if is_container_of(container, child)} - inner
+            inner |= children
+            stack += children
+        inner |= {review for name in inner if (review := states[name].review) is not None}
+        return {name for name in inner if states[name].outcome != "done"}
+
+    def _find_downstream(self, name: str) -> set[str]:
+        """Return a step and everything after it, without what succeeded inside it if the step itself did not.
+
+        A parallel step depends on the steps inside it: it starts again together with them, and without the others
+        inside it.
+        """
+        states = self.run.steps
+        downstream, inside_unfinished, enclosing_only, stack = {name}, {name}, set[str](), [name]
+        while stack:
+            current = self.definition.steps[stack.pop()]
+            is_done = states[current.name].outcome == "done"
+            for step in self.definition.steps.values():
+                if is_container_of(current, step):
+                    is_unfinished = current.name in inside_unfinished and not is_done
+                    if current.name in enclosing_only or (is_unfinished and states[step.name].outcome == "done"):
+                        continue  # it has succeeded already
+                    if is_unfinished:
+                        inside_unfinished.add(step.name)
+                follows = (
+                    current.name in step.depends_on
+                    or step.parent == current.name
+                    or step.name in iter_successors(current)
+                )
+                follows = follows or states[step.name].review == current.name  # it had given control to an approval
+                only_encloses = is_done and current.name in step.steps and not follows
+                if (follows and step.name in enclosing_only) or (
+                    (follows or only_encloses) and step.name not in downstream
+                ):
+                    (enclosing_only.add if only_encloses else enclosing_only.discard)(step.name)
+                    downstream.add(step.name)
+                    stack.append(step.name)
+        return downstream

@@ -1,0 +1,554 @@
+"""Run a pure step on raw records: decode the input, call its handler, encode the output.
+
+A step processes one input for one key and produces events. These rules hold for every step:
+
+- A step's time is the append time of its input, but never earlier than the key's previous step.
+- Every input addressed to a processor leaves at least one event in its journal, numbered without gaps.
+- An input that cannot be processed becomes a dead letter in the same transaction. It changes no state except the
+  journal's sequence number.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Mapping
+from typing import Any, Final, Generic, ParamSpec, TypedDict, TypeVar, Unpack
+
+import msgspec
+
+from sluicegate.processors.base.control import Control
+from sluicegate.schemas.codec import Codec, get_decoder
+from sluicegate.schemas.errors import InvariantBroken, NewerVersion, RecordTooLarge, Unavailable, Undecodable
+from sluicegate.schemas.events import Cause, DeadLetter, Event, Journal, Noted, Refused, Resolution, TimerRequest
+from sluicegate.schemas.ids import BY_POLICY, derive_id
+from sluicegate.schemas.payload import SALT_BYTES, seal
+from sluicegate.streams.contract.engine import Headers, Out, Record, Store, check_state
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, to_kafka_name
+from sluicegate.streams.keys.identity import (
+    RECORD_ID,
+    STALE_AFTER_MS,
+    SignatureCheck,
+    Verifier,
+    check_signature,
+    sign_record,
+    verify_record,
+)
+
+LOGIC_VERSION: Final = 17
+"""The version of the steps' behaviour. Raise it with every change after which `verify` would recompute an event
+differently, its texts included. `verify` reports events of another version as `logic_version` faults."""
+PAYLOAD_ERASED: Final = "payload_erased"
+"""The code for something that ends because the key of its payload was erased. It is an outcome, not an incident."""
+ERASED_REASON: Final = "the key of its payload was erased, so nobody can read it any more"
+"""The reason given then. The `erase` command in the log says who erased it, when and why."""
+STATE_ENTRY: Final = "card"
+DEFAULT_DESK: Final = "desk"
+OUT_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 20_000
+"""The largest value a step may write: the topic's limit less room for key, headers and batch overhead."""
+KEY_BYTES_MAX: Final = 1_024
+"""The longest key that has its own journal; an input with a longer key is journaled under the key's hash."""
+PROPAGATED_HEADERS: Final = ("traceparent", "tracestate")
+PROPAGATED_BYTES_MAX: Final = 512
+"""Longer headers are not passed on, since every event that the step writes would carry them."""
+MISROUTED_PREFIX: Final = "misrouted/"
+_SPEC_VERSION_HEADER: Final = ("ce_specversion", b"1.0")
+
+
+class ProcessorState(msgspec.Struct, kw_only=True):
+    """The bounded-size state entry that every key has: its last journal sequence number and its last time."""
+
+    seq: int = 0
+    at_ms: int = 0
+    logic_version: int = 0
+    """`LOGIC_VERSION` of the last step.
+
+    An older step would drop the fields that it does not know, and misread others.
+    """
+    retired_from: int = 0
+    retired_to: int = 0
+    queues: dict[str, tuple[int, int]] = msgspec.field(default_factory=dict)
+    """Additional deletion queues: queue name to its (begin, end) positions."""
+
+
+class PendingDeletion(msgspec.Struct):
+    """An entry to delete at a time. Entries are deleted in the order of their queue."""
+
+    name: str
+    forget_at_ms: int
+
+
+class ExpiringEntry(msgspec.Struct):
+    """A view of any entry's ``forget_at_ms``, to check that it has not changed since it was queued for deletion."""
+
+    forget_at_ms: int = 0
+
+
+ENTRY_RETENTION_MS: Final = 2 * STALE_AFTER_MS
+"""How long a finished entry is kept: twice the staleness limit, so that no signed record can be used twice."""
+DELETES_PER_ENQUEUE: Final = 2
+"""How many entries are deleted at most when one is added to a queue: more than one, so that they never pile up."""
+S = TypeVar("S", bound=msgspec.Struct)
+E = TypeVar("E", bound=Journal)
+P = ParamSpec("P")
+C = TypeVar("C", bound=ProcessorState)
+C_co = TypeVar("C_co", bound=ProcessorState, covariant=True)
+_encode_msgpack: Final = msgspec.msgpack.Encoder().encode
+
+
+class WriteBuffer:
+    """Buffers the state writes of a step until the step has succeeded."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._writes: dict[str, bytes | None] = {}
+
+    def get(self, name: str) -> bytes | None:
+        return self._writes[name] if name in self._writes else self._store.get(name)
+
+    def set(self, name: str, value: bytes) -> None:
+        self._writes[name] = value
+
+    def delete(self, name: str) -> None:
+        self._writes[name] = None
+
+    def change_of(self, name: str) -> tuple[bytes | None, bytes | None]:
+        """The value before and after this turn's writes; twice None if there is none."""
+        return (self._store.get(name), self._writes[name]) if name in self._writes else (None, None)
+
+    def flush(self) -> None:
+        """Write everything to the store, or nothing. Raises RecordTooLarge."""
+        for name, value in self._writes.items():
+            if value is not None:
+                check_state(name, value)
+        for name, value in self._writes.items():
+            if value is None:
+                self._store.delete(name)
+            else:
+                self._store.set(name, value)
+
+
+class Stamp(TypedDict):
+    """The fields that every event of a journal has besides its number."""
+
+    cause: Cause
+    at_ms: int
+    control_offset: int
+    logic_version: int
+
+
+class RefusalDetails(TypedDict, total=False):
+    """The optional fields of `Refused`."""
+
+    principal: str | None
+    ref: str | None
+    winner: str | None
+    winner_at_ms: int | None
+    run_id: str | None
+
+
+class StepContext(Generic[C_co]):
+    """The context for processing one input for one key. Steps read and write only through it.
+
+    ``state`` is the key's state, ``at_ms`` the step's time, ``cause`` its input's position, ``outs`` its output.
+    """
+
+    def __init__(
+        self, processor: Processor[C_co], codec: Codec, record: Record, key: str, store: WriteBuffer, control: Control
+    ) -> None:
+        self.processor = processor
+        self.codec = codec
+        self.record = record
+        self.key = key
+        self.control = control
+        self._store = store
+        raw = store.get(STATE_ENTRY)
+        self.state: C_co = processor.card() if raw is None else get_decoder(processor.card).decode(raw)
+        if self.state.logic_version > LOGIC_VERSION:
+            raise NewerVersion(
+                f"version {self.state.logic_version} of the steps wrote this state, and this `{processor.name}` has "
+                f"version {LOGIC_VERSION}; upgrade it"
+            )
+        self.state.logic_version = LOGIC_VERSION
+        self.at_ms = max(self.state.at_ms, record.timestamp_ms)
+        self.state.at_ms = self.at_ms
+        self.cause = Cause(topic=record.topic, partition=record.partition, offset=record.offset)
+        self.outs: list[tuple[str, str, Event, str]] = []
+        self.journal_count = 0
+
+    def get(self, name: str, cls: type[S]) -> S | None:
+        """Return the entry of this name, or None."""
+        raw = self._store.get(name)
+        return None if raw is None else get_decoder(cls).decode(raw)
+
+    def change_of(self, name: str, cls: type[S]) -> tuple[S | None, S | None]:
+        """An entry as it was before this turn, and as it is now; twice None if this turn has not written it."""
+        before, after = (None if raw is None else get_decoder(cls).decode(raw) for raw in self._store.change_of(name))
+        return before, after
+
+    def put(self, name: str, entry: msgspec.Struct) -> None:
+        """Write an entry."""
+        self._store.set(name, _encode_msgpack(entry))
+
+    def delete(self, name: str) -> None:
+        """Delete an entry."""
+        self._store.delete(name)
+
+    def schedule_deletion(self, name: str, forget_at_ms: int) -> None:
+        """Schedule a finished entry for deletion after ``forget_at_ms``, which must equal the entry's own field.
+
+        The entry waits in a queue that is part of the state, and each new one deletes from the queue's head. So the
+        state stays small in every engine, and a replay deletes the same entries.
+        """
+        state = self.state
+        state.retired_from, state.retired_to = self._enqueue_deletion(
+            "retired", state.retired_from, state.retired_to, PendingDeletion(name, forget_at_ms), requeue_updated=False
+        )
+
+    def put_expiring(self, name: str, entry: msgspec.Struct, *, queue: str, new: bool) -> None:
+        """Write an entry that is deleted after its ``forget_at_ms``, which each write may move further.
+
+        All entries in one ``queue`` are kept for about the same time, so none waits behind a longer one. Pass
+        ``new`` for the first write. An entry that was written again since is requeued when it reaches the head.
+        """
+        self.put(name, entry)
+        if new:
+            begin, end = self.state.queues.get(queue, (0, 0))
+            deletion = PendingDeletion(name, entry.forget_at_ms)  # type: ignore[attr-defined]  # such entries have it
+            self.state.queues[queue] = self._enqueue_deletion(
+                f"retired/{queue}", begin, end, deletion, requeue_updated=True
+            )
+
+    def _enqueue_deletion(
+        self, queue: str, begin: int, end: int, deletion: PendingDeletion, *, requeue_updated: bool
+    ) -> tuple[int, int]:
+        """Add an entry at the end, delete due entries at the head, and return where the queue now begins and ends."""
+        self.put(f"{queue}/{end}", deletion)
+        end += 1
+        for _ in range(DELETES_PER_ENQUEUE):
+            head = self.get(f"{queue}/{begin}", PendingDeletion)
+            if head is None or head.forget_at_ms > self.at_ms:
+                break
+            self.delete(f"{queue}/{begin}")
+            begin += 1
+            entry = self.get(head.name, ExpiringEntry)
+            if entry is not None and entry.forget_at_ms == head.forget_at_ms:
+                self.delete(head.name)
+            elif entry is not None and requeue_updated:
+                self.put(f"{queue}/{end}", PendingDeletion(head.name, entry.forget_at_ms))
+                end += 1
+        return begin, end
+
+    def build_journal_fields(self) -> Stamp:
+        """Return the fields that all journal events share, except the sequence number."""
+        return {
+            "cause": self.cause,
+            "at_ms": self.at_ms,
+            "control_offset": self.control.offset,
+            "logic_version": LOGIC_VERSION,
+        }
+
+    def journal(self, cls: Callable[P, E], *args: P.args, **fields: P.kwargs) -> E:
+        """Write the next event of this key's journal. ``fields`` are all but those of `Journal`."""
+        self.state.seq += 1
+        self.journal_count += 1
+        fields.update(self.build_journal_fields(), seq=self.state.seq)
+        event = cls(*args, **fields)
+        self.send(self.processor.journal_topic, self.key, event, f"{self.processor.name}/{self.key}/{self.state.seq}")
+        return event
+
+    def send(self, topic: str, key: str, event: Event, event_id: str) -> None:
+        """Write an event to another topic under a deterministic id."""
+        self.outs.append((topic, key, event, event_id))
+
+    def note(self, kind: str, detail: str | None, job_id: str | None = None, agent_id: str | None = None) -> None:
+        """Journal an input that has no event of its own."""
+        self.journal(Noted, job_id=job_id, agent_id=agent_id, kind=kind, detail=detail)
+
+    def refuse(
+        self,
+        *,
+        subject: str,
+        code: str,
+        message: str,
+        job_id: str = "",
+        agent_id: str = "",
+        incident: bool = False,
+        authenticated: bool = False,
+        **details: Unpack[RefusalDetails],
+    ) -> Refused:
+        """Journal a refusal. By default it names no job or agent and is no incident."""
+        return self.journal(
+            Refused,
+            job_id=job_id,
+            agent_id=agent_id,
+            subject=subject,
+            code=code,
+            message=message,
+            incident=incident,
+            authenticated=authenticated,
+            **details,
+        )
+
+    def set_timer(self, timer_id: str, fire_at_ms: int, *, after_command: bool = False) -> None:
+        """Ask `timers` to wake this key at a time. The same timer id again replaces the timer.
+
+        With ``after_command`` it also waits for a command that may end a pause and that this turn does not know.
+        """
+        owner = self.processor.name
+        timer = TimerRequest(owner=owner, key=self.key, timer_id=timer_id, fire_at_ms=fire_at_ms)
+        timer.after_control_offset = self.control.offset if after_command else None
+        self.send("timer.requests", self.key, timer, f"{owner}/{self.key}/{timer_id}/{fire_at_ms}")
+
+    def verify_input(self) -> SignatureCheck:
+        """Verify the input's signature. The result names the signer, or says why verification failed."""
+        record = self.record
+        topic = to_kafka_name(self.control.tenant, record.topic)
+        return verify_record(
+            record.headers, topic, record.key, record.value, record.timestamp_ms, self._get_input_verifier
+        )
+
+    def _get_input_verifier(self, key_id: str) -> Verifier | None:
+        """Return the verifier that was valid when the input was appended. Gate keys never sign inputs."""
+        return None if key_id.startswith("gate/") else self.control.get_verifier(key_id, self.record.timestamp_ms)
+
+    def check_service_signature(self) -> tuple[str, str] | None:
+        """Return (code, message) if the input's topic requires a service's signature and it lacks one, else None.
+
+        The record's age is not checked, because the ids in it can be used only once.
+        """
+        record, kind = self.record, REQUIRED_SIGNERS.get(self.record.topic)
+        if kind is None:
+            return None
+        topic = to_kafka_name(self.control.tenant, record.topic)
+        checked = check_signature(record.headers, topic, record.key, record.value, self._get_input_verifier)
+        if checked.principal is None or checked.code is not None:
+            return checked.code or "unsigned", checked.message
+        if checked.principal.kind != kind:
+            return "wrong_signer", f"signed by `{checked.principal.key_id}`, but only a {kind} may write here"
+        return None
+
+    def close(self) -> None:
+        """Finish the step and write the key's state. Raises InvariantBroken if the step wrote no journal event."""
+        if not self.journal_count:
+            raise InvariantBroken(f"`{self.processor.name}` left no event for {self.cause}")
+        self.put(STATE_ENTRY, self.state)
+
+
+REQUIRED_SIGNERS: Final[Mapping[str, str]] = {
+    "approval.resolutions": "desk",
+    "job.starts": "pool",
+    "job.outputs": "pool",
+}
+"""Topics whose records count only if this service has signed them. A stolen Kafka password is not enough."""
+Handlers = Mapping[tuple[str, type[Event]], Callable[[StepContext[C], Any], None]]
+"""Topic and class of an event to the function that handles it."""
+
+
+def _accept_all(topic: str, event: Event) -> bool:
+    return True
+
+
+def _no_finish(ctx: StepContext[ProcessorState]) -> None:
+    """Do nothing; the default ``finish`` hook."""
+
+
+def _refuse_unprocessable(ctx: StepContext[ProcessorState], event: Event | None, code: str, message: str) -> None:
+    ctx.refuse(subject="input", code=code, message=message)
+
+
+class Processor(msgspec.Struct, Generic[C], frozen=True):
+    """One application's step: which events are addressed to it, and which function handles each."""
+
+    name: str
+    journal_topic: str
+    card: type[C]
+    handlers: Handlers[C]
+    addressed: Callable[[str, Event], bool] = _accept_all
+    finish: Callable[[StepContext[C]], None] = _no_finish
+    """Called at the end of every step."""
+    unprocessable: Callable[[StepContext[C], Event | None, str, str], None] = _refuse_unprocessable
+    begin: Callable[[StepContext[C]], None] = _no_finish
+    """Called before the handler of an event."""
+
+    def handle(self, ctx: StepContext[C], event: Event) -> None:
+        """Call the handler of an event; refuse an event that does not belong on its topic."""
+        self.begin(ctx)
+        handler = self.handlers.get((ctx.record.topic, type(event)))
+        if handler is None:
+            message = f"`{type(event).__name__}` does not belong on `{ctx.record.topic}`"
+            ctx.refuse(subject="input", code="wrong_topic", message=message, incident=True)
+        elif (fault := ctx.check_service_signature()) is not None:
+            job_id, agent_id = (getattr(event, name, None) or "" for name in ("job_id", "agent_id"))
+            subject = ctx.record.topic.rpartition(".")[2].removesuffix("s")  # start, output or resolution
+            ctx.refuse(
+                job_id=job_id, agent_id=agent_id, subject=subject, code=fault[0], message=fault[1], incident=True
+            )
+        else:
+            handler(ctx, event)
+
+    def bind(self, codec: Codec, tenant: str, partitions: int) -> ProcessorStep:
+        """Return the byte-level step that an engine calls."""
+        return ProcessorStep(self, codec, tenant, partitions)
+
+
+def decode_key(key: bytes) -> str:
+    """Return a record's key as text; bytes that are not UTF-8 are escaped."""
+    return key.decode("utf-8", errors="backslashreplace")
+
+
+class ProcessorStep:
+    """A processor as an engine calls it: decodes the input, runs the handler and encodes the output."""
+
+    def __init__(self, processor: Processor[Any], codec: Codec, tenant: str, partitions: int) -> None:
+        self.processor = processor
+        self.codec = codec
+        self.tenant = tenant
+        self.partitions = partitions
+        self._source_header = ("ce_source", f"sluicegate/{tenant}/{processor.name}".encode())
+        self._type_headers: dict[type[Event], Headers] = {}
+
+    def __call__(self, store: Store, record: Record, control: Control) -> list[Out]:
+        """Process one record. Raises InvariantBroken if the state is inconsistent, Unavailable if a service is down."""
+        key, fault = self._choose_journal_key(record)
+        try:
+            event = self.codec.decode(record.value)
+        except Undecodable as error:
+            return self._dead_letter(store, record, control, key, None, "malformed", str(error))
+        if not self.processor.addressed(record.topic, event):
+            return []
+        if fault is not None:
+            return self._run(store, record, control, key, lambda ctx: _refuse_misrouted(ctx, fault))
+        try:
+            return self._run(store, record, control, key, lambda ctx: self.processor.handle(ctx, event))
+        except (InvariantBroken, NewerVersion, Unavailable):
+            raise  # the input is read again
+        except (OutputTooLarge, RecordTooLarge) as error:
+            return self._dead_letter(store, record, control, key, event, "oversize", str(error))
+        except Exception as error:  # noqa: BLE001  # a bug in a step: refuse, keep the input, name the bug
+            return self._dead_letter(store, record, control, key, event, "step_failed", _describe_error(error))
+
+    def _choose_journal_key(self, record: Record) -> tuple[str, str | None]:
+        """Return the journal key for a record, and what is wrong with the record's own key, or None.
+
+        On a wrong partition a key has another state, so it needs another journal there, or numbers would repeat. That
+        journal's key is made of partition and hash, so no choice of keys makes two states share a journal.
+        """
+        key = record.key
+        if len(key) > KEY_BYTES_MAX:
+            fault = f"the key has {len(key)} bytes, limit {KEY_BYTES_MAX}; write under your id"
+        elif key.startswith(b"misrouted/"):
+            fault = f"keys that begin with `{MISROUTED_PREFIX}` are reserved; write under your id"
+        elif choose_partition(key, self.partitions) != record.partition:
+            name = decode_key(key)
+            fault = f"partition {record.partition} is wrong for key `{name}`; use the murmur2 partitioner"
+        else:
+            return decode_key(key), None
+        return f"{MISROUTED_PREFIX}{record.partition}/{hashlib.sha256(key).hexdigest()[:32]}", fault
+
+    def _run(
+        self,
+        store: Store,
+        record: Record,
+        control: Control,
+        key: str,
+        handle: Callable[[StepContext[ProcessorState]], None],
+    ) -> list[Out]:
+        writes = WriteBuffer(store)
+        ctx = StepContext(self.processor, self.codec, record, key, writes, control)
+        handle(ctx)
+        self.processor.finish(ctx)
+        ctx.close()
+        trace_headers = tuple(
+            [
+                header
+                for header in record.headers
+                if header[0] in PROPAGATED_HEADERS and len(header[1]) <= PROPAGATED_BYTES_MAX
+            ]
+        )
+        outs = [self._encode(ctx, trace_headers, *out) for out in ctx.outs]
+        writes.flush()
+        return outs
+
+    def _dead_letter(
+        self, store: Store, record: Record, control: Control, key: str, event: Event | None, code: str, message: str
+    ) -> list[Out]:
+        headers = dict(record.headers)
+        cause = Cause(topic=record.topic, partition=record.partition, offset=record.offset)
+        letter = DeadLetter(
+            application=self.processor.name,
+            cause=cause,
+            reason=code,
+            message=message[:1000],
+            key=record.key,
+            value=seal(record.value, bytes(SALT_BYTES)),
+            headers=headers,
+            appended_at_ms=record.timestamp_ms,
+        )
+        letter_id = derive_id("letter", self.processor.name, cause.topic, cause.partition, cause.offset)
+
+        def handle(ctx: StepContext[ProcessorState]) -> None:
+            self.processor.unprocessable(ctx, event, code, message[:1000])
+            ctx.send("dead.letters", key, letter, letter_id)
+
+        return self._run(store, record, control, key, handle)
+
+    def _encode(
+        self,
+        ctx: StepContext[ProcessorState],
+        trace_headers: Headers,
+        topic: str,
+        key: str,
+        event: Event,
+        event_id: str,
+    ) -> Out:
+        value = self.codec.encode(event)
+        key_bytes = ctx.record.key if key == ctx.key and not key.startswith(MISROUTED_PREFIX) else key.encode()
+        size = len(value) + len(key_bytes) + len(event_id)
+        if size > OUT_BYTES_MAX and not isinstance(event, DeadLetter):
+            raise OutputTooLarge(
+                f"`{type(event).__name__}` would have {size} bytes, more than {OUT_BYTES_MAX}; send less"
+            )
+        type_headers = self._type_headers.get(type(event)) or self._build_type_headers(type(event))
+        headers = (_SPEC_VERSION_HEADER, ("ce_id", event_id.encode()), *type_headers, *trace_headers)
+        signer = ctx.control.get_signer(topic, key)
+        if signer is not None:
+            physical_topic = to_kafka_name(self.tenant, topic)
+            signature = sign_record(signer, physical_topic, event_id, ctx.at_ms, key_bytes, value)
+            headers += tuple(pair for pair in signature if pair[0] != RECORD_ID)
+        return Out(topic, key_bytes, value, headers)
+
+    def _build_type_headers(self, cls: type[Event]) -> Headers:
+        """Return the headers that all events of a class share."""
+        type_header = ("ce_type", f"sluicegate.{cls.__name__}.v1".encode())
+        self._type_headers[cls] = (self._source_header, type_header, ("content-type", b"application/avro"))
+        return self._type_headers[cls]
+
+
+def get_decider(event: Resolution) -> str | None:
+    """Return the key id of the person whose verdict ended a request, or None if no person's verdict did."""
+    approver_id = event.verdicts[-1].approver_id if event.verdicts else BY_POLICY
+    return None if approver_id.startswith(BY_POLICY) else f"person/{approver_id}"
+
+
+def get_approvers(event: Resolution) -> list[str]:
+    """Return the people who approved a request, without automatic approvals on timeout."""
+    approver_ids = [verdict.approver_id for verdict in event.verdicts if verdict.verdict == "approve"]
+    return [approver for approver in approver_ids if not approver.startswith(BY_POLICY)]
+
+
+def _describe_error(error: Exception) -> str:
+    """Return an error's type and the function that raised it, without its message, which may quote sealed content."""
+    traceback = error.__traceback__
+    while traceback is not None and traceback.tb_next is not None:
+        traceback = traceback.tb_next
+    where = "" if traceback is None else f" in `{traceback.tb_frame.f_code.co_name}`"
+    return f"{type(error).__name__}{where}"
+
+
+class OutputTooLarge(Exception):
+    """A step would have written more than a record may hold."""
+
+
+def _refuse_misrouted(ctx: StepContext[ProcessorState], message: str) -> None:
+    ctx.refuse(subject="input", code="misrouted", message=message, incident=True)

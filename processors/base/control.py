@@ -1,0 +1,279 @@
+"""The read-only context of a step: folded control commands, the compiled active policy, and keys."""
+
+from __future__ import annotations
+
+import copy
+import json
+from collections.abc import Callable, Iterable
+from decimal import Decimal
+from functools import cached_property, lru_cache
+from typing import TypeVar, TypeVarTuple
+
+from sluicegate.policies.people.accounts import Account
+from sluicegate.policies.people.terms import DeskTerms
+from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
+from sluicegate.policies.snapshot.load import parse_documents
+from sluicegate.policies.trust.sampling import drawn
+from sluicegate.schemas.errors import InvariantBroken
+from sluicegate.schemas.events import LoginAccepted
+from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.sealing import Keyring, NoKeyring
+from sluicegate.streams.contract.step_settings import StepSettings
+from sluicegate.streams.control.epochs import Epoch, compute_commitment
+from sluicegate.streams.control.logins import Names, open_names
+from sluicegate.streams.control.state import LOGINS, ControlState, Snapshot
+from sluicegate.streams.control.terms import Person, SnapshotTerms
+from sluicegate.streams.keys.identity import (
+    MEMBER_SEPARATOR,
+    Ed25519Verifier,
+    HmacKey,
+    Signer,
+    Verifier,
+    compute_keyed_hash,
+    derive_agent_secret,
+    parse_principal,
+    parse_public_key,
+)
+from sluicegate.streams.keys.members import Member, find_signing_member, has_consent
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+GRANTS_TOPIC_PREFIX = "job.grants."
+"""Topics of grants. The gate signs them, because workers check its signature."""
+RESOLUTIONS_TOPIC = "approval.resolutions"
+"""The desk signs them, because they let jobs run."""
+INTENTS_TOPIC = "job.intents"
+COMPILE_CACHE_SIZE = 16
+"""How many compiled snapshots are kept, so that a rollback needs no compiling."""
+
+
+@lru_cache(maxsize=COMPILE_CACHE_SIZE)
+def _compile_snapshot(digest: str, documents: str) -> CompiledPolicy:
+    bundle = parse_documents(json.loads(documents))
+    if bundle.snapshot_digest != digest:
+        raise InvariantBroken(f"the content of snapshot `{digest}` does not match its digest; publish it again")
+    return compile_bundle(bundle)
+
+
+def load_snapshot_terms(snapshot: Snapshot) -> SnapshotTerms | None:
+    """Return a snapshot's control settings, or None if it does not compile or does not match its digest.
+
+    The activation of such a snapshot is refused. Every process folds what a publisher wrote, so this never raises.
+    """
+    return _load_terms(snapshot.digest, snapshot.documents)
+
+
+@lru_cache(maxsize=COMPILE_CACHE_SIZE)
+def _load_terms(digest: str, documents: str) -> SnapshotTerms | None:
+    try:
+        policy = _compile_snapshot(digest, documents)
+        persons = {
+            f"person/{person.id}": Person(parse_public_key(person.public_key), frozenset(person.roles))
+            for person in policy.reviewers.values()
+            if person.public_key
+        }
+        sign_off, break_glass = policy.sign_off, policy.break_glass
+        return SnapshotTerms(
+            snapshot_name=policy.snapshot_name,
+            sign_off_people=0 if sign_off is None else sign_off.people,
+            sign_off_roles=() if sign_off is None else tuple(sign_off.roles),
+            break_glass_role=None if break_glass is None else break_glass.role,
+            break_glass_sec_max=0 if break_glass is None else int(break_glass.max_sec),
+            persons=persons,
+        )
+    except Exception:  # noqa: BLE001  # whatever is wrong, the snapshot cannot be used
+        return None
+
+
+class Control:
+    """Read-only view of control state, active policy and keys for a step. A new one is built for each command.
+
+    It has no clock: the engine makes sure that it is fresh.
+    """
+
+    def __init__(
+        self,
+        state: ControlState,
+        tenant: str,
+        master: bytes | None,
+        trusted: dict[str, Ed25519Verifier],
+        signer: Signer | None = None,
+        keys: Keyring | None = None,
+        epoch_keys: Callable[[int], bytes | None] | None = None,
+        *,
+        names_key: bytes | None = None,
+    ) -> None:
+        self.state = state
+        self.tenant = tenant
+        self.signer = signer
+        """Signs grants, resolutions or logins; only gate and desk have one."""
+        self.keys: Keyring = NoKeyring() if keys is None else keys
+        """Opens and seals envelopes. Raises KeyErased for an erased key."""
+        self.names_key = names_key
+        """Opens the names in logins. Without it, people are known by their ids only."""
+        self._desk_by_logins: dict[bytes, DeskTerms] = {}
+        self._epoch_keys = epoch_keys
+        self._epoch_key_cache: dict[int, bytes | None] = {}
+        self._master = master
+        self._trusted = trusted
+        self._verifiers: dict[str, Verifier] = {}
+        self._policy = None if state.active is None else _compile_snapshot(state.active.digest, state.active.documents)
+
+    @property
+    def offset(self) -> int:
+        """The control offset, which every decision names."""
+        return self.state.offset
+
+    @property
+    def settings(self) -> StepSettings:
+        return self.state.settings
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether a policy is active. Nothing is judged before that."""
+        return self._policy is not None
+
+    @property
+    def policy(self) -> CompiledPolicy:
+        """The compiled active policy. Raises InvariantBroken if there is none."""
+        if self._policy is None:
+            raise InvariantBroken("no policy is active; publish one with `sluicegate policy publish`")
+        return self._policy
+
+    @cached_property
+    def desk(self) -> DeskTerms:
+        """Who may decide: the people of the policy, and those who have logged in at its provider."""
+        return self._desk_terms(self.state.logins.values())
+
+    def with_logins(self, digest: bytes, read_logins: Callable[[], Iterable[LoginAccepted]]) -> Control:
+        """This control with the logins of the desk's own state. They are read only if their ``digest`` is new."""
+        if digest not in self._desk_by_logins:
+            self._desk_by_logins.clear()
+            self._desk_by_logins[digest] = self._desk_terms(read_logins())
+        control = copy.copy(self)
+        control.desk = self._desk_by_logins[digest]
+        return control
+
+    def _desk_terms(self, logins: Iterable[LoginAccepted]) -> DeskTerms:
+        """What a web UI has reported stops counting when it is revoked, or taken out of the policy."""
+        accounts = []
+        for login in sorted(logins, key=lambda login: login.subject):
+            page = self.state.members.get(login.member_id)
+            if (
+                page
+                and page.is_valid_at(None)
+                and self.policy.can_report_logins(login.member_id, page.name, login.issuer)
+            ):
+                names = open_names(self.names_key, login.names) or Names()
+                account = Account(
+                    subject=login.subject,
+                    groups=login.groups,
+                    page_key=page.public_key,
+                    name=names.name,
+                    aliases=names.aliases,
+                    at_ms=login.valid_from_ms,
+                )
+                accounts.append(account)
+        return self.policy.desk.with_logins(accounts) if accounts else self.policy.desk
+
+    def get_agent_owner(self, agent_id: str) -> str | None:
+        """Return the person who owns an agent; None if the policy does not list the agent."""
+        agent = self.policy.get_agent(agent_id)
+        return None if agent is None else agent.owner
+
+    def get_agent_version(self, agent_id: str) -> str:
+        """Return the version of an agent; empty if the policy does not list the agent."""
+        agent = self.policy.get_agent(agent_id)
+        return "" if agent is None else agent.version
+
+    def read_sealed(self, function: Callable[[*Ts], T], *args: *Ts) -> T:
+        """Call a function that reads sealed content. Steps must make all such calls through this method.
+
+        This lets `verify` substitute results from the journal when a key is erased, without the step knowing.
+        """
+        return function(*args)
+
+    def epoch_key(self, epoch: Epoch) -> bytes | None:
+        """Return the key of an audit sampling epoch, or None if no key that matches its commitment is available."""
+        if epoch.number not in self._epoch_key_cache:
+            key = None if self._epoch_keys is None else self._epoch_keys(epoch.number)
+            self._epoch_key_cache[epoch.number] = (
+                key if key is not None and compute_commitment(key) == epoch.commitment else None
+            )
+        return self._epoch_key_cache[epoch.number]
+
+    def draw(self, kind: str, name: str, probability: Decimal) -> tuple[int, Decimal, bool]:
+        """Make a sampling draw and return (epoch number, effective probability, whether it is selected).
+
+        Without a usable key everything is selected, under epoch 0, because a sample must not be predictable.
+        """
+        epoch = self.state.epoch
+        key = None if epoch is None else self.epoch_key(epoch)
+        if epoch is None or key is None:
+            return 0, Decimal(1), True
+        return epoch.number, probability, drawn(key, kind, name, probability)
+
+    def agent_key(self, agent_id: str) -> HmacKey:
+        """Return an agent's signing key; the workflow engine signs as its workflows. Raises InvariantBroken."""
+        if self._master is None:
+            raise InvariantBroken("the agents' master key is missing; start this process where the gate's keys are")
+        return HmacKey(f"agent/{agent_id}", derive_agent_secret(self._master, agent_id))
+
+    def keyed_hash(self, text: str) -> str:
+        """Return a hash that only the gate can compute, so nobody can guess from the log what was hashed."""
+        if self._master is None:
+            raise InvariantBroken("the agents' master key is missing; start this process where the gate's keys are")
+        return compute_keyed_hash(self._master, text)
+
+    def get_signer(self, topic: str, key: str) -> Signer | None:
+        """Return the signer for an output record if it is a grant, a resolution or a workflow's intent, else None."""
+        if topic == INTENTS_TOPIC:
+            return self.agent_key(key)
+        return self.signer if topic in (RESOLUTIONS_TOPIC, LOGINS) or topic.startswith(GRANTS_TOPIC_PREFIX) else None
+
+    def get_verifier(self, key_id: str, at_ms: int | None = None) -> Verifier | None:
+        """Return the verifier of a key id, or None if nobody may sign under it.
+
+        ``at_ms`` is the append time of the signed record: what a member wrote before its revocation still counts.
+        """
+        if MEMBER_SEPARATOR in key_id:
+            member = find_signing_member(self.state.members, key_id, at_ms)
+            return parse_public_key(member.public_key) if member and self._can_sign_for(member, key_id) else None
+        verifier = self._verifiers.get(key_id)
+        if verifier is None:
+            verifier = self._find_verifier(key_id)
+            # The writer of a record chooses its key id, so unknown ids are not cached, nor are workflows: every
+            # workflow name has a key.
+            if verifier is not None and not key_id.startswith(f"agent/{WORKFLOW}"):
+                self._verifiers[key_id] = verifier
+        return verifier
+
+    def _can_sign_for(self, member: Member, key_id: str) -> bool:
+        """Return whether the policy lets a member sign for a principal that its role allows."""
+        kind, name = parse_principal(key_id)
+        if kind == "person" and member.role == "web":
+            member_id = key_id.partition(MEMBER_SEPARATOR)[2]
+            return self.is_ready and self.desk.can_web_sign_for(self.policy.get_web_entry(member_id, member.name), name)
+        if kind == "person":
+            person_key = self.get_verifier(f"person/{name}")
+            return isinstance(person_key, Ed25519Verifier) and has_consent(member, self.tenant, person_key)
+        if kind == "agent":
+            is_listed = self.is_ready and self.policy.get_agent(name) is not None
+            return is_listed and (member.role != "api" or name in self.state.tokens.values())
+        return True
+
+    def _find_verifier(self, key_id: str) -> Verifier | None:
+        kind, _, name = key_id.partition("/")
+        if kind not in ("agent", "person"):
+            return self._trusted.get(key_id)
+        if not self.is_ready:
+            return None
+        if kind == "person":
+            reviewer = self.policy.get_reviewer(name)
+            return None if reviewer is None or not reviewer.public_key else parse_public_key(reviewer.public_key)
+        agent = self.policy.get_agent(name) if kind == "agent" else None
+        if agent is None:
+            return None
+        if agent.key.kind == "ed25519":
+            return parse_public_key(agent.key.public_key) if agent.key.public_key else None
+        return None if self._master is None else HmacKey(key_id, derive_agent_secret(self._master, name))

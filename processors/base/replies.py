@@ -1,0 +1,33 @@
+"""Forward gate and outputs journal events about a workflow's jobs to its run, keyed by the run id.
+
+Only the workflow engine signs as ``workflow/<name>``, so the run id in such a job can be trusted. Pure.
+"""
+
+from __future__ import annotations
+
+from sluicegate.processors.base.context import ProcessorState, StepContext
+from sluicegate.schemas.events import Closed, Decision, Event, Granted, Refused, Result
+from sluicegate.schemas.ids import CLOSED_BY_REVIEW, WORKFLOW
+
+
+def forward_to_run(ctx: StepContext[ProcessorState]) -> None:
+    """Copy the step's journal events about a run's job to `workflow.replies`, in the same transaction."""
+    if not ctx.key.startswith(WORKFLOW):
+        return
+    for topic, _, event, event_id in tuple(ctx.outs):
+        if topic == ctx.processor.journal_topic and _should_forward(event):
+            ctx.send("workflow.replies", event.run_id or "", event, f"{event_id}/run")  # type: ignore[attr-defined]
+
+
+def get_run_owners(ctx: StepContext[ProcessorState], began_by: str | None) -> list[str]:
+    """Return the owner of the agent that started a job's workflow run (at most one), who may not approve the job."""
+    owner = ctx.control.get_agent_owner(began_by) if began_by and ctx.key.startswith(WORKFLOW) else None
+    return [] if owner is None else [owner]
+
+
+def _should_forward(event: Event) -> bool:
+    if isinstance(event, Closed):
+        return event.run_id is not None and event.by != CLOSED_BY_REVIEW  # the run gets the result itself
+    if isinstance(event, Decision):  # an allowed job is granted in the same step
+        return event.run_id is not None and event.decision in ("REQUIRE_APPROVAL", "DENY")
+    return isinstance(event, (Granted, Refused, Result)) and event.run_id is not None

@@ -1,0 +1,40 @@
+"""Build, send and withdraw approval requests; shared by all steps. Pure."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from sluicegate.processors.base.context import DEFAULT_DESK, ProcessorState, StepContext
+from sluicegate.schemas.events import ApprovalRequest, RequestWithdrawn
+from sluicegate.schemas.ids import AGENT_POOL, RUN_BY_AGENT, derive_id
+
+
+def build_request(ctx: StepContext[ProcessorState], timeout_sec: int, **fields: Any) -> ApprovalRequest:
+    """Build an approval request whose resolution returns to the current key. ``fields`` are its remaining fields."""
+    policy = ctx.control.policy
+    if policy.get_action(fields["topic"]).pool == AGENT_POOL:
+        fields["facts"] = [*fields.get("facts", ()), RUN_BY_AGENT]
+    return ApprovalRequest(
+        origin=ctx.processor.name,
+        reply_key=ctx.key,
+        tenant=ctx.control.tenant,
+        desk=DEFAULT_DESK,
+        category=policy.get_action(fields["topic"]).category,
+        agent_owner=ctx.control.get_agent_owner(fields["agent_id"]),
+        policy_snapshot=policy.snapshot_name,
+        policy_digest=policy.snapshot_digest,
+        created_at_ms=ctx.at_ms,
+        expires_at_ms=ctx.at_ms + timeout_sec * 1000,
+        **fields,
+    )
+
+
+def send_request(ctx: StepContext[ProcessorState], request: ApprovalRequest) -> None:
+    """Send a request to the desk."""
+    ctx.send("approval.requests", DEFAULT_DESK, request, request.request_id)
+
+
+def withdraw_request(ctx: StepContext[ProcessorState], request_id: str, reason: str | None) -> None:
+    """Tell the desk that a request no longer needs a decision."""
+    event = RequestWithdrawn(request_id=request_id, desk=DEFAULT_DESK, origin=ctx.processor.name, reason=reason)
+    ctx.send("approval.requests", DEFAULT_DESK, event, derive_id("withdrawal", request_id))

@@ -1,0 +1,113 @@
+"""State across all agents' jobs: duplicate actions and sums over time windows. Pure.
+
+The gate's state is per agent. All its questions about other agents come here in one order, so of two equal jobs
+the second always learns of the first, even if both are submitted at the same moment.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from sluicegate.policies.rules.windows import Slices, add_to_window, get_oldest_slice, parse_window, sum_window
+from sluicegate.processors.desk.state import DeskContext
+from sluicegate.schemas.events import ActionEnded, Comparison, ComparisonAnswered, SameAction, Share, Total
+from sluicegate.schemas.ids import derive_id
+
+ACTION_RETENTION_MS: Final = 90 * 86_400_000
+"""How long an action counts as done before."""
+RUNNING_MAX: Final = 100
+"""How many equal jobs are remembered at once. All further ones learn of the first."""
+_DONE_OUTCOMES: Final = ("succeeded", "unknown")
+
+
+class ActionEntry(msgspec.Struct, omit_defaults=True):
+    """The jobs with one action: those that are not over, and the last one that took effect, or may have."""
+
+    forget_at_ms: int
+    running: list[SameAction] = []
+    done: SameAction | None = None
+
+
+class WindowSum(msgspec.Struct):
+    """One sum over the jobs of many agents."""
+
+    forget_at_ms: int
+    slices: Slices
+
+
+def on_comparison(ctx: DeskContext, event: Comparison) -> None:
+    """Answer the gate's query about other agents' jobs, and record this job."""
+    same = None if event.action is None else _register_action(ctx, event, event.action)
+    totals = [total for share in event.shares if (total := _add_share(ctx, share)) is not None]
+    ctx.note("compared", None if same is None else f"the same as job {same.job_id}", event.job_id, event.agent_id)
+    answer = ComparisonAnswered(
+        job_id=event.job_id,
+        agent_id=event.agent_id,
+        origin="gate",
+        compared_seq=event.compared_seq,
+        same=same,
+        totals=totals,
+    )
+    answer_id = derive_id("compared", event.agent_id, event.compared_seq)
+    ctx.send("approval.resolutions", event.agent_id, answer, answer_id)
+
+
+def on_ended(ctx: DeskContext, event: ActionEnded) -> None:
+    """Record that a job is over. If it took effect, or may have, its action counts as done from now on."""
+    entry = _load_action(ctx, event.action)
+    entry.running = [job for job in entry.running if not _is_same_job(job, event)]
+    if event.outcome in _DONE_OUTCOMES:
+        entry.done = SameAction(
+            job_id=event.job_id,
+            agent_id=event.agent_id,
+            word="done" if event.outcome == "succeeded" else "unknown",
+            at_ms=ctx.at_ms,
+        )
+    _save_action(ctx, event.action, entry)
+    ctx.note("action", event.outcome, event.job_id, event.agent_id)
+
+
+def _register_action(ctx: DeskContext, event: Comparison, action: str) -> SameAction | None:
+    """Record the job as running and return another with this action, if any; one that took effect is preferred."""
+    entry = _load_action(ctx, action)
+    others = [job for job in (entry.done, *entry.running) if job is not None and not _is_same_job(job, event)]
+    if len(entry.running) < RUNNING_MAX and not any(_is_same_job(job, event) for job in entry.running):
+        this_job = SameAction(job_id=event.job_id, agent_id=event.agent_id, word="running", at_ms=ctx.at_ms)
+        entry.running = [*entry.running, this_job]
+    _save_action(ctx, action, entry)
+    return others[0] if others else None
+
+
+def _is_same_job(job: SameAction, event: Comparison | ActionEnded) -> bool:
+    return (job.agent_id, job.job_id) == (event.agent_id, event.job_id)
+
+
+def _load_action(ctx: DeskContext, action: str) -> ActionEntry:
+    entry = ctx.get(f"action/{action}", ActionEntry)
+    return ActionEntry(0) if entry is None or entry.forget_at_ms <= ctx.at_ms else entry
+
+
+def _save_action(ctx: DeskContext, action: str, entry: ActionEntry) -> None:
+    name = f"action/{action}"
+    is_new = ctx.get(name, ActionEntry) is None
+    entry.forget_at_ms = ctx.at_ms + ACTION_RETENTION_MS
+    ctx.put_expiring(name, entry, queue="actions", new=is_new)
+
+
+def _add_share(ctx: DeskContext, share: Share) -> Total | None:
+    """Add a job's share to a sum, once, and return the total. None for a window that this version does not know."""
+    window = parse_window(share.window)
+    if window is None:
+        return None
+    name = f"sum/{share.group}/{share.window}"
+    stored = ctx.get(name, WindowSum)
+    slices = {} if stored is None else stored.slices
+    counted_slice = share.slice
+    if counted_slice < get_oldest_slice(window, ctx.at_ms):
+        counted_slice = ctx.at_ms // window.slice_ms
+        slices = add_to_window(slices, window, ctx.at_ms, share.amount)
+        forget_at_ms = ctx.at_ms + window.length_ms + window.slice_ms
+        ctx.put_expiring(name, WindowSum(forget_at_ms, slices), queue=f"sums/{window.length_ms}", new=stored is None)
+    return Total(window=share.window, amount=sum_window(slices, window, ctx.at_ms), slice=counted_slice)

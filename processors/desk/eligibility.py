@@ -1,0 +1,161 @@
+"""Who may decide a request, and who has capacity for it. Pure.
+
+People decide for themselves or for somebody who is away: by a delegation, or as the deputy in `reviewers.yaml`. Someone
+who acts for another takes that person's place, so the two never count as two people.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from sluicegate.policies.people.offers import is_barred
+from sluicegate.policies.people.terms import AUDITOR
+from sluicegate.policies.people.thresholds import Thresholds
+from sluicegate.processors.desk.state import DeskContext, RequestEntry, ReviewerDuty, load_duty
+
+if TYPE_CHECKING:
+    from sluicegate.policies.documents.desk import ReviewerEntry
+    from sluicegate.schemas.events import ApprovalRequest
+
+CLAIMS_MAX: Final = 1_000
+"""How many requests one person may hold if `reviewers.yaml` sets no lower limit."""
+Fault = tuple[str, str]
+"""A refusal's code and message."""
+
+
+class Voter(msgspec.Struct, frozen=True):
+    """The person whom a verdict counts for: ``member`` is the reviewer, or the absent person they act for."""
+
+    member: str
+    acting_for: str | None = None
+
+
+def resolve_voter(
+    ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, person: str, duty: ReviewerDuty
+) -> Voter | Fault:
+    """Return as whom a person may decide a request, or the fault that says why they may not."""
+    if ctx.control.desk.is_read_only(person):
+        return "only_reads", "people with the role `auditor` cannot decide; another person must"
+    conflict = _check_conflict(ctx, request, person)
+    if conflict is not None:
+        return conflict
+    if person in get_voters(entry):
+        return "already_voted", "you have already decided this request; another person must decide, too"
+    thresholds, queues = build_thresholds(ctx, request), _get_deciding_queues(ctx, entry)
+    if thresholds.is_eligible(person, queues, entry.queues[0]):
+        return Voter(person)
+    for absent in _iter_represented(ctx, entry, person, duty):
+        is_eligible = (
+            not _check_conflict(ctx, request, absent)
+            and absent not in get_voters(entry)
+            and _has_current_rights(ctx, absent)
+        )
+        if is_eligible and thresholds.is_eligible(absent, queues, entry.queues[0]):
+            return Voter(absent, absent)
+    return "not_in_queue", f"you do not serve queue `{entry.queue}`; ask one of its reviewers, or ask to be added"
+
+
+def _has_current_rights(ctx: DeskContext, person: str) -> bool:
+    """Return whether a person's rights can be trusted. After their login has expired, they may have lost a group."""
+    account = ctx.control.desk.accounts.get(person)
+    return account is None or not account.groups or not ctx.control.desk.must_log_in(person, ctx.at_ms)
+
+
+def _check_conflict(ctx: DeskContext, request: ApprovalRequest, person: str) -> Fault | None:
+    if person in request.approved_by:
+        return "own_approval", "you approved this job, so another person must audit it"
+    if any(is_barred(request, name) for name in ctx.control.desk.list_aliases(person)):
+        return "own_agent", "this is your own job; another person must decide"
+    return None
+
+
+def get_voters(entry: RequestEntry) -> set[str]:
+    """Return everybody who has given a verdict on a request, and those they acted for."""
+    return {name for vote in entry.votes for name in (vote.member, vote.ref.approver_id)}
+
+
+def _get_deciding_queues(ctx: DeskContext, entry: RequestEntry) -> list[str]:
+    """Return the queues whose people may decide a request.
+
+    A queue that is not in `reviewers.yaml` is open to everybody. If it was there when the request came, it is open to
+    nobody: renaming a queue must not open its requests to all.
+    """
+    return [queue for queue in entry.queues if not entry.described or queue in ctx.control.desk.queues]
+
+
+def build_thresholds(ctx: DeskContext, request: ApprovalRequest) -> Thresholds:
+    """Return who must approve a request, by its rules and the active policy's people."""
+    return Thresholds(ctx.control.desk, request.rules, request.thresholds)
+
+
+def _iter_represented(ctx: DeskContext, entry: RequestEntry, person: str, duty: ReviewerDuty) -> Iterator[str]:
+    for delegation in duty.acts_for:
+        if delegation.until_ms > ctx.at_ms and (
+            not delegation.queues or not set(delegation.queues).isdisjoint(entry.queues)
+        ):
+            yield delegation.person
+    yield from ctx.control.desk.list_represented(person, ctx.at_ms)
+
+
+def check_capacity(
+    ctx: DeskContext, request_id: str, entry: RequestEntry, person: str, duty: ReviewerDuty, claim_slots: int
+) -> Fault | None:
+    """Return why a person who may decide a request cannot claim it now, or None."""
+    holders = entry.get_holders(ctx.at_ms)
+    if person in holders:
+        return None
+    rests_until_ms = duty.get_rest_end_ms(ctx.at_ms)
+    if rests_until_ms:
+        left_sec = -(-(rests_until_ms - ctx.at_ms) // 1000)
+        return "resting", f"you have a rest for {left_sec} s more; you keep what you hold, and you can still deny"
+    if len(holders) >= claim_slots:
+        return (
+            "claimed",
+            f"claimed by `{', '.join(sorted(holders))}`; choose another request, or wait until it is released",
+        )
+    limit = ctx.control.desk.claims_max or CLAIMS_MAX
+    claims = duty.get_claims(ctx.at_ms)
+    if len(claims) >= limit:
+        return "at_limit", f"you hold {len(claims)} requests, limit {limit}; decide or release one first"
+    return None
+
+
+def has_available_reviewer(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
+    """Return whether anybody who may decide a request, also as a delegate, is available before its deadline."""
+    terms = ctx.control.desk
+    available = [
+        reviewer for reviewer in terms.people if not terms.is_away(reviewer.id, ctx.at_ms, entry.expires_at_ms)
+    ]
+    return any(
+        _check_conflict(ctx, request, person) is None for person in _iter_eligible(ctx, entry, request, available)
+    ) or any(
+        isinstance(resolve_voter(ctx, entry, request, reviewer.id, load_duty(ctx, reviewer.id)), Voter)
+        for reviewer in available
+    )
+
+
+def has_eligible_reviewer(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
+    """Return whether anybody may decide a request, on duty or not."""
+    return any(_iter_eligible(ctx, entry, request, ctx.control.desk.people))
+
+
+def has_active_reviewer(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
+    """Like `has_eligible_reviewer`, but ignore people whose login has expired: they may have left the company."""
+    terms = ctx.control.desk
+    return any(not terms.must_log_in(person, ctx.at_ms) for person in _iter_eligible(ctx, entry, request, terms.people))
+
+
+def _iter_eligible(
+    ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, people: Iterable[ReviewerEntry]
+) -> Iterator[str]:
+    """Yield the ids of those ``people`` who may decide a request in their own right."""
+    thresholds, queues, voted = build_thresholds(ctx, request), _get_deciding_queues(ctx, entry), get_voters(entry)
+    for person in people:
+        is_eligible = (
+            AUDITOR not in person.roles and person.id not in voted and not _check_conflict(ctx, request, person.id)
+        )
+        if is_eligible and thresholds.is_eligible(person.id, queues, entry.queues[0]):
+            yield person.id

@@ -1,0 +1,180 @@
+"""Checks of a verdict that do not depend on who gave it: evidence, deadline, hashes, choices, edits, permits. Pure."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX
+from sluicegate.policies.rules.constraints import ConstraintError
+from sluicegate.processors.desk.eligibility import has_active_reviewer
+from sluicegate.processors.desk.state import DeskContext, RequestEntry, is_high_risk
+from sluicegate.schemas.events import ApprovalRequest, Verdict, VerdictWord
+
+EVIDENCE_ATTRIBUTES: Final = {"decision_ts": "decision_ts_ms"}
+"""Fields of the evidence contract that have another name in a verdict."""
+CHOICES: Final[dict[str, VerdictWord]] = {
+    "release": "approve",
+    "release_redacted": "approve",
+    "destroy": "deny",
+    "correct": "approve",
+    "wrong": "deny",
+    "harmful": "deny",
+}
+"""The choices for a held output or an audited job, and the verdict that each belongs to."""
+ERROR_FINDINGS: Final = ("wrong", "harmful")
+"""Findings that need an error class and a severity."""
+ERROR_CLASS_CHARS_MAX: Final = 64
+
+
+def find_missing_evidence(ctx: DeskContext, verdict: Verdict) -> list[str]:
+    """Return the required evidence fields that a verdict lacks. A denial does not need `shown_whole`."""
+    names = [name for name in ctx.control.desk.evidence_fields if name != "shown_whole" or verdict.verdict != "deny"]
+    return [name for name in names if getattr(verdict, EVIDENCE_ATTRIBUTES.get(name, name)) in (None, "", 0)]
+
+
+def check_verdict(
+    ctx: DeskContext, verdict: Verdict, person: str, entry: RequestEntry | None, request: ApprovalRequest | None
+) -> tuple[str | None, str]:
+    """Return (code, message) if a signed verdict is invalid regardless of its signer's rights, else (None, "")."""
+    missing = find_missing_evidence(ctx, verdict)
+    if missing and ctx.control.desk.reject_if_incomplete:
+        if missing == ["shown_whole"]:
+            return "incomplete", "the verdict lacks `shown_whole`; open the whole request first, and approve it there"
+        return (
+            "incomplete",
+            f"the verdict lacks {', '.join(f'`{name}`' for name in missing)}; send it with these fields",
+        )
+    if verdict.approver_id not in (None, "", person):
+        return "wrong_signer", f"signed by `{person}` but names `{verdict.approver_id}`; use your own name"
+    if entry is not None and entry.outcome is not None:
+        return "already_resolved", f"already {entry.outcome} by `{entry.by or 'the deadline'}`"
+    if entry is None or request is None:
+        return "unknown_request", f"there is no request `{verdict.request_id}`; list the open requests"
+    late = ctx.record.timestamp_ms >= entry.expires_at_ms and get_escalation_queue(ctx, entry, request) is None
+    if late and (verdict.verdict == "approve" or not is_approved_on_timeout(ctx, entry, request)):
+        # A late denial counts if the job would run without it, because `timers` may be late.
+        return "expired", "the verdict came after the deadline, so the request expires"
+    if verdict.job_hash not in (None, "", request.job_hash):
+        return "hash_mismatch", "the verdict names another job than the request; look at the request again"
+    if verdict.policy_snapshot not in (None, "", request.policy_snapshot):
+        return "snapshot_mismatch", f"the request belongs to policy `{request.policy_snapshot}`; look at it again"
+    if verdict.verdict == "approve" and verdict.shown_whole is False:
+        return (
+            "not_shown_whole",
+            "only what was shown completely can be approved; deny it, or open it where all of it is shown",
+        )
+    content_fault = (
+        _check_choice(verdict, request)
+        or _check_error_finding(verdict)
+        or _check_edits(verdict, request)
+        or _check_permit(verdict, request)
+    )
+    return content_fault or _check_constraints(ctx, verdict, request)
+
+
+def get_escalation_queue(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> str | None:
+    """Return the queue that a request escalates to at its deadline; None if it ends then.
+
+    The number of escalations is limited, because a request can also be moved down again.
+    """
+    if request.escalates_to is not None:
+        return request.escalates_to
+    can_escalate = request.on_timeout == "escalate" and entry.escalations < ESCALATION_CHAIN_MAX
+    return ctx.control.desk.get_escalation_queue(entry.queue) if can_escalate else None
+
+
+def is_approved_on_timeout(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
+    """Return whether a request is approved because nobody answered before its deadline.
+
+    That needs somebody in its first queue who could have answered: an agent may name its only reviewer as the person it
+    acts for. It also needs that nobody has claimed the request.
+    """
+    is_untouched = not entry.votes and not entry.get_holders(ctx.at_ms)
+    can_auto_approve = request.on_timeout == "approve" and not is_high_risk(request) and is_untouched
+    return can_auto_approve and has_active_reviewer(
+        ctx, msgspec.structs.replace(entry, queues=entry.queues[:1]), request
+    )
+
+
+def _check_choice(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str] | None:
+    if not request.choices:
+        return None if verdict.choice is None else ("bad_choice", "this request has no choices; approve or deny it")
+    if request.kind == "step" and verdict.verdict == "deny" and verdict.choice is None:
+        return None
+    offered = ", ".join(f"`{choice}`" for choice in request.choices)
+    if verdict.choice not in request.choices:
+        return "bad_choice", f"`{verdict.choice or ''}` is not a choice here; choose one of {offered}"
+    expected = "approve" if request.kind == "step" else CHOICES.get(verdict.choice)
+    if expected != verdict.verdict:
+        return "bad_choice", f"`{verdict.choice}` does not go with `{verdict.verdict}`; send the other verdict"
+    return None
+
+
+def _check_error_finding(verdict: Verdict) -> tuple[str, str] | None:
+    """Check that an error finding has a class, a severity and a note, and that others have no class or severity."""
+    if verdict.choice not in ERROR_FINDINGS:
+        has_error_fields = verdict.error_class is not None or verdict.severity is not None
+        return ("bad_finding", "only an error has a class and a severity; leave them out") if has_error_fields else None
+    missing = [
+        name
+        for name, value in (
+            ("error_class", (verdict.error_class or "").strip()),
+            ("severity", verdict.severity),
+            ("reason", (verdict.reason or "").strip()),
+        )
+        if not value
+    ]
+    if missing:
+        return "incomplete", f"`{verdict.choice}` needs {', '.join(f'`{name}`' for name in missing)}; say what is wrong"
+    if len(verdict.error_class or "") > ERROR_CLASS_CHARS_MAX:
+        return (
+            "bad_finding",
+            f"an error class has at most {ERROR_CLASS_CHARS_MAX} characters; put the rest into the note",
+        )
+    return None
+
+
+def _check_edits(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str] | None:
+    if (verdict.edits is None) != (not verdict.edited) or verdict.edited != sorted(set(verdict.edited)):
+        return "bad_edits", "edits need the sorted list of their paths; send both or neither"
+    if verdict.edited and verdict.verdict != "approve":
+        return "bad_edits", "a denial cannot have edits; leave them out"
+    forbidden = ", ".join(f"`{path}`" for path in verdict.edited if path not in request.editable)
+    return (
+        ("not_editable", f"{forbidden} may not be edited; the request lists the paths that may") if forbidden else None
+    )
+
+
+def _check_permit(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str] | None:
+    """Check that a permit for later jobs stays within the limits of the rules."""
+    requested, maximum = verdict.permit, request.permit
+    if requested is None:
+        return None
+    if maximum is None or verdict.verdict != "approve":
+        return "beyond_permit", "this request cannot permit later jobs; approve it without a permit"
+    exceeded = [
+        f"`{name}` at most {limit:g}"
+        for name, value, limit in (
+            ("uses_max", requested.uses_max, maximum.uses_max),
+            ("lasts_sec", requested.lasts_sec, maximum.lasts_sec),
+            ("budget_usd", requested.budget_usd, maximum.budget_usd),
+        )
+        if limit is not None and (value is None or not 0 < value <= limit)
+    ]
+    if requested.budget_usd is not None and requested.budget_usd <= 0:
+        exceeded.append("`budget_usd` above 0")
+    return ("beyond_permit", f"the rules allow {', '.join(exceeded)}; ask for that or less") if exceeded else None
+
+
+def _check_constraints(ctx: DeskContext, verdict: Verdict, request: ApprovalRequest) -> tuple[str | None, str]:
+    try:
+        requested = msgspec.json.decode(verdict.constraints, type=dict[str, Any])
+        looser = ctx.control.policy.find_loosened_constraints(requested, msgspec.json.decode(request.constraints))
+    except (msgspec.MsgspecError, ConstraintError, RecursionError) as error:
+        return "bad_constraints", f"the constraints cannot be read ({error}); send a JSON object of known constraints"
+    if looser:
+        names = ", ".join(f"`{name}`" for name in looser)
+        return "looser", f"{names} would allow more than the policy does; a verdict may only allow less"
+    return None, ""

@@ -1,0 +1,109 @@
+"""Which notifications were sent, from the events in `approval.notices`. This is the only state of notify. Pure.
+
+A channel gets the events of each partition one after the other, and the next one only after the last is finished. So it
+is enough to know the last event of each channel and partition, and the outcome of its notices: earlier events are
+finished, later ones are new. The state does not grow with the history; only messages of open requests are kept.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sluicegate.schemas.events import Cause, Notice
+from sluicegate.schemas.ids import derive_id
+
+BEGIN: Final = "begin"
+"""The subject of a notice that marks the position of a channel: `cause` and everything after it is still to be sent.
+
+It is written for a new channel, at each start and each day, so that a start only needs to read recent notices.
+"""
+CHANNEL: Final = "channel"
+"""The subject of a notice about a channel itself: it fails (`refused`), or works again (`sent`)."""
+WARNING: Final = "warning"
+"""The subject of a notice that reports the failure of another channel."""
+RESOLVED: Final = "resolved"
+
+
+def derive_notice_id(channel: str, cause: Cause, about: str = "") -> str:
+    """Return the id of a notice; ``about`` distinguishes several for one event."""
+    return derive_id("notice", channel, cause.topic, cause.partition, cause.offset, about)
+
+
+class DeliveryState:
+    """The state of all notices. ``attempts_max`` is how often a refused notice is tried."""
+
+    def __init__(self, attempts_max: int) -> None:
+        self._attempts_max = attempts_max
+        self._start_offsets: dict[tuple[str, int], int] = {}
+        self._last_offsets: dict[tuple[str, int], int] = {}
+        self._last_notices: dict[tuple[str, int], dict[str, Notice]] = {}
+        self._message_refs: dict[tuple[str, str], list[str]] = {}
+        self._in_flight: dict[str, Notice] = {}
+
+    def fold(self, notice: Notice) -> None:
+        """Process the next notice of the topic."""
+        key = (notice.channel, notice.cause.partition)
+        if notice.subject == BEGIN:
+            self._start_offsets[key] = max(notice.cause.offset, self._start_offsets.get(key, 0))
+            return
+        if notice.word == "intended":
+            self._in_flight[notice.notice_id] = notice
+        else:
+            self._in_flight.pop(notice.notice_id, None)
+        if notice.subject in (CHANNEL, WARNING):
+            return  # not part of the sequence of events
+        if notice.cause.offset > self._last_offsets.get(key, -1):
+            self._last_offsets[key] = notice.cause.offset
+            self._last_notices[key] = {}
+        if notice.cause.offset == self._last_offsets[key]:
+            self._last_notices[key][notice.notice_id] = notice
+        self._track_message(notice)
+
+    def _track_message(self, notice: Notice) -> None:
+        if notice.request_id is None or notice.ref is None or notice.word == "intended":
+            return
+        refs = self._message_refs.setdefault((notice.channel, notice.request_id), [])
+        if notice.subject != RESOLVED and notice.word == "sent":
+            refs.append(notice.ref)
+        elif notice.subject == RESOLVED and notice.ref in refs and not self._should_retry(notice):
+            refs.remove(notice.ref)
+        if not refs:
+            del self._message_refs[notice.channel, notice.request_id]
+
+    def _should_retry(self, notice: Notice) -> bool:
+        return notice.word == "refused" and notice.attempt < self._attempts_max
+
+    def list_interrupted(self) -> list[Notice]:
+        """List the notices without an outcome, because notify ended while sending them."""
+        return list(self._in_flight.values())
+
+    def get_next_offset(self, channel: str, partition: int) -> int | None:
+        """Return the first offset of a partition that this channel has not finished; None for a new channel."""
+        key = (channel, partition)
+        last = self._last_offsets.get(key)
+        if last is None:
+            return self._start_offsets.get(key)
+        finished = all(
+            notice.word != "intended" and not self._should_retry(notice) for notice in self._last_notices[key].values()
+        )
+        return max(last + 1 if finished else last, self._start_offsets.get(key, 0))
+
+    def count_attempts(self, channel: str, cause: Cause, delivery_id: str) -> int | None:
+        """Return how often this notice was tried; None if it is finished or must not be sent."""
+        key = (channel, cause.partition)
+        last = self._last_offsets.get(key, -1)
+        if cause.offset < max(last, self._start_offsets.get(key, 0)):
+            return None
+        notice = self._last_notices[key].get(delivery_id) if cause.offset == last else None
+        if notice is None:
+            return 0
+        return notice.attempt if self._should_retry(notice) else None
+
+    def get_started_ids(self, channel: str, cause: Cause) -> frozenset[str]:
+        """Return the ids of this event's notices so far; empty unless it is the channel's last event."""
+        key = (channel, cause.partition)
+        return frozenset(self._last_notices[key]) if self._last_offsets.get(key) == cause.offset else frozenset()
+
+    def get_message_refs(self, channel: str, request_id: str) -> tuple[str, ...]:
+        """Return the ids of the messages about a request that can still be updated."""
+        return tuple(self._message_refs.get((channel, request_id), ()))

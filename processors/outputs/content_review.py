@@ -1,0 +1,139 @@
+"""Review the content of an output and seal the resulting envelopes. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Final
+
+import msgspec
+
+from sluicegate.policies.output.redaction import HELD
+from sluicegate.policies.output.review import Review
+from sluicegate.policies.parsing.json_paths import ROOT
+from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
+from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsContext
+from sluicegate.schemas.errors import KeyErased, SealingError
+from sluicegate.schemas.events import Output, RedactionDetail, Sealed
+from sluicegate.schemas.ids import AGENT_POOL, derive_id
+from sluicegate.schemas.key_ids import parse_key_id, quarantine_key
+from sluicegate.schemas.payload import NONE, SALT_BYTES
+
+RELEASE_REDACTED: Final = "release_redacted"
+EMPTY_PREVIEW: Final = b"null"
+"""The content of a request that has nothing to show, or no room for it."""
+REQUEST_BYTES_MAX: Final = 900_000
+"""How large the raw and the redacted output may be together in a request."""
+
+
+class ReviewedOutput(msgspec.Struct, frozen=True):
+    """The review of an output, and the envelopes made from it.
+
+    ``leaves`` and ``result_hash`` belong to a released output. For a held one, ``raw`` is the whole output,
+    ``redacted`` the part that a person may release (None if there is none), and ``shown`` what the request shows.
+    """
+
+    review: Review
+    leaves: Sealed | None = None
+    result_hash: str = ""
+    raw: Sealed | None = None
+    redacted: Sealed | None = None
+    shown: Sealed | None = None
+
+
+UNREADABLE: Final = ReviewedOutput(Review(decision="QUARANTINE", rule=PAYLOAD_ERASED, reason=ERASED_REASON))
+"""An output whose key was erased before it was reviewed: the job ran, but nothing is released."""
+
+
+def review_output(ctx: OutputsContext, event: Output, attempt: Attempt) -> ReviewedOutput | tuple[str, str]:
+    """Review an output. Returns a code and a message if it is refused."""
+    try:
+        return ctx.control.read_sealed(review_content, ctx, event, attempt, [*attempt.breached, *event.breached])
+    except KeyErased:
+        return UNREADABLE
+
+
+def review_content(
+    ctx: OutputsContext, event: Output, attempt: Attempt, broken: list[str]
+) -> ReviewedOutput | tuple[str, str]:
+    """Decrypt and review an output, or return a refusal's code and message. Raises KeyErased."""
+    try:
+        content, _ = ctx.control.keys.open(event.output)
+    except KeyErased:
+        raise
+    except SealingError as error:
+        return "malformed", str(error)
+    if hashlib.sha256(content).hexdigest() != event.output_hash or len(content) != event.output_size_bytes:
+        return "hash_mismatch", "the output does not match its hash or size"
+    review = hold_if_breached(_review(ctx, event, content, attempt), broken)
+    if review.decision != "QUARANTINE":
+        document = review.document or b""
+        released = event.output if document == content else seal_output(ctx, event, document)
+        return ReviewedOutput(review, released, hashlib.sha256(document).hexdigest())
+    redacted = None if review.redacted is None else seal_output(ctx, event, review.redacted)
+    raw = seal_output(ctx, event, content, get_quarantine_key_id(event, request_id(event)))
+    fits = redacted is not None and len(redacted.content) + len(event.output.content) <= REQUEST_BYTES_MAX
+    preview = redacted if redacted is not None and fits else seal_output(ctx, event, EMPTY_PREVIEW)
+    return ReviewedOutput(review, raw=raw, redacted=redacted, shown=preview)
+
+
+def _review(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt) -> Review:
+    policy, api_review = ctx.control.policy, event.api_review
+    if api_review is None or attempt.pool != AGENT_POOL:  # a worker's review of its own output is ignored
+        review = policy.review_output(content, attempt.topic, ctx.control.tenant)
+    else:
+        review = Review(
+            decision=api_review.decision,
+            rule=api_review.rule,
+            details=tuple(api_review.details),
+            document=None if api_review.decision == "QUARANTINE" else content,
+            redacted=None if api_review.redacted_details is None else content,
+            redacted_details=tuple(api_review.redacted_details or ()),
+            classes=tuple(api_review.classes),
+            reason=api_review.reason,
+            mark_contexts=tuple(api_review.mark_contexts),
+        )
+    if policy.is_review_observed(attempt.topic, event.agent_id):
+        return Review(decision="ALLOW", rule=review.rule, document=content, classes=review.classes, observed=review)
+    return review
+
+
+def hold_if_breached(review: Review, breached: list[str]) -> Review:
+    """Hold the output if its attempt broke a constraint, whatever review says."""
+    if not breached:
+        return review
+    names = ", ".join(f"`{name}`" for name in dict.fromkeys(breached))
+    reason = f"the attempt broke {names}"
+    held_detail = RedactionDetail(field=ROOT, reason=reason, action=HELD)
+    details = (held_detail, *(review.details if review.decision == "QUARANTINE" else ()))
+    redacted, redacted_details = review.redacted, review.redacted_details
+    if review.decision != "QUARANTINE":
+        redacted, redacted_details = review.document, review.details
+    return msgspec.structs.replace(
+        review,
+        decision="QUARANTINE",
+        rule=BREACH,
+        details=details,
+        document=None,
+        redacted=redacted,
+        redacted_details=redacted_details,
+        reason=reason,
+    )
+
+
+def seal_output(ctx: OutputsContext, event: Output, content: bytes, key_id: str | None = None) -> Sealed:
+    """Seal content, by default under the job's key. Running the step again gives the same bytes."""
+    event_id = f"{ctx.key}/{event.job_id}/{ctx.state.seq}"
+    salt = hashlib.sha256(event_id.encode()).digest()[:SALT_BYTES]
+    return ctx.control.keys.seal(content, salt, event.output.key_id if key_id is None else key_id, event_id)
+
+
+def get_quarantine_key_id(event: Output, request: str) -> str:
+    """Return the id of the key for a held output. People who may read the job do not have this key."""
+    if event.output.algorithm == NONE:
+        return ""
+    return quarantine_key(parse_key_id(event.output.key_id), request).text
+
+
+def request_id(event: Output) -> str:
+    """Return the id of the approval request for an output, if it is held."""
+    return derive_id("request", "output", event.grant_id, event.output_hash)

@@ -1,0 +1,394 @@
+"""Re-run a step although its payload is erased: recorded facts take the place of the content.
+
+A step reads sealed content only through `Control.read`. Here is a control that has an answer from the journal for each
+function that a step reads with. The facts of a decision are in the journal, so the rules are evaluated again on them.
+What was made of the payload itself (an edit, a review, a fault of its content) is taken as recorded, and `taken` then
+says so. A new function that reads content needs an answer in `RecordedAnswers.answers`, too. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from decimal import Decimal
+from typing import Any, Final, TypeVar, TypeVarTuple
+
+import msgspec
+
+from sluicegate.policies.documents.definition import Branch, ExpressionError, Step
+from sluicegate.policies.output.review import Review
+from sluicegate.policies.rules.actions import Action
+from sluicegate.policies.rules.evaluate import FactValue, Judgement, Subject
+from sluicegate.policies.snapshot.compile import ACTIONS_LAYER, PAYLOAD_SCHEMA, REDACTION_MARK, SCHEMA_REASON_PREFIX
+from sluicegate.policies.workflows.run import Run
+from sluicegate.policies.workflows.state_machine import RunStateMachine
+from sluicegate.policies.workflows.steps import NameResolver
+from sluicegate.processors.base.context import ERASED_REASON
+from sluicegate.processors.base.control import Control
+from sluicegate.processors.gate import cross_agent, edits, facts, judge, limits, permits, titles, trust
+from sluicegate.processors.gate.state import LOST_ATTEMPT_SUFFIX, FactFields, GateContext, Job
+from sluicegate.processors.outputs import content_review, review
+from sluicegate.processors.outputs.content_review import UNREADABLE, ReviewedOutput, get_quarantine_key_id, request_id
+from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsContext
+from sluicegate.processors.workflows import effects
+from sluicegate.processors.workflows import step as runs
+from sluicegate.processors.workflows.state import LoadedRun, RunContext
+from sluicegate.schemas import events as ev
+from sluicegate.schemas.errors import KeyErased
+from sluicegate.schemas.sealing import AES_256_GCM, OVERHEAD_BYTES
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+E = TypeVar("E", bound=ev.Event)
+CONTENT_FAULTS: Final = ("malformed", "hash_mismatch")
+"""The refusal codes for content that could be decrypted but is invalid."""
+SHAPE, TARGET_KNOWN, TARGET = 5, 6, 7
+"""The indices in a decision's ``features`` of the bins that only a payload can give."""
+ERASED_PAYLOAD: Final = object()
+"""Stands for an erased payload."""
+_HELD_JUDGEMENT: Final = Judgement(
+    decision="REQUIRE_APPROVAL",
+    rules=(ev.RuleRef(layer="verify", id="unknown", content_hash="", decision="REQUIRE_APPROVAL", reason=""),),
+    constraints={},
+    missing=(),
+    errors=(),
+    reason="",
+)
+"""The judgement of a job that is held until its agent has fewer open requests, if no decision has its facts."""
+
+
+class RecordedDraw(msgspec.Struct, array_like=True):
+    """A recorded draw: the number of its epoch, and whether it was taken."""
+
+    epoch: int
+    drawn: bool
+
+
+class ReplayControl(Control):
+    """The control of one re-run step. ``drawn`` returns the draw that the log has for it."""
+
+    def __init__(self, control: Control, get_draw: Callable[[], RecordedDraw | None]) -> None:
+        vars(self).update(vars(control))
+        self.get_draw = get_draw
+        self.answers: RecordedAnswers | None = None
+
+    def read_sealed(self, function: Callable[[*Ts], T], *args: *Ts) -> T:
+        """As `Control.read`, but with the journal's answer, if there is one."""
+        if self.answers is None:
+            return function(*args)
+        result: T = self.answers.substitutes.get(function, function)(*args)
+        return result
+
+    def draw(self, kind: str, name: str, probability: Decimal) -> tuple[int, Decimal, bool]:
+        """As `Control.draw`, but as recorded if the epoch's key is not known here."""
+        epoch, recorded = self.state.epoch, self.get_draw()
+        if recorded is None or epoch is None or (recorded.epoch and self.epoch_key(epoch) is not None):
+            return super().draw(kind, name, probability)
+        return (epoch.number, probability, recorded.drawn) if recorded.epoch == epoch.number else (0, Decimal(1), True)
+
+
+class RecordedAnswers:
+    """The answers that the journal events of one input give about its content."""
+
+    def __init__(
+        self,
+        events: Sequence[ev.Event],
+        decision: ev.Decision | None,
+        requests: Mapping[str, ev.ApprovalRequest],
+        payloads: Mapping[str, ev.Sealed],
+        intents: Mapping[str, ev.Intent],
+        *,
+        tainted: Collection[str] = (),
+        booleans: Collection[str] = (),
+    ) -> None:
+        """``decision`` has the facts. ``requests`` are by id, ``payloads`` by job hash, ``intents`` by job id.
+
+        ``tainted`` names computed facts that depend on erased payloads: they are taken from the decision. ``booleans``
+        are facts whose recorded 0 or 1 was false or true.
+        """
+        self._events = events
+        self.decision = decision
+        self._requests = requests
+        self._payloads = payloads
+        self._intents = intents
+        self.tainted = tainted
+        self.booleans = booleans
+        self.facts = {} if decision is None else {fact.name: fact.value for fact in decision.facts}
+        self.used_recorded = False
+        """Whether something was taken as recorded that does not follow from facts."""
+        self.judged_by_facts = False
+        """Whether an erased payload was judged by its facts."""
+        self.substitutes: Final[Mapping[Callable[..., Any], Callable[..., Any]]] = {
+            limits.open_and_check_payload: self._check_payload,
+            facts.open_payload: self._open_payload,
+            titles.sealed_title: self._seal_title,
+            judge.evaluate_policy: self._evaluate,
+            cross_agent.build_comparison: self._get_comparison,
+            permits.has_form: self._has_form,
+            edits.apply_edits: self._apply_edit,
+            content_review.review_content: self._review_content,
+            review.release_output: self._release,
+            runs.check_trigger_payload: self._find_payload_fault,
+            RunStateMachine: self._make_course,
+            effects.build_intent_parts: self._build_parts,
+            effects.seal_request_payload: self._get_shown_payload,
+            effects.seal_run_output: self._get_output,
+        }
+
+    def _iter_events(self, cls: type[E]) -> Iterator[E]:
+        return (event for event in self._events if isinstance(event, cls))
+
+    # --- the gate
+
+    def _check_payload(self, intent: ev.Intent, control: Control) -> tuple[Any, limits.Fault | None]:
+        try:
+            return limits.open_and_check_payload(intent, control)
+        except KeyErased:
+            for event in self._iter_events(ev.Refused):
+                if event.subject == "intent" and event.code in CONTENT_FAULTS:
+                    self.used_recorded = True
+                    return ERASED_PAYLOAD, (event.code, event.message)
+            return ERASED_PAYLOAD, None
+
+    def _open_payload(self, ctx: GateContext, intent: ev.Intent) -> Any:
+        try:
+            return facts.open_payload(ctx, intent)
+        except KeyErased:
+            return ERASED_PAYLOAD
+
+    def _seal_title(self, ctx: GateContext, intent: ev.Intent, payload: Any) -> ev.Sealed | None:
+        """No decision depends on a title, so this does not set `used_recorded`."""
+        try:
+            return titles.sealed_title(ctx, intent, None if payload is ERASED_PAYLOAD else payload)
+        except KeyErased:
+            titled = (event for event in self._events if isinstance(event, ev.TITLED_EVENTS))
+            return next((_with_key_id(event.title, intent.payload.key_id) for event in titled), None)
+
+    def _evaluate(
+        self, ctx: GateContext, intent: ev.Intent, job: Job, payload: Any
+    ) -> tuple[facts.ComputedFacts, Judgement]:
+        level = trust.get_level(ctx, intent.topic)
+        past = _ErasedPast(ctx.control.policy, ctx.state, ctx.at_ms, ctx, level, recalled=self)
+        computed = facts.collect_facts(past, intent, job, payload)
+        if self.judged_by_facts and self.decision is None and judge.is_at_request_limit(ctx, job):
+            self.used_recorded = True
+            return computed, _HELD_JUDGEMENT
+        return computed, ctx.control.policy.judge(computed.subject)
+
+    def _get_comparison(
+        self, ctx: GateContext, intent: ev.Intent, job: FactFields, payload: Any
+    ) -> tuple[str | None, list[ev.Share]]:
+        if payload is not ERASED_PAYLOAD:
+            return cross_agent.build_comparison(ctx, intent, job, payload)
+        self.used_recorded = True
+        recorded = next(self._iter_events(ev.Compared), None)
+        return (None, []) if recorded is None else (recorded.action, recorded.shares)
+
+    def _has_form(self, payload: Any, permit: permits.StoredPermit) -> bool:
+        if payload is not ERASED_PAYLOAD and permit.form != permits.ERASED_FORM:
+            return permits.has_form(payload, permit)
+        self.used_recorded = True
+        return self.decision is not None and self.decision.permit_id == permit.request_id
+
+    def _apply_edit(
+        self, ctx: GateContext, intent: ev.Intent, event: ev.Resolution, values: ev.Sealed
+    ) -> ev.Intent | str:
+        try:
+            return edits.apply_edits(ctx, intent, event, values)
+        except KeyErased:
+            self.used_recorded = True
+        for closed in self._iter_events(ev.Closed):
+            if closed.by == "gate" and closed.reason:
+                return closed.reason.removesuffix(LOST_ATTEMPT_SUFFIX)
+        job_hash = next(
+            (
+                candidate.job_hash
+                for candidate in self._events
+                if isinstance(candidate, (ev.Decision, ev.Granted, ev.Held))
+            ),
+            "",
+        )
+        empty = msgspec.structs.replace(intent.payload, nonce=b"", content=b"")
+        return msgspec.structs.replace(intent, payload=self._payloads.get(job_hash, empty), job_hash=job_hash)
+
+    # --- outputs
+
+    def _review_content(
+        self, ctx: OutputsContext, event: ev.Output, attempt: Attempt, breaches: list[str]
+    ) -> ReviewedOutput | tuple[str, str]:
+        """Return the recorded review. What follows from hashes is computed again."""
+        try:
+            return content_review.review_content(ctx, event, attempt, breaches)
+        except KeyErased:
+            self.used_recorded = True
+        recorded = next((candidate for candidate in self._events if _is_review(candidate, event.grant_id)), None)
+        if isinstance(recorded, ev.Refused):
+            return recorded.code, recorded.message
+        if not isinstance(recorded, (ev.Result, ev.Quarantined)):
+            return UNREADABLE
+        request = self._requests.get(request_id(event))
+        result = Review(
+            decision="QUARANTINE" if isinstance(recorded, ev.Quarantined) else recorded.output_safety_decision,
+            rule=recorded.rule if recorded.rule != BREACH or breaches else "",
+            details=tuple(recorded.redaction_details),
+            redacted_details=() if request is None else tuple(request.redaction_details),
+            classes=tuple(recorded.classes),
+            reason=recorded.reason or "",
+            mark_contexts=tuple(recorded.mark_contexts),
+        )
+        if isinstance(recorded, ev.Result) and recorded.observed_decision is not None:
+            observed = Review(
+                decision=recorded.observed_decision, rule=recorded.rule, details=tuple(recorded.observed_details)
+            )
+            result = msgspec.structs.replace(result, observed=observed)
+        if breaches:
+            held = content_review.hold_if_breached(result, breaches)
+            result = msgspec.structs.replace(held, details=result.details, redacted_details=result.redacted_details)
+        if result.decision == "ALLOW":
+            return ReviewedOutput(result, event.output, event.output_hash)
+        if result.decision == "REDACT" and isinstance(recorded, ev.Result):
+            return ReviewedOutput(result, _with_key_id(recorded.output, event.output.key_id), recorded.result_hash)
+        if request is None:
+            return UNREADABLE
+        redacted = request.payload if content_review.RELEASE_REDACTED in request.choices else None
+        raw = _with_key_id(request.raw, get_quarantine_key_id(event, request_id(event)))
+        return ReviewedOutput(result, raw=raw, redacted=redacted, shown=request.payload)
+
+    def _release(
+        self, ctx: OutputsContext, event: ev.Resolution, choice: str | None, raw: ev.Sealed, redacted: ev.Sealed | None
+    ) -> review.ReleaseResult:
+        try:
+            return review.release_output(ctx, event, choice, raw, redacted)
+        except KeyErased:
+            results = (
+                result
+                for result in self._iter_events(ev.Result)
+                if result.request_id == event.request_id and result.output
+            )
+            recorded = next(results, None)
+            if recorded is None:
+                raise
+        self.used_recorded = True
+        if choice == review.RELEASE or redacted is None:
+            return "ALLOW", _with_key_id(recorded.output, review.get_release_key_id(raw)), ""
+        stand_in = len(redacted.content) == OVERHEAD_BYTES + len(content_review.EMPTY_PREVIEW)
+        return "REDACT", _with_key_id(recorded.output, redacted.key_id) if stand_in else redacted, recorded.result_hash
+
+    # --- workflows
+
+    def _find_payload_fault(self, ctx: RunContext, event: ev.Trigger) -> tuple[str, str] | None:
+        self.used_recorded = True
+        return None if any(self._iter_events(ev.RunStarted)) else runs.check_trigger_payload(ctx, event)
+
+    def _make_course(self, definition: Any, run: Run, names: NameResolver) -> RunStateMachine:
+        course = _RecordedCourse(definition, run, names)
+        course.recalled = self
+        return course
+
+    def find_branch(self, step: Step) -> Branch | None:
+        """Return the branch that a condition took; None if people were asked."""
+        self.used_recorded = True
+        names = [
+            event.branch for event in self._iter_events(ev.StepChanged) if event.step == step.name and event.branch
+        ]
+        return next((branch for branch in step.branches if branch.name in names[:1]), None)
+
+    def _build_parts(
+        self, now: LoadedRun, step: Step, agent_id: str, job_id: str, step_name: str
+    ) -> effects.IntentParts:
+        self.used_recorded = True
+        recorded = self._intents.get(job_id)
+        if recorded is not None:
+            return effects.IntentParts(recorded.payload, recorded.context, recorded.job_hash, recorded.confidence)
+        reasons = [event.reason or "" for event in self._iter_events(ev.StepChanged) if event.step == step_name]
+        unmade = (
+            reason.removeprefix(effects.INPUT_ERROR_PREFIX)
+            for reason in reasons
+            if reason.startswith(effects.INPUT_ERROR_PREFIX)
+        )
+        raise ExpressionError(next(unmade, ERASED_REASON))
+
+    def _get_shown_payload(
+        self, now: LoadedRun, step: str, agent_id: str, topic: str, request: str
+    ) -> tuple[ev.Sealed, str]:
+        recorded = self._requests.get(request)
+        return (
+            effects.seal_request_payload(now, step, agent_id, topic, request)
+            if recorded is None
+            else (recorded.payload, recorded.job_hash)
+        )
+
+    def _get_output(self, now: LoadedRun, last: str) -> ev.Sealed | None:
+        self.used_recorded = True
+        return next((event.output for event in self._iter_events(ev.RunEnded)), None)
+
+
+class _ErasedPast(facts.AgentHistory, frozen=True, kw_only=True):
+    """An agent's past where payloads are erased."""
+
+    recalled: RecordedAnswers
+
+    def extract_declared_facts(self, action: Action, payload: Any) -> dict[str, FactValue]:
+        if payload is not ERASED_PAYLOAD:
+            return super().extract_declared_facts(action, payload)
+        self.recalled.judged_by_facts = True
+        recorded, booleans = self.recalled.facts, self.recalled.booleans
+        return {name: recorded[name] == 1 if name in booleans else recorded.get(name) for name in action.facts}
+
+    def hash_shape_and_target(self, action: Action, payload: Any) -> tuple[int, int | None]:
+        if payload is not ERASED_PAYLOAD:
+            return super().hash_shape_and_target(action, payload)
+        decision = self.recalled.decision
+        features = [] if decision is None else decision.features
+        # These are bins already. The bin of a bin is the same.
+        return (features[SHAPE], features[TARGET] if features[TARGET_KNOWN] else None) if features else (0, None)
+
+    def count_retry(self, intent: ev.Intent, job: FactFields, payload: Any, action: Action) -> int:
+        if payload is not ERASED_PAYLOAD:
+            return super().count_retry(intent, job, payload, action)
+        job.tries = int(self.recalled.facts.get("retry_count") or 0)
+        return job.tries
+
+    def build_subject(
+        self, intent: ev.Intent, payload: Any, declared: facts.FactValues, computed: dict[str, FactValue]
+    ) -> Subject:
+        recorded = self.recalled.facts
+        computed.update(
+            {name: recorded[name] for name in computed if name in self.recalled.tainted and name in recorded}
+        )
+        base = super().build_subject(intent, payload, declared, computed)
+        decision = self.recalled.decision
+        if payload is not ERASED_PAYLOAD:
+            return base
+        classes = self.policy.output_policy.phrase_classes if self.policy.get_action(intent.topic).phrases else ()
+        tags = set() if decision is None else {tag for tag in decision.risk_tags if tag in classes}
+        reasons = {} if decision is None else _collect_check_reasons(decision)
+        fault = reasons[PAYLOAD_SCHEMA].removeprefix(SCHEMA_REASON_PREFIX) if PAYLOAD_SCHEMA in reasons else None
+        writes_mark, risk_tags = REDACTION_MARK in reasons, tuple(sorted({*base.risk_tags, *tags}))
+        self.recalled.used_recorded = self.recalled.used_recorded or bool(tags) or fault is not None or writes_mark
+        return msgspec.structs.replace(base, fault=fault, writes_mark=writes_mark, risk_tags=risk_tags)
+
+
+class _RecordedCourse(RunStateMachine):
+    """A run whose conditions take the branch that was recorded."""
+
+    recalled: RecordedAnswers
+
+    def select_branch(self, step: Step) -> Branch | None:
+        return self.recalled.find_branch(step)
+
+
+def _collect_check_reasons(decision: ev.Decision) -> dict[str, str]:
+    """Return what the built-in checks of a payload have found, by the name of the check."""
+    rules = [*decision.rules, *([] if decision.observed is None else decision.observed.rules)]
+    return {rule.id: rule.reason or "" for rule in rules if rule.layer == ACTIONS_LAYER}
+
+
+def _is_review(event: ev.Event, grant_id: str) -> bool:
+    if isinstance(event, ev.Refused):
+        return event.ref == grant_id and event.code == "hash_mismatch"
+    return isinstance(event, (ev.Result, ev.Quarantined)) and event.grant_id == grant_id
+
+
+def _with_key_id(sealed: ev.Sealed | None, key_id: str) -> ev.Sealed | None:
+    """Return an envelope from the log with the key id and algorithm that it must have."""
+    return None if sealed is None else msgspec.structs.replace(sealed, key_id=key_id, algorithm=AES_256_GCM)

@@ -1,0 +1,260 @@
+"""The lifecycle of one call: submit, wait, run, report, wait for the review. Shared by `Client` and `AsyncClient`.
+
+A lifecycle is a generator without I/O. It yields what must be done next, and is sent the result or thrown the error.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import logging
+import threading
+import time
+from collections.abc import Collection, Generator
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Any, Final, NamedTuple
+from urllib.parse import quote
+
+from sluicegate.adapters.status import Failed, Refused, Status, Unreported
+from sluicegate.adapters.values import OPAQUE, decode, encode_arguments, restore, to_json
+from sluicegate.schemas.errors import BadPayload, SluicegateError
+from sluicegate.schemas.files.constraints import find_unenforced
+
+POLL_SEC_MAX: Final = 50.0
+TYPES_CHARS_MAX: Final = 60_000
+RELAYED_TRACEPARENT: Final = ContextVar("traceparent", default="")
+"""The trace context of the caller in another process on whose behalf this task runs."""
+LOGGER: Final = logging.getLogger("sluicegate.adapters")
+
+
+class Request(NamedTuple):
+    """A request about a job. ``patience`` multiplies the client's time for retries."""
+
+    method: str
+    path: str
+    given: dict[str, Any]
+    patience: float = 1
+
+
+Lifecycle = Generator[Request | Status, Any, Status]
+"""It yields a request to send, or a permission to run."""
+
+
+def build_job_request(job_id: str, method: str, suffix: str = "", patience: float = 1, **params: Any) -> Request:
+    """Build a request about a job that exists."""
+    return Request(method, f"/v1/jobs/{quote(job_id, safe='')}{suffix}", params, patience)
+
+
+class _OpenCalls:
+    """The objects of this process's calls that have not ended, by job id. Beyond ``count_max`` the oldest are dropped.
+
+    A job without them continues with the data in the log, as it does in another process.
+    """
+
+    def __init__(self, count_max: int) -> None:
+        self._count_max, self._lock = count_max, threading.Lock()
+        self._values: dict[str, Any] = {}
+
+    def put(self, job_id: str, value: Any) -> None:
+        with self._lock:
+            self._values[job_id] = value
+            if len(self._values) > self._count_max:
+                del self._values[next(iter(self._values))]
+
+    def pop(self, job_id: str) -> Any:
+        with self._lock:
+            return self._values.pop(job_id, None)
+
+
+class _Output(NamedTuple):
+    """A tool's output: its original value, the request that reports it as JSON, and what it raised."""
+
+    value: Any
+    report: Request
+    error: Exception | None
+    is_lost: bool = False
+    """Whether the value could not be described, so that the report has only a note."""
+
+
+_WAITING_CALLS: Final = _OpenCalls(1_000)
+_HELD_OUTPUTS: Final = _OpenCalls(32)
+
+
+def _format_output_note(fault: str) -> str:
+    return f"This call has run, but its output {fault}."
+
+
+def _build_error_output(kind: str, message: str) -> dict[str, Any]:
+    return {"error": {"type": kind, "message": message}}
+
+
+class WaitBudget:
+    """How long a call waits from now on, in seconds: for anything, and for a worker."""
+
+    def __init__(self, wait_sec: float, work_sec: float) -> None:
+        self._started, self._wait_sec, self._work_sec = time.monotonic(), wait_sec, work_sec
+
+    def compute_wait_sec(self, status: Status | None = None) -> float:
+        """Return the `wait_sec` of the next request; 0 if there is nothing to wait for, or no time left."""
+        limit_sec = self._wait_sec
+        if status is not None:
+            if status.done or status.state == "permitted":
+                return 0
+            if status.state == "queued" or (status.state == "running" and status.run_by == "worker"):
+                limit_sec = max(limit_sec, self._work_sec)
+        return max(0, min(POLL_SEC_MAX, self._started + limit_sec - time.monotonic()))
+
+
+def poll_pending(job_id: str, budget: WaitBudget) -> Lifecycle:
+    """Wait while a job is ``pending``."""
+    status: Status = yield build_job_request(job_id, "GET", wait_sec=0)
+    while status.pending and (wait_sec := budget.compute_wait_sec(status)):
+        status = yield build_job_request(job_id, "GET", wait_sec=wait_sec)
+    return status
+
+
+def obtain_permission(job_id: str, claim: str, submission: dict[str, Any] | None, budget: WaitBudget) -> Lifecycle:
+    """Drive a job up to its permission. Without a ``submission`` the job must exist. Raises BadPayload."""
+    status: Status
+    local_submission = submission or _WAITING_CALLS.pop(job_id)
+    payload, types = encode_arguments(local_submission["payload"]) if local_submission else (None, None)
+    # The log may hold only the hash of a large argument, so each request has the payload.
+    start_params: dict[str, Any] = {"claim": claim} | ({"payload": payload} if local_submission else {})
+    try:
+        if submission is None:
+            status = yield build_job_request(
+                job_id, "POST", "/start", wait_sec=budget.compute_wait_sec(), **start_params
+            )
+        else:
+            body = submission | start_params | {"job_id": job_id, "wait_sec": budget.compute_wait_sec()}
+            if types is not None:
+                body["payload_types"] = types if len(json.dumps(types)) <= TYPES_CHARS_MAX else OPAQUE
+            status = yield Request("POST", "/v1/jobs", body)
+        while wait_sec := budget.compute_wait_sec(status):
+            status = yield build_job_request(status.job_id, "POST", "/start", wait_sec=wait_sec, **start_params)
+    except (Exception, GeneratorExit):
+        raise
+    except BaseException:  # cancelled, or Ctrl-C
+        with suppress(SluicegateError):
+            yield from _withdraw_cancelled(job_id, claim)
+        raise
+    _WAITING_CALLS.pop(status.job_id)
+    if local_submission and not status.done:
+        _WAITING_CALLS.put(status.job_id, local_submission)
+    return dataclasses.replace(status, submission=local_submission)
+
+
+def run_lifecycle(permitting: Lifecycle, budget: WaitBudget, enforces: Collection[str]) -> Lifecycle:
+    """Drive the whole lifecycle of a job, which begins with `permit`."""
+    status = yield from permitting
+    is_permitted = status.state == "permitted"
+    output: _Output | None = _HELD_OUTPUTS.pop(status.job_id)
+    report_status = None
+    if is_permitted:
+        _WAITING_CALLS.pop(status.job_id)
+        output = yield from _run(status, enforces)
+        status = report_status = yield from _send_report(status.job_id, output.report)
+    if output is None:
+        return status
+    with suppress(SluicegateError):  # the last status says that it has run, which an error would hide
+        while wait_sec := budget.compute_wait_sec(status):
+            status = yield build_job_request(status.job_id, "GET", wait_sec=wait_sec)
+        if status is not report_status and status.is_released:
+            status = yield output.report  # only the response to a report has the parts that are not in the log
+    if not status.done:
+        _HELD_OUTPUTS.put(status.job_id, output)
+    if output.is_lost and status.ok:  # it has succeeded, but no program may take the note for its output
+        status = dataclasses.replace(status, review="withheld", message=str(status.output), output=None)
+    sent = output.report.given["output"] if is_permitted else to_json(output.value)  # it may have changed since
+    value = restore(status.output, sent, output.value, is_output=True)
+    return dataclasses.replace(status, output=value, error=output.error, permitted_here=is_permitted)
+
+
+def _withdraw_cancelled(job_id: str, claim: str) -> Generator[Request, Any, None]:
+    try:
+        yield build_job_request(job_id, "DELETE", patience=0)
+    except Refused as error:
+        # The permission may have been in flight. Without a report it would count against the agent.
+        start_request = build_job_request(job_id, "POST", "/start", 0, claim=claim, wait_sec=0)
+        if error.code == "too_late" and (yield start_request).state == "permitted":
+            yield _build_interruption(job_id, "Cancelled", "the call was cancelled and has not run").report._replace(
+                patience=0
+            )
+
+
+def _build_output(job_id: str, value: Any, error: Exception | None = None, *, interrupted: bool = False) -> _Output:
+    try:
+        document, is_lost = to_json(value), False
+    except Exception as fault:  # noqa: BLE001  # the value's own methods ran; the job must be reported all the same
+        value = document = _format_output_note(
+            f"cannot be reviewed: {fault}" if isinstance(fault, BadPayload) else "is not JSON"
+        )
+        is_lost = True
+    outcome = {"succeeded": error is None and not interrupted, "interrupted": interrupted}
+    # Retry for longer, in case the agent API restarts: an output that is not reported is lost.
+    return _Output(
+        value, build_job_request(job_id, "POST", "/output", 6, output=document, wait_sec=0, **outcome), error, is_lost
+    )
+
+
+def _build_interruption(job_id: str, kind: str, message: str) -> _Output:
+    return _build_output(job_id, _build_error_output(kind, message), interrupted=True)
+
+
+def _restore_arguments(permission: Status) -> Any:
+    """Return the arguments for the tool. Raises BadPayload."""
+    if permission.submission is None:
+        return decode(permission.payload, permission.payload_types)
+    original = permission.submission["payload"]
+    # Encoded again: an object that was changed while the call waited is not what was permitted.
+    return restore(permission.payload, encode_arguments(original)[0], original, is_output=False)
+
+
+def _run(permission: Status, enforces: Collection[str]) -> Generator[Request | Status, Any, _Output]:
+    job_id = permission.job_id
+    if names := ", ".join(find_unenforced(permission.constraints, enforces)):
+        LOGGER.warning("job `%s` has not run; if its tool keeps %s, say so with `enforces`", job_id, names)
+        reason = f"the call has not run: the tool does not enforce {names}"
+        return _build_interruption(job_id, "ConstraintUnenforceable", reason)
+    try:
+        permission = dataclasses.replace(permission, payload=_restore_arguments(permission))
+    except BadPayload as fault:
+        return _build_interruption(job_id, "BadPayload", f"the call has not run: {fault}")
+    try:
+        value = yield permission
+    except Failed as failed:
+        return _build_output(job_id, failed.output, failed, interrupted=failed.interrupted)
+    except Exception as raised:  # noqa: BLE001  # its text is reviewed like any output
+        return _build_output(job_id, _build_error_output(type(raised).__name__, str(raised)), raised)
+    except GeneratorExit:
+        raise
+    except BaseException:
+        with suppress(SluicegateError):
+            yield _build_interruption(job_id, "Cancelled", "the call was cancelled while it ran").report._replace(
+                patience=0
+            )
+        raise
+    return _build_output(job_id, value)
+
+
+def _send_report(job_id: str, report: Request) -> Lifecycle:
+    status: Status
+    try:
+        try:
+            status = yield report
+        except Refused as refused:
+            if refused.status not in (400, 413):
+                raise
+            status = yield report._replace(
+                given=report.given | {"output": _format_output_note(f"cannot be reviewed: {refused}")}
+            )
+    except SluicegateError as failure:
+        raise Unreported(f"job `{job_id}` has run, but its output is not reported: {failure}") from None
+    except GeneratorExit:
+        raise
+    except BaseException:
+        with suppress(SluicegateError):
+            yield report._replace(patience=0)
+        raise
+    return status

@@ -1,0 +1,351 @@
+"""Job operations on behalf of one agent: submit, take a permission, report, withdraw, answer.
+
+A permission is handed out at most once, although API instances share nothing but the log. An API writes `Started` with
+a hash of the caller's *claim*. `outputs` accepts the first start of an attempt and says so in its journal. Only a call
+with that claim gets the permission, from any agent API, and again if the answer was lost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Any, Final, ParamSpec, TypeVar
+
+import msgspec
+
+from sluicegate.api.jobs.backend import Backend
+from sluicegate.api.jobs.job import Job, runner_of
+from sluicegate.clients.grants.attempts import WorkerEvents, check_output
+from sluicegate.clients.grants.checks import describe_revocation, get_grant_scope
+from sluicegate.clients.grants.consumer import find_signature_fault
+from sluicegate.clients.handler.capabilities import OUTPUT
+from sluicegate.clients.handler.frames import ERROR_CHARS_MAX
+from sluicegate.clients.handler.judging import REVOKED, EnforcedLimits, Judgement, Refuse, Start, Wait, judge_grant
+from sluicegate.clients.jobs.intents import build_answer, build_intent
+from sluicegate.clients.jobs.keys import POOL_KEY_TIMEOUT_SEC, create_keyring
+from sluicegate.clients.jobs.outcomes import Outcome
+from sluicegate.schemas.errors import SluicegateError, Unavailable
+from sluicegate.schemas.events import ApiReview, Event, Grant, Refused, Withdrawal
+from sluicegate.schemas.ids import AGENT_POOL, derive_id
+from sluicegate.schemas.payload import SALT_BYTES
+from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.contract.engine import Headers, Out, Record
+from sluicegate.streams.contract.topics import INTENTS, to_kafka_name
+from sluicegate.streams.kafka.client import build_signed_headers
+from sluicegate.streams.keys.folder import load_agent_signer
+
+STEP_SEC_MAX: Final = 10.0
+"""How long a call waits for the gate or `outputs` to answer what it wrote, however short its own wait is."""
+INDEX_LAG_SEC_MAX: Final = 1.0
+"""How long a call waits for what another agent API may have read first."""
+RECHECK_SEC: Final = 1.0
+"""How often a paused grant is checked again."""
+HAND_OUT_MS_MAX: Final = 60_000
+"""How long after the end of its grant a permission that was taken in time may still reach its caller."""
+THREADS_MAX: Final = 4
+"""How many of the agent API's threads one agent may use at a time."""
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Declined(SluicegateError):
+    """A request that cannot be carried out. ``code`` says why in one word; the message says what to do."""
+
+    def __init__(self, code: str, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+def _require_grant(job: Job) -> tuple[Grant, Record]:
+    assert job.grant is not None
+    assert job.grant_record is not None
+    return job.grant, job.grant_record
+
+
+class AgentJobs:
+    """Acts for one agent, with that agent's key, in the agent API's event loop. Raises BadInput without the key file.
+
+    Deadlines are times of `time.monotonic`. Every method may raise Unavailable; it can then be called again.
+    """
+
+    def __init__(self, backend: Backend, agent_id: str) -> None:
+        self._backend, self.agent_id, self.tenant = backend, agent_id, backend.settings.tenant
+        self._signer = load_agent_signer(backend.settings, agent_id)
+        self._keys = create_keyring(backend.settings, self._signer, creates=True, answer_sec_max=POOL_KEY_TIMEOUT_SEC)
+        self._threads = asyncio.Semaphore(THREADS_MAX)
+        self._fault_at_ms = 0
+
+    def get_job(self, job_id: str) -> Job:
+        """Return a job as far as it has been indexed. Its ``job_hash`` is empty if there is no such job."""
+        return Job(self.agent_id, job_id, self._backend.index.get_entries(self.agent_id, job_id), self._keys)
+
+    def find_by_claim(self, claim: str, prefix: str = "") -> Job | None:
+        """Find the last job that was started with this claim and whose id begins with ``prefix``."""
+        job_id = self._backend.index.find_started_by(self.agent_id, runner_of(claim), prefix)
+        return None if job_id is None else self.get_job(job_id)
+
+    def find_last(self, prefix: str) -> Job | None:
+        """Find the job with the greatest id that begins with ``prefix``."""
+        job_id = self._backend.index.find_last(self.agent_id, prefix)
+        return None if job_id is None else self.get_job(job_id)
+
+    def find_last_started(self, prefix: str) -> Job | None:
+        """Find the most recently started job whose id begins with ``prefix``."""
+        job_id = self._backend.index.find_last_started(self.agent_id, prefix)
+        return None if job_id is None else self.get_job(job_id)
+
+    def list_open(self, prefix: str) -> list[Job]:
+        """List the jobs that the gate has not ended and whose ids begin with ``prefix``."""
+        return [self.get_job(job_id) for job_id in self._backend.index.list_open(self.agent_id, prefix)]
+
+    async def wait_until(self, job_id: str, condition: Callable[[Job], object], deadline: float) -> Job:
+        """Wait until ``condition`` is true for the job, or until the deadline. Return the job as it is then."""
+        with self._backend.subscribe(self.agent_id, job_id) as changed:
+            while (
+                not condition(job := self.get_job(job_id))
+                and time.monotonic() < deadline
+                and not self._backend.stopping
+            ):
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(deadline - time.monotonic()):
+                        await changed.wait()
+                changed.clear()
+        return job
+
+    @contextmanager
+    def _recording_faults(self) -> Iterator[None]:
+        """Note when one of our services fails, or is so slow that the caller hangs up. A report may be lost then."""
+        try:
+            yield
+        except (Unavailable, asyncio.CancelledError):
+            self._fault_at_ms = wall_clock.now_ms()
+            raise
+
+    async def _wait_for_step(self, job_id: str, condition: Callable[[Job], object], component: str) -> Job:
+        with self._recording_faults():
+            job = await self.wait_until(job_id, condition, time.monotonic() + STEP_SEC_MAX)
+            if not condition(job):
+                raise Unavailable(f"{component} has not answered about job `{job_id}` within {STEP_SEC_MAX:g} s")
+        return job
+
+    async def wait_for_index(self) -> None:
+        """Wait until an agent API that has just started has read the log."""
+        if not self._backend.ready:
+            await self._wait_for_step("", lambda _: self._backend.ready, "the agent API's index")
+
+    async def require_job(self, job_id: str) -> Job:
+        """Return a job of this agent. Raises Declined, identically whether or not another agent has this id."""
+        job = await self.wait_until(job_id, lambda job: job.job_hash, time.monotonic() + INDEX_LAG_SEC_MAX)
+        if not job.job_hash:
+            raise Declined("unknown_job", "you have no job of this id; a job is forgotten after the idempotency window")
+        return job
+
+    async def get_payload_bytes_max(self) -> int:
+        """Return the largest allowed size of a payload's JSON, in bytes."""
+        return (await self._backend.get_control()).settings.payload_bytes_max - SALT_BYTES
+
+    async def submit(
+        self, job_id: str, topic: str, payload: Any, version: str, traceparent: str, **options: Any
+    ) -> Job:
+        """Submit a job and return it once the gate has accepted it. A job the gate already has is not rewritten.
+
+        Options as in `Agent.submit`. Raises BadInput, BadPayload, RecordTooLarge, or Declined with the gate's code.
+        """
+        options |= {
+            "payload_bytes_max": (await self._backend.get_control()).settings.payload_bytes_max,
+            "keys": self._keys,
+        }
+        agent_args = self._signer, self.tenant, self.agent_id, version
+        intent = await self.run_in_thread(
+            build_intent, *agent_args, topic, payload, job_id=job_id, now_ms=wall_clock.now_ms(), **options
+        )
+        if (job := self.get_job(job_id)).job_hash == intent.job_hash:
+            return job
+        intent.api_fault_at_ms = max(self._fault_at_ms, self._backend.fault_at_ms)
+        trace_headers = (("traceparent", traceparent.encode()),) if traceparent else ()
+        record_id = derive_id("intent", self.agent_id, job_id, intent.job_hash)
+        return await self._send_to_gate(
+            job_id, intent, record_id, lambda job: job.job_hash == intent.job_hash, trace_headers
+        )
+
+    async def _send_to_gate(
+        self, job_id: str, event: Event, record_id: str, condition: Callable[[Job], object], extra: Headers = ()
+    ) -> Job:
+        """Write an event of the agent and wait for its effect. Raises Declined if the gate refuses it."""
+        backend, key, value = self._backend, self.agent_id.encode(), self._backend.codec.encode(event)
+        kafka_topic = to_kafka_name(self.tenant, INTENTS)
+        headers = build_signed_headers(
+            self._signer, kafka_topic, event, record_id, wall_clock.now_ms(), key, value, extra, "api"
+        )
+        position = (await self.run_in_thread(backend.publisher.publish, INTENTS, key, value, headers))[:2]
+        job = await self._wait_for_step(job_id, lambda job: condition(job) or position in backend.replies, "the gate")
+        if condition(job):
+            return job
+        if isinstance(reply := backend.replies.get(position), Refused):
+            raise Declined(reply.code, reply.message)
+        raise Declined("id_reused", f"job id `{job_id}` was used before the agent API was; use a new id")
+
+    async def take_permission(
+        self, job_id: str, claim: str, deadline: float, check_caller: Callable[[], Awaitable[None]]
+    ) -> tuple[Job, Start | None]:
+        """Wait until the job has ended or this claim is permitted to run it. Return the job and any permission.
+
+        ``check_caller`` raises if the caller may no longer have it.
+        """
+        runner = runner_of(claim)
+
+        def is_available(job: Job) -> bool:
+            taken = job.state == "running" and job.runner == runner and job.grant is not None
+            return (job.state == "ready" or taken) and not job.closed
+
+        # A decision and its grant are in two topics: an allowed job is `queued` for a moment.
+        await self.wait_until(
+            job_id, lambda job: not job.by_agent or job.state != "queued", time.monotonic() + RECHECK_SEC
+        )
+        while is_available(
+            job := await self.wait_until(job_id, lambda job: job.has_ended or is_available(job), deadline)
+        ):
+            await check_caller()
+            judgement, (grant, record) = await self._judge(job), _require_grant(job)
+            if job.state == "running" and isinstance(judgement, Start):
+                return job, judgement
+            events = self._create_worker_events(runner)
+            if isinstance(judgement, Start):
+                await self._send_to_outputs(job, events.build_started(grant, record.headers))
+            elif isinstance(judgement, Refuse) and job.state == "ready":
+                await self._send_to_outputs(job, events.build_refused(grant, judgement.code, judgement.message, record))
+            elif time.monotonic() >= deadline or self._backend.stopping:
+                job.state = "paused" if job.state == "ready" else job.state
+                break
+            else:
+                await asyncio.sleep(min(RECHECK_SEC, deadline - time.monotonic()))
+        return job, None
+
+    async def _judge(self, job: Job) -> Judgement:
+        """Judge the job's grant as a worker would."""
+        grant, record = _require_grant(job)
+        members = (await self._backend.get_control()).members
+        if (fault := find_signature_fault(record, self.tenant, self._backend.gates, members)) is not None:
+            return Refuse(*fault)
+        pool_args: dict[str, Any] = {"tenant": self.tenant, "pool": AGENT_POOL, "keys": self._keys}
+        at_ms = wall_clock.now_ms() - (HAND_OUT_MS_MAX if job.state == "running" else 0)
+        judgement = await self.run_in_thread(judge_grant, grant, at_ms, (), None, **pool_args)
+        control = await self._backend.get_control()  # last, because asking for the key may take time
+        if (revoked := describe_revocation(grant, control)) is not None:
+            return Refuse(REVOKED, revoked)
+        return judgement if (paused := control.find_pause(*get_grant_scope(grant))) is None else Wait(paused)
+
+    async def decrypt_payload(self, job: Job) -> Any:
+        """Decrypt the payload that was permitted. The job must have a ``grant``."""
+        return json.loads((await self.run_in_thread(self._keys.open, _require_grant(job)[0].payload))[0])
+
+    async def decrypt_context(self, job: Job) -> Any:
+        """Decrypt the submitted context; None if there is none. The job must have a ``grant``."""
+        sealed = _require_grant(job)[0].context
+        return None if sealed is None else json.loads((await self.run_in_thread(self._keys.open, sealed))[0])
+
+    async def permitted(self, job_id: str) -> Job:
+        """Return the job if its permission was handed out. Raises Declined otherwise."""
+
+        def is_permitted(job: Job) -> bool:
+            return job.grant is not None and job.runner is not None
+
+        await self.require_job(job_id)
+        job = await self.wait_until(job_id, is_permitted, time.monotonic() + INDEX_LAG_SEC_MAX)
+        if not is_permitted(job):
+            raise Declined("not_permitted", "you have no permission to run this job; report only what was `permitted`")
+        return job
+
+    async def report(
+        self,
+        job_id: str,
+        content: bytes,
+        *,
+        succeeded: bool,
+        interrupted: bool = False,
+        size_bytes: int = 0,
+        review: ApiReview | None = None,
+    ) -> Job:
+        """Report the JSON that a job returned; only the first report counts. Raises Declined without a permission.
+
+        If the content is a summary, ``size_bytes`` is the size of the whole output, and ``review`` that of its text.
+        """
+        job = await self.permitted(job_id)
+        if not job.accepts_report(wall_clock.now_ms()):
+            return job
+        (grant, record), events = _require_grant(job), self._create_worker_events(job.runner or "")
+        # A worker does not count the text of an error either.
+        is_error = not succeeded and max(len(content), size_bytes) <= ERROR_CHARS_MAX
+        terms = EnforcedLimits(output_bytes_max=None if is_error else json.loads(grant.constraints).get(OUTPUT))
+        result = await self.run_in_thread(check_output, grant, content, terms, size_bytes)
+        if result.succeeded:
+            result = msgspec.structs.replace(result, succeeded=succeeded, interrupted=interrupted, api_review=review)
+        breaches = [events.build_breached(grant, 1, breach, record.headers) for breach in result.breaches]
+        outs = await self.run_in_thread(
+            events.build_output, result, record.headers, [breach.constraint for breach in result.breaches]
+        )
+        return await self._send_to_outputs(job, *breaches, *outs)
+
+    async def withdraw(self, job_id: str) -> Job:
+        """End a job that has not started. One that has ended stays as it is. Raises Declined if it is too late."""
+        job, open_states = await self.require_job(job_id), ("paused", "waiting")
+        event = Withdrawal(job_id=job_id, agent_id=self.agent_id)
+        record_id = derive_id("withdrawal", self.agent_id, job_id)
+        while job.state in open_states or (job.by_agent and job.state in ("queued", "ready")):
+            if job.state in open_states:  # also after a grant has lapsed
+                job = await self._send_to_gate(job_id, event, record_id, lambda job: job.state not in open_states)
+            elif job.state == "ready":
+                (grant, record), events = _require_grant(job), self._create_worker_events(AGENT_POOL)
+                refusal = events.build_refused(grant, REVOKED, "the agent withdrew the job", record)
+                job = await self._send_to_outputs(job, refusal)
+            else:
+                job = await self._wait_for_step(job_id, lambda job: job.state != "queued", "the gate")
+        if not job.has_ended:
+            raise Declined("too_late", "the job has started or is about to; wait for its result")
+        return job
+
+    async def answer(self, job_id: str, answer: Any) -> Job:
+        """Answer a reviewer's open question. Raises Declined if there is none, or RecordTooLarge."""
+        question = (await self.require_job(job_id)).fold.question
+        if question is None:
+            raise Declined("no_question", "no reviewer waits for an answer about this job; see `reviewer_question`")
+        agent_args = self._signer, self.tenant, self.agent_id
+        event = await self.run_in_thread(
+            build_answer, *agent_args, question, answer, keys=self._keys, now_ms=wall_clock.now_ms()
+        )
+        record_id = derive_id("answer", self.agent_id, question.question_id)
+        return await self._send_to_gate(job_id, event, record_id, lambda job: job.fold.question != question)
+
+    async def get_outcome(self, job: Job) -> Outcome | None:
+        """Return how a job ended, with its decrypted result; None if it has not ended."""
+        return await self.run_in_thread(lambda: job.fold.outcome) if job.has_ended else None
+
+    def _create_worker_events(self, runner: str) -> WorkerEvents:
+        events = WorkerEvents(self._backend.codec, runner, self._keys, self.tenant)
+        events.set_signer(self._backend.pool_signer, wall_clock.now_ms)
+        return events
+
+    async def _send_to_outputs(self, job: Job, *outs: Out) -> Job:
+        """Publish these worker events, and wait until the job's state has changed."""
+        publish = self._backend.publisher.publish
+        await self.run_in_thread(lambda: [publish(*msgspec.structs.astuple(out)) for out in outs])
+
+        def has_changed(current: Job) -> bool:
+            if job.runner is not None:  # a report; the time for it may end while it is under way
+                return current.succeeded is not None
+            return (current.state, current.grant) != (job.state, job.grant)
+
+        return await self._wait_for_step(job.job_id, has_changed, "outputs")
+
+    async def run_in_thread(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Run a blocking or slow function in one of this agent's threads, so that other agents are not delayed."""
+        await self._threads.acquire()
+        future = asyncio.get_running_loop().run_in_executor(self._backend.threads, partial(function, *args, **kwargs))
+        future.add_done_callback(lambda _: self._threads.release())  # a thread goes on when its caller hangs up
+        with self._recording_faults():
+            return await asyncio.shield(future)

@@ -1,0 +1,119 @@
+"""Convert the inputs and outputs of an agent's own tools to a form that the log can hold, and back. Pure.
+
+The log takes strict JSON of less than a megabyte. So a binary part becomes its summary, NaN a text, and half a
+surrogate pair a character for private use. The agent API undoes this in its answer.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
+
+from sluicegate.clients.jobs.strict_json import to_json_bytes
+from sluicegate.policies.output.binary import SUMMARY, summarize, summarize_binary
+from sluicegate.policies.output.detectors import Detectors
+from sluicegate.policies.output.redaction import REDACTED
+from sluicegate.policies.parsing.json_paths import iter_strings
+
+TEXT: Final = "text/plain"
+_NUMBER_MARKER: Final = "\U0010f7ff"
+_NON_FINITE_NUMBERS: Final = {json.dumps(number) + _NUMBER_MARKER: number for number in (math.nan, math.inf, -math.inf)}
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+_PRIVATE_USE: Final = re.compile("[\U0010f800-\U0010ffff]")
+_SURROGATE_SHIFT: Final = 0x10F800 - 0xD800
+
+
+class LoggableValue(NamedTuple):
+    """A value as the log holds it. ``parts`` has the strings that were left out, by their summaries."""
+
+    content: bytes
+    parts: Mapping[str, Any]
+    has_surrogates: bool = False
+
+
+def _map_leaves(value: Any, convert: Callable[[Any], Any], convert_key: Callable[[str], str]) -> Any:
+    if isinstance(value, dict):
+        return {convert_key(key): _map_leaves(part, convert, convert_key) for key, part in value.items()}
+    return [_map_leaves(part, convert, convert_key) for part in value] if isinstance(value, list) else convert(value)
+
+
+def make_loggable(value: Any, shorten: Callable[[str], str | None] = lambda _: None) -> LoggableValue:
+    """Convert a value for the log. ``shorten`` returns the summary of a string to leave out. Raises BadPayload."""
+    parts: dict[str, str] = {}
+    surrogates = 0
+
+    def hide_surrogates(text: str) -> str:
+        nonlocal surrogates
+        text, count = (
+            (text, 0) if text.isascii() else _SURROGATE.subn(lambda half: chr(ord(half[0]) + _SURROGATE_SHIFT), text)
+        )
+        surrogates += count
+        return text
+
+    def convert(leaf: Any) -> Any:
+        if isinstance(leaf, float) and not math.isfinite(leaf):
+            return json.dumps(leaf) + _NUMBER_MARKER
+        if not isinstance(leaf, str):
+            return leaf
+        text = hide_surrogates(leaf)
+        if (summary := shorten(text)) is None:
+            return text
+        while parts.setdefault(summary, leaf) != leaf:  # the same file as base64 and as a data URL
+            summary += " "
+        return summary
+
+    content = to_json_bytes(_map_leaves(value, convert, hide_surrogates))
+    return LoggableValue(content, parts, surrogates > 0)
+
+
+def make_output_loggable(output: Any, detectors: Detectors) -> LoggableValue:
+    """Convert an output for the log, replacing its binary parts with summaries."""
+    return make_loggable(output, lambda text: summarize_binary(text, detectors))
+
+
+def make_payload_loggable(payload: Any, bytes_max: int, detectors: Detectors, *, is_observed: bool) -> LoggableValue:
+    """Convert a payload for the log, without its binary parts if above ``bytes_max``. It may still be too large.
+
+    People and rules must see all text of what they allow. So text is left out only if the call ``is_observed``.
+    """
+    loggable = make_loggable(payload)
+    if len(loggable.content) > bytes_max:
+        loggable = make_output_loggable(payload, detectors)
+    if len(loggable.content) > bytes_max and is_observed:
+        loggable = make_loggable(payload, lambda text: summarize(text.encode(), TEXT) if len(text) > 1_000 else None)
+    if len(loggable.content) > bytes_max and is_observed:
+        summary = summarize(loggable.content, "application/json")
+        loggable = LoggableValue(to_json_bytes(summary), {summary: payload})
+    return loggable
+
+
+def restore(logged: Any, sent: LoggableValue | None) -> Any:
+    """Put back into a logged value the parts that were left out. ``sent`` has them, or is None if unknown.
+
+    A binary part is not restored if review found something in its text.
+    """
+    parts = {} if sent is None else sent.parts
+    summaries = {summary.partition("]")[0] for summary in parts}
+
+    def show_surrogates(text: str) -> str:
+        is_exact = text.isascii() or (sent is not None and not sent.has_surrogates)
+        return text if is_exact else _PRIVATE_USE.sub(lambda half: chr(ord(half[0]) - _SURROGATE_SHIFT), text)
+
+    def convert(leaf: Any) -> Any:
+        if not isinstance(leaf, str):
+            return leaf
+        if leaf in parts:
+            return parts[leaf]
+        if SUMMARY.match(leaf) and leaf.partition("]")[0] in summaries:
+            return REDACTED
+        return _NON_FINITE_NUMBERS[leaf] if leaf in _NON_FINITE_NUMBERS else show_surrogates(leaf)
+
+    return _map_leaves(logged, convert, show_surrogates)
+
+
+def has_summary(value: Any) -> bool:
+    """Whether a part of a value is still left out."""
+    return any(SUMMARY.match(text) for _, text in iter_strings(value))

@@ -1,0 +1,98 @@
+"""The audit report as one HTML page to print and sign, without scripts or links."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from importlib import resources
+from typing import TYPE_CHECKING, Any, Final
+
+from sluicegate.cli.audit import report as words
+from sluicegate.schemas.formatting import (
+    format_count,
+    format_lower_bound,
+    format_percent,
+    format_time,
+    format_upper_bound,
+)
+from sluicegate.schemas.safe_text import escape_line
+
+if TYPE_CHECKING:
+    from jinja2 import Template
+
+    from sluicegate.processors.reports.allocation import Allocation
+    from sluicegate.processors.reports.audit import AuditReport
+
+TEMPLATE: Final = "audit_report.html"
+ENTRIES_MAX: Final = 500
+"""How many entries of one list are on the page; --json has all."""
+TEXT_CHARS_MAX: Final = 2_000
+"""How much of one text is on the page."""
+SCALE_LEFT: Final = 170
+SCALE: Final = 320
+"""Where the scale of a plot begins, and its length."""
+
+
+def render_report(audit_report: AuditReport, *, source: str, tenant: str) -> str:
+    """Render the HTML. ``source`` says where the log was read from. Untrusted text is escaped and made visible."""
+    template = load_template(
+        TEMPLATE,
+        when=format_time,
+        percent=_with_no_break_percent(format_percent),
+        at_least=_with_no_break_percent(format_lower_bound),
+        at_most=_with_no_break_percent(format_upper_bound),
+        counted=format_count,
+        lasted=words.format_span,
+        thousands=lambda number: "never" if number is None else f"{number:,}",
+        weight=lambda number: "-" if number is None else f"{number:.4f}",
+        across=lambda value, top: round(SCALE_LEFT + SCALE * value / top, 1) if top else SCALE_LEFT,
+    )
+    return template.render(
+        report=audit_report,
+        evidence=audit_report.evidence,
+        source=source,
+        tenant=tenant,
+        meaning=_with_no_break_percent(words.describe_rate),
+        caution=words.describe_open_samples,
+        reviewed=words.REVIEW_TEXTS,
+        advice=build_sampling_advice(audit_report.allocation, audit_report.agent_id),
+        tables=(("agent", audit_report.agents), ("topic", audit_report.topics), ("stratum", audit_report.strata)),
+        entries_max=ENTRIES_MAX,
+    )
+
+
+def load_template(name: str, **filters: Callable[..., Any]) -> Template:
+    """Load a template of this package. It escapes HTML and makes invisible characters visible."""
+    from jinja2 import Environment, StrictUndefined
+
+    environment = Environment(
+        autoescape=True, undefined=StrictUndefined, finalize=_escape_value, trim_blocks=True, lstrip_blocks=True
+    )
+    environment.filters.update(filters)
+    return environment.from_string((resources.files("sluicegate.cli") / "templates" / name).read_text(encoding="utf-8"))
+
+
+def _with_no_break_percent(formatter: Callable[..., str]) -> Callable[..., str]:
+    """Wrap a formatter so that its text has a no-break space before `%`."""
+    return lambda *args: formatter(*args).replace(" %", "\N{NO-BREAK SPACE}%")
+
+
+def _escape_value(value: Any) -> Any:
+    """Escape invisible characters in a string; markup comes only from the template's own macros."""
+    return escape_line(value, TEXT_CHARS_MAX) if type(value) is str else value
+
+
+def build_sampling_advice(allocation: Allocation, agent_id: str | None) -> list[str]:
+    """What to know before writing the suggested sampling weights; ``agent_id`` if the report covers only that agent."""
+    if allocation.sampling_rate is None:
+        return (
+            []
+            if allocation.stratified
+            else ["the active policy does not sample by stratum, so there are no weights to write"]
+        )
+    lines = [f"write audit.sampling.rate: {allocation.sampling_rate:g} with these weights; other tags keep their rates"]
+    if allocation.normalised:
+        lines.append("the policy scales the rates to the mix of jobs, so only the ratios of the weights count")
+    lines.append("a job with several weighted tags counts for the heaviest tag, so new weights may move it")
+    if agent_id is not None:
+        lines.append("weights apply to all agents: make this report without --agent before you write any")
+    return lines

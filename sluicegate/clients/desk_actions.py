@@ -1,0 +1,274 @@
+"""What reviewers do besides deciding: claim, hand over, snooze, escalate, ask the agent, take breaks, delegate."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from sluicegate.clients.desk.request import VerdictAnswer
+from sluicegate.clients.desk.view import DeskView
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.events import Duty, DutyWord, Handling, HandlingWord, Verdict, Viewed
+from sluicegate.schemas.ids import derive_id
+from sluicegate.streams.contract.wall_clock import now_ms
+from sluicegate.streams.kafka.client import RecordMetadata
+from sluicegate.streams.keys.identity import Signer
+
+WAIT_SEC: Final = 55.0
+LOOKS_MAX: Final = 100_000
+"""How many of its recorded accesses (`look`) a client remembers."""
+
+
+class DeskActions:
+    """The base of `Reviewer`. Every method returns the desk's answer: check its ``status``."""
+
+    def __init__(self, view: DeskView, person_id: str, signer: Signer) -> None:
+        self.desk_view, self.person_id = view, person_id
+        self._signer = signer
+        self._recorded_looks: set[tuple[str, bool]] = set()
+
+    def claim(self, request_id: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
+        """Claim a request for some minutes. Claim it again to renew that.
+
+        Args:
+            request_id: The id of the request.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; its `until_ms` is the end of the claim.
+        """
+        return self._send_handling(request_id, "claim", timeout_sec)
+
+    def release_claim(self, request_id: str, person: str | None = None, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
+        """End your claim.
+
+        Args:
+            request_id: The id of the request.
+            person: For a lead: the person whose claim to end.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
+        return self._send_handling(request_id, "release", timeout_sec, to=person)
+
+    def hand_over(self, request_id: str, to: str, note: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
+        """Hand a claimed request over to another person.
+
+        Args:
+            request_id: The id of the request.
+            to: The id of that person.
+            note: What they should know.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
+        return self._send_handling(request_id, "hand_over", timeout_sec, to=to, note=note)
+
+    def snooze(self, request_id: str, until_ms: int, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
+        """End your claim, and do not be offered the request for some time.
+
+        Args:
+            request_id: The id of the request.
+            until_ms: Until when, in milliseconds since the epoch; before the request's deadline.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
+        return self._send_handling(request_id, "snooze", timeout_sec, until_ms=until_ms)
+
+    def look(self, request_id: str, shown_ms: int | None = None, *, whole: bool = False, once: bool = False) -> None:
+        """Record that you are given a request's texts. It waits for Kafka, but not for the desk.
+
+        Args:
+            request_id: The id of the request.
+            shown_ms: For how many milliseconds it was open, when you close it.
+            whole: Whether you are given all its texts.
+            once: Write nothing if this client has recorded as much before.
+
+        Raises:
+            Unavailable: Kafka does not answer. Show nothing then.
+        """
+        if once and not self._recorded_looks.isdisjoint({(request_id, whole), (request_id, True)}):
+            return
+        self._send_handling(request_id, "look", 0, shown_ms=shown_ms, whole=whole)
+        if len(self._recorded_looks) >= LOOKS_MAX:
+            self._recorded_looks.clear()
+        self._recorded_looks.add((request_id, whole))
+
+    def extend(self, request_id: str, until_ms: int, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
+        """Extend the deadline of a request.
+
+        Args:
+            request_id: The id of the request.
+            until_ms: The new deadline, in milliseconds since the epoch; at most `Request.latest_ms`.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
+        return self._send_handling(request_id, "extend", timeout_sec, until_ms=until_ms)
+
+    def escalate(self, request_id: str, note: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
+        """Escalate a request to the next queue now.
+
+        Args:
+            request_id: The id of the request.
+            note: What the people there should know.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+
+        Raises:
+            BadInput: The note is empty.
+        """
+        _require_text(note, "an escalation needs a note for the people who get the request")
+        return self._send_handling(request_id, "escalate", timeout_sec, note=note)
+
+    def ask(self, request_id: str, question: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
+        """Ask the agent. Its answer appears in `Request.inquiries`.
+
+        Args:
+            request_id: The id of the request.
+            question: What you want to know.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+
+        Raises:
+            BadInput: The question is empty.
+        """
+        _require_text(question, "the question is empty")
+        return self._send_handling(request_id, "ask", timeout_sec, note=question)
+
+    def rest(
+        self, until_ms: int, reason: str | None = None, person: str | None = None, timeout_sec: float = WAIT_SEC
+    ) -> VerdictAnswer:
+        """Take a break, in which you get no new requests.
+
+        Args:
+            until_ms: Its end, in milliseconds since the epoch.
+            reason: Why; the log keeps it.
+            person: For a lead: the person who takes the break.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
+        return self._send_duty("rest", person, timeout_sec, until_ms=until_ms, reason=reason)
+
+    def back(self, person: str | None = None, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
+        """End the break. One that follows many approvals ends by itself.
+
+        Args:
+            person: For a lead: the person whose break ends.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
+        return self._send_duty("back", person, timeout_sec)
+
+    def delegate(
+        self, to: str, until_ms: int, queues: Sequence[str] = (), timeout_sec: float = WAIT_SEC
+    ) -> VerdictAnswer:
+        """Let somebody decide in your place.
+
+        Args:
+            to: The id of that person.
+            until_ms: Until when, in milliseconds since the epoch.
+            queues: In which queues; by default in all.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
+        return self._send_duty("delegate", None, timeout_sec, to=to, until_ms=until_ms, queues=queues)
+
+    def undelegate(self, to: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
+        """End a delegation.
+
+        Args:
+            to: The id of the person who decides in your place.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+        """
+        return self._send_duty("undelegate", None, timeout_sec, to=to)
+
+    def _send_handling(
+        self,
+        request_id: str,
+        action: HandlingWord,
+        timeout_sec: float,
+        *,
+        to: str | None = None,
+        note: str | None = None,
+        until_ms: int | None = None,
+        shown_ms: int | None = None,
+        whole: bool = False,
+    ) -> VerdictAnswer:
+        at_ms = now_ms()
+        handling = Handling(
+            handling_id=derive_id("handling", request_id, self.person_id, at_ms, action),
+            request_id=request_id,
+            desk=self.desk_view.desk,
+            word=action,
+            to=to,
+            note=note,
+            until_ms=until_ms,
+            shown_ms=shown_ms,
+            whole=whole,
+        )
+        return self._send(handling, handling.handling_id, request_id, at_ms, timeout_sec)
+
+    def _send_duty(
+        self,
+        action: DutyWord,
+        person: str | None,
+        timeout_sec: float,
+        *,
+        to: str | None = None,
+        until_ms: int | None = None,
+        queues: Sequence[str] = (),
+        reason: str | None = None,
+    ) -> VerdictAnswer:
+        at_ms, person_id = now_ms(), person or self.person_id
+        duty = Duty(
+            duty_id=derive_id("duty", person_id, self.person_id, at_ms, action),
+            desk=self.desk_view.desk,
+            word=action,
+            person=person_id,
+            to=to,
+            queues=list(queues),
+            until_ms=until_ms,
+            reason=reason,
+        )
+        return self._send(duty, duty.duty_id, "", at_ms, timeout_sec)
+
+    def _send(
+        self, event: Verdict | Viewed | Handling | Duty, event_id: str, request_id: str, at_ms: int, timeout_sec: float
+    ) -> VerdictAnswer:
+        published = self.desk_view.say(self._signer, event, event_id, at_ms)
+        return self._await_answer(published, event_id, request_id, timeout_sec)
+
+    def _await_answer(
+        self, published: RecordMetadata, event_id: str, request_id: str, timeout_sec: float
+    ) -> VerdictAnswer:
+        answer = self.desk_view.await_answer(published, timeout_sec)
+        if answer is not None:
+            return msgspec.structs.replace(answer, request_id=request_id, verdict_id=event_id)
+        message = f"no answer within {timeout_sec:g} s; it is stored and will be processed when the desk runs"
+        return VerdictAnswer(request_id=request_id, verdict_id=event_id, status="unanswered", message=message)
+
+
+def _require_text(text: str, message: str) -> None:
+    if not text.strip():
+        raise BadInput(message)

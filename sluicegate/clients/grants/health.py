@@ -1,0 +1,61 @@
+"""Health probes and SIGTERM handling for a worker process."""
+
+from __future__ import annotations
+
+import signal
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import TYPE_CHECKING, Final
+
+from sluicegate.streams.control.reader import ControlReader
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+READY_STALL_SEC_MAX: Final = 5.0
+"""A worker is not ready if its loop stalls for longer than this, or if its control state is older."""
+LIVE_STALL_SEC_MAX: Final = 300.0
+"""A worker whose loop stalls for this long is not live. Every wait for Kafka is much shorter."""
+
+
+class WorkerHealth:
+    """Tracks the readiness and liveness of a worker's loop. Setting ``stopping`` tells the worker to stop."""
+
+    def __init__(self, settings: Settings, worker_id: str, jobs_max: int, stopping: threading.Event) -> None:
+        self._settings, self._worker_id, self._jobs_max, self._stopping = settings, worker_id, jobs_max, stopping
+        self.record_tick()
+
+    def record_tick(self, control: object = None, running: int = 0, *, assigned: bool = False) -> None:
+        """Record one iteration of the loop with ``running`` jobs; without arguments, that the worker connects."""
+        is_stale = isinstance(control, ControlReader) and control.age_ms > READY_STALL_SEC_MAX * 1000
+        self._last_tick_at, self._connected, self._running = time.monotonic(), assigned and not is_stale, running
+
+    @contextmanager
+    def as_process(self) -> Iterator[None]:
+        """In the main thread: stop at SIGTERM, unless the program handles it, and serve `metrics_port` if it is set.
+
+        Raises Unavailable if that port is taken.
+        """
+        with ExitStack() as stack:
+            if threading.current_thread() is threading.main_thread():
+                if signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
+                    signal.signal(signal.SIGTERM, lambda *_: self._stopping.set())
+                    stack.callback(signal.signal, signal.SIGTERM, signal.SIG_DFL)
+                if self._settings.metrics_port:
+                    self._start_server(stack)
+            yield
+
+    def _start_server(self, stack: ExitStack) -> None:
+        from sluicegate.streams.process.health import Health, HealthServer
+
+        def health() -> Health:
+            stalled_sec = time.monotonic() - self._last_tick_at
+            ready = self._connected and stalled_sec <= READY_STALL_SEC_MAX and not self._stopping.is_set()
+            return Health(
+                ready, {"running_jobs": self._running, "jobs_max": self._jobs_max}, stalled_sec <= LIVE_STALL_SEC_MAX
+            )
+
+        labels = {"application": "worker", "instance": self._worker_id, "tenant": self._settings.tenant}
+        stack.enter_context(HealthServer(health, labels, self._settings.metrics_port, self._settings.metrics_host))

@@ -1,0 +1,196 @@
+"""A thread that reads one agent's partitions of `job.decisions` and `job.results`, and dispatches the events."""
+
+from __future__ import annotations
+
+import logging
+import queue
+import threading
+import weakref
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, Protocol
+
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import SluicegateError, Unavailable, Undecodable
+from sluicegate.schemas.events import Cause, Closed, Event, Result
+from sluicegate.streams.contract.topics import DECISIONS, RESULTS
+from sluicegate.streams.kafka.client import POLL_SEC, Tail
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+SEARCH_WINDOW_FIRST: Final = 2_000
+"""How many records a backward search for an older event reads first; each further window is ten times larger."""
+
+_LOGGER: Final = logging.getLogger("sluicegate.clients")
+
+
+class JobListener(Protocol):
+    """Receives the events of one job."""
+
+    job_id: str
+
+    def see(self, event: Event) -> None: ...
+
+    def fail(self, error: SluicegateError) -> None: ...
+
+
+class AgentEventReader:
+    """Passes each event of the agent to the listeners of its job.
+
+    The constructor connects to Kafka and raises LoginRefused, NotPermitted or Unavailable. A later error that ends the
+    thread is passed to every listener.
+    """
+
+    def __init__(self, settings: Settings, user: str, agent_id: str, codec: Codec) -> None:
+        self._settings, self._user, self._agent_id, self._codec = settings, user, agent_id, codec
+        self._key = agent_id.encode()
+        self._listeners: dict[str, weakref.WeakSet[JobListener]] = {}
+        self._lock = threading.Lock()
+        self._rewind_requests: queue.SimpleQueue[tuple[dict[str, int], Callable[[], None]]] = queue.SimpleQueue()
+        self._catching_up: list[tuple[dict[tuple[str, int], int], Callable[[], None]]] = []
+        """For each rewind: where the log ended then, and whom to tell when that is reached."""
+        self._released_job_ids: queue.SimpleQueue[str] = queue.SimpleQueue()
+        """Jobs that lost a listener. The garbage collector adds them, so this takes no lock."""
+        self._closing = threading.Event()
+        self.failure: SluicegateError | None = None
+        self._tail = self._open_tail()
+        self._thread = threading.Thread(target=self._run, name=f"answers {agent_id}", daemon=True)
+        self._thread.start()
+
+    def _open_tail(self) -> Tail:
+        return Tail(self._settings, self._user, (DECISIONS, RESULTS), start="end", key=self._key)
+
+    def positions(self) -> tuple[int, int]:
+        """Return the next offsets to read, of `job.decisions` and `job.results`."""
+        offsets = {topic: offset for (topic, _), offset in self._tail.positions().items()}
+        return offsets[DECISIONS], offsets[RESULTS]
+
+    def add_listener(self, listener: JobListener) -> None:
+        """Pass the events of its job to ``listener`` from now on."""
+        with self._lock:
+            self._listeners.setdefault(listener.job_id, weakref.WeakSet()).add(listener)
+        weakref.finalize(listener, self._released_job_ids.put, listener.job_id)
+        if self.failure is not None:
+            listener.fail(self.failure)
+
+    def rewind(self, decisions_from: int, results_from: int, caught_up: Callable[[], None]) -> None:
+        """Read again from these offsets; listeners may get the same event twice."""
+        self._rewind_requests.put(({DECISIONS: decisions_from, RESULTS: results_from}, caught_up))
+
+    def _drop_released_jobs(self) -> None:
+        while not self._released_job_ids.empty():
+            job_id = self._released_job_ids.get()
+            with self._lock:
+                if not list(self._listeners.get(job_id, ())):
+                    self._listeners.pop(job_id, None)
+
+    def close(self) -> None:
+        """End the thread and close the connection."""
+        self._closing.set()
+        self._thread.join()
+
+    def _run(self) -> None:
+        try:
+            while not self._closing.is_set():
+                self._apply_rewinds()
+                self._drop_released_jobs()
+                for record in self._tail.poll(POLL_SEC):
+                    if record.key == self._key:
+                        self._dispatch(record.value)
+                self._report_caught_up()
+        except Exception as error:  # noqa: BLE001  # every listener must get the error, whatever it is
+            text = f"cannot read the answers of agent `{self._agent_id}` any more ({type(error).__name__}: {error})"
+            self.failure = error if isinstance(error, SluicegateError) else Unavailable(f"{text}; call `resume`")
+            for listener in self._list_listeners():
+                listener.fail(self.failure)
+        finally:
+            self._tail.close()
+
+    def _apply_rewinds(self) -> None:
+        wanted: dict[str, int] = {}
+        callbacks = []
+        while not self._rewind_requests.empty():
+            offsets, caught_up = self._rewind_requests.get()
+            wanted = {topic: min(offset, wanted.get(topic, offset)) for topic, offset in offsets.items()}
+            callbacks.append(caught_up)
+        if callbacks:
+            # The reader began at the end of the log. Unless it is catching up already, it is still there.
+            ends = self._tail.positions()
+            for earlier_ends, _ in self._catching_up:
+                ends = {place: max(end, earlier_ends[place]) for place, end in ends.items()}
+            self._catching_up += [(ends, caught_up) for caught_up in callbacks]
+            for topic, partition in ends:
+                self._tail.rewind(topic, partition, wanted[topic])
+
+    def _report_caught_up(self) -> None:
+        while self._catching_up:
+            (ends, caught_up), positions = self._catching_up[0], self._tail.positions()
+            if any(positions[place] < end for place, end in ends.items()):
+                return
+            del self._catching_up[0]
+            caught_up()
+
+    def _list_listeners(self) -> list[JobListener]:
+        with self._lock:
+            return [listener for job_listeners in self._listeners.values() for listener in job_listeners]
+
+    def _dispatch(self, value: bytes) -> None:
+        try:
+            event = self._codec.decode(value)
+        except Undecodable as error:  # an event of a newer version; go on with the events this one knows
+            _LOGGER.warning("skipped an event that this version cannot read: %s", error)
+            return
+        with self._lock:
+            listeners = list(self._listeners.get(getattr(event, "job_id", None) or "", ()))
+        for listener in listeners:
+            listener.see(event)
+
+    def find_closed(self, job_id: str, submission_seq: int) -> Closed | None:
+        """Search the log backwards for the latest `Closed` event of a job, on a separate connection."""
+
+        def matches(event: Event) -> bool:
+            wanted = (self._agent_id, job_id, submission_seq)
+            return isinstance(event, Closed) and (event.agent_id, event.job_id, event.submission_seq) == wanted
+
+        tail = self._open_tail()
+        try:
+            partition = next(part for topic, part in tail.positions() if topic == DECISIONS)
+            low, upper = tail.fetch_offset_range(DECISIONS, partition)
+            window = SEARCH_WINDOW_FIRST
+            while upper > low:
+                first = max(low, upper - window)
+                closed = self._find_last(DECISIONS, partition, first, upper, matches)
+                if isinstance(closed, Closed):
+                    return closed
+                upper, window = first, window * 10
+        finally:
+            tail.close()
+        return None
+
+    def fetch_result(self, cause: Cause, job_id: str) -> Result | None:
+        """Fetch the `Result` at the offset of ``cause``. Return None unless it belongs to the job."""
+
+        def matches(event: Event) -> bool:
+            return isinstance(event, Result) and event.job_id == job_id and event.agent_id == self._agent_id
+
+        result = self._find_last(RESULTS, cause.partition, cause.offset, cause.offset + 1, matches)
+        return result if isinstance(result, Result) else None
+
+    def _find_last(
+        self, topic: str, partition: int, first: int, end: int, matches: Callable[[Event], bool]
+    ) -> Event | None:
+        """Return the last committed event in [first, end) that matches, or None."""
+        start = {(topic, partition): first}
+        tail = Tail(self._settings, self._user, (), start=start, once=True)
+        last_match: Event | None = None
+        try:
+            while not tail.is_at_end() and not self._closing.is_set():
+                for record in tail.poll(POLL_SEC):
+                    if record.offset >= end:
+                        return last_match
+                    if record.key == self._key:
+                        event = self._codec.decode_or_none(record.value)
+                        last_match = event if event is not None and matches(event) else last_match
+        finally:
+            tail.close()
+        return last_match

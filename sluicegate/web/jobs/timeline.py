@@ -1,0 +1,125 @@
+"""The timeline of a job, in the user's language. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from sluicegate.web.index.job_details import JobDetails
+from sluicegate.web.index.search import Job
+from sluicegate.web.jobs.evidence import AuditRecords
+from sluicegate.web.site import words
+from sluicegate.web.site.job_words import BASES, DECISIONS, OUTCOMES, TONES
+from sluicegate.web.site.language import N_, _
+
+_REQUEST_HEADINGS: Final = {
+    "output": N_("Output quarantined"),
+    "audit": N_("Drawn for an audit"),
+    "second_review": N_("Drawn for a second review"),
+    "break_glass": N_("Sent for review after emergency access"),
+    "lost_attempt": N_("Its worker was lost, so a person was asked"),
+}
+_OUTPUT_HEADINGS: Final = {"ALLOW": N_("Output reviewed and passed on"), "REDACT": N_("Output reviewed and redacted")}
+_OBSERVED_HEADINGS: Final = {
+    "REDACT": N_("Output passed on; once enforced, review would redact it"),
+    "QUARANTINE": N_("Output passed on; once enforced, review would hold it"),
+}
+_PENDING_HEADINGS: Final = {
+    "paused": N_("Waits for the gate"),
+    "waiting": N_("Waits for a person"),
+    "queued": N_("Waits for its result"),
+}
+
+
+class TimelineEntry(msgspec.Struct):
+    """One entry; ``at_ms`` is 0 if still pending. ``text`` is ours or the policy's, ``quote`` somebody else's."""
+
+    at_ms: int
+    heading: str
+    tone: str = ""
+    text: str = ""
+    quote: str | None = None
+    rules: Sequence[str] = ()
+    request_id: str | None = None
+
+
+def build_timeline(details: JobDetails, records: AuditRecords, name_of: Callable[[str], str]) -> list[TimelineEntry]:
+    """Return the entries in order. Workers, escalations and the output review come only from ``records``."""
+    job = details.job
+    entries = [
+        TimelineEntry(job.at_ms, _("Asked by {agent}", agent=job.agent)),
+        *map(_describe_decision, details.judgements),
+        *_describe_reviews(details, name_of),
+        *_describe_hold_and_grant(job),
+        *_describe_execution(records),
+    ]
+    if job.ended_ms and not (job.outcome == "denied" and job.ended_by == "policy"):
+        quote = None if job.ended_reason in [entry.quote for entry in entries] else job.ended_reason
+        entries.append(TimelineEntry(job.ended_ms, _(OUTCOMES[job.outcome]), TONES.get(job.outcome, ""), quote=quote))
+    entries.sort(key=lambda entry: entry.at_ms)
+    return entries if job.ended_ms else [*entries, TimelineEntry(0, _(_PENDING_HEADINGS[job.outcome]))]
+
+
+def _describe_decision(row: dict[str, Any]) -> TimelineEntry:
+    text, decision = row["reason"], row["decision"]
+    if row["would"] not in (None, decision):
+        text = _("Without observe mode: {decision}", decision=_(DECISIONS[row["would"]]))
+    return TimelineEntry(row["at_ms"], _(DECISIONS[decision]), TONES[decision], text, rules=row["rules"])
+
+
+def _describe_reviews(details: JobDetails, name_of: Callable[[str], str]) -> Iterator[TimelineEntry]:
+    for request in details.requests:
+        heading, text = _(_REQUEST_HEADINGS.get(request["kind"], N_("Sent to reviewers"))), _("Nobody has decided yet.")
+        if request["ended_ms"]:
+            text = _(
+                "Waiting time: {time}", time=words.format_duration((request["ended_ms"] - request["opened_ms"]) / 1000)
+            )
+        yield TimelineEntry(request["opened_ms"], heading, "wait", text, request_id=request["request_id"])
+        if request["outcome"] == "expired":
+            yield TimelineEntry(request["ended_ms"], _("Nobody answered in time"))
+    for verdict in details.verdicts:
+        name, approved = name_of(verdict["person"]), verdict["verdict"] == "approve"
+        heading = _("Approved by {name}", name=name) if approved else _("Denied by {name}", name=name)
+        if verdict["choice"]:
+            heading = f"{name}: {words.outcome(verdict['choice'])}"
+        text = _("Changed in the payload: {paths}", paths=verdict["edited"]) if verdict["edited"] else ""
+        tone = "good" if approved and verdict["choice"] not in ("wrong", "harmful") else "bad"
+        yield TimelineEntry(verdict["at_ms"], heading, tone, text, verdict["reason"])
+
+
+def _describe_hold_and_grant(job: Job) -> Iterator[TimelineEntry]:
+    if job.held_ms:
+        at_request_limit = job.held_by == "open_requests_max"
+        reason = (
+            _("The agent had too many open requests.") if at_request_limit else _("Paused: {scope}", scope=job.held_by)
+        )
+        yield TimelineEntry(job.held_ms, _("On hold"), "wait", reason)
+    if job.granted_ms and job.basis in ("observe", "permit", "emergency", "timeout"):
+        permit_request_id = job.request_id if job.basis == "permit" else None
+        yield TimelineEntry(
+            job.granted_ms, _(BASES[job.basis]), "wait", _("No person approved this job."), request_id=permit_request_id
+        )
+    elif job.granted_ms:
+        yield TimelineEntry(job.granted_ms, _("Permitted to run"), "good")
+
+
+def _describe_execution(records: AuditRecords) -> Iterator[TimelineEntry]:
+    grant_ids = {grant["grant_id"] for grant in records.get_bodies("Granted")}
+    for row in records.rows:
+        at_ms, event_type, body = row["at_ms"], row["type"], row["body"]
+        if event_type == "Started" and body["grant_id"] in grant_ids:
+            yield TimelineEntry(at_ms, _("A worker reported the start"), "accent", quote=body["worker_id"])
+        elif event_type == "AttemptEnded":
+            heading = _("Attempt {number} ended without an output", number=body["attempt"])
+            yield TimelineEntry(at_ms, heading, "bad", quote=body["detail"])
+        elif event_type == "RequestEscalated":
+            yield TimelineEntry(
+                body["at_ms"], _("Escalated to {queue}", queue=body["queue"]), "wait", quote=body["note"]
+            )
+        elif event_type == "Result" and body["output_safety_decision"] in _OUTPUT_HEADINGS:
+            heading = (
+                _OBSERVED_HEADINGS.get(body["observed_decision"]) or _OUTPUT_HEADINGS[body["output_safety_decision"]]
+            )
+            yield TimelineEntry(at_ms, _(heading), "good", ", ".join(body["classes"]))

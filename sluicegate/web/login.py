@@ -1,0 +1,153 @@
+"""Logging in and out."""
+
+from __future__ import annotations
+
+import secrets
+from http import HTTPStatus
+from typing import Final
+from urllib.parse import urlencode
+
+import msgspec
+from starlette.responses import Response
+
+from sluicegate.policies.documents.login import OidcEntry
+from sluicegate.schemas.codec import from_json
+from sluicegate.schemas.errors import BadInput
+from sluicegate.web.access.accounts import OIDC_BINDING, OidcSessions
+from sluicegate.web.access.logins import Credentials
+from sluicegate.web.access.sessions import SESSION_SEC_MAX
+from sluicegate.web.site import words
+from sluicegate.web.site.language import N_, _
+from sluicegate.web.site.request_context import LOGIN_COOKIE, SESSION_COOKIE, HttpError, RequestContext, to_local_path
+
+LINK_EXPIRED: Final = N_("This link was already used or has expired. Ask for a new one.")
+METHOD_NOT_ALLOWED: Final = N_(
+    "This page may not log you in that way. Ask your operator to check `pages` in reviewers.yaml."
+)
+OIDC_START_PATH: Final = "/login/oidc"
+OIDC_CALLBACK_PATH: Final = "/login/callback"
+ATTEMPT_SEC_MAX: Final = 600
+"""How long somebody may take to log in at the provider."""
+
+
+class _LoginAttempt(msgspec.Struct, frozen=True):
+    state: str
+    issuer: str
+    onward: str
+    until_ms: int
+
+
+def show_login(ctx: RequestContext) -> Response:
+    """Show the login form. A one-time link shows whom it is for; only pressing the button consumes it."""
+    code = ctx.query_param("code")
+    invited = ctx.app_state.logins.peek_link(code, ctx.now_ms) if code else None
+    if ctx.person is not None and not code:
+        return ctx.redirect("/")
+    fault = LINK_EXPIRED if code and invited is None else ""
+    return _render_login(ctx, ctx.query_param("next"), code=code, invited=invited, fault=fault)
+
+
+def _render_login(
+    ctx: RequestContext,
+    next_url: str,
+    *,
+    code: str = "",
+    invited: str | None = None,
+    fault: str = "",
+    status: int = 200,
+) -> Response:
+    name = None if invited is None else ctx.policy.name_of(invited)
+    next_url = to_local_path(next_url)
+    # With the host name to which the provider sends people back, so that the cookie is set for that name.
+    oidc_url = f"{ctx.app_state.web_url}{OIDC_START_PATH}?{urlencode({'next': next_url})}" if ctx.policy.oidc else ""
+    return ctx.render(
+        "login.html", status=status, next=next_url, code=code, invited=name, fault=_(fault), provider=oidc_url
+    )
+
+
+def log_in(ctx: RequestContext) -> Response:
+    """Log somebody in, or say why that failed."""
+    next_url = ctx.form_field("next")
+    wait_sec = ctx.app_state.logins.get_lockout_sec(ctx.now_ms)
+    if wait_sec:
+        fault = _("Too many failed attempts. Try again in {seconds} seconds.", seconds=wait_sec)
+        response = _render_login(ctx, next_url, fault=fault, status=HTTPStatus.TOO_MANY_REQUESTS)
+        response.headers["retry-after"] = str(wait_sec)
+        return response
+    credentials = Credentials(token=ctx.form_field("secret"), code=ctx.form_field("code"))
+    person_id = ctx.app_state.logins.authenticate(credentials, ctx.policy.tokens, ctx.now_ms)
+    person = None if person_id is None else ctx.policy.find_link_user(person_id)
+    if person is None:
+        fault = (
+            METHOD_NOT_ALLOWED if person_id else LINK_EXPIRED if credentials.code else N_("This token is not valid.")
+        )
+        return _render_login(ctx, next_url, fault=fault, status=HTTPStatus.FORBIDDEN)
+    cookie = ctx.app_state.sessions.begin(person.id, ctx.policy.tokens.get(person.id, ""), ctx.now_ms)[1]
+    return ctx.set_cookie(ctx.redirect(to_local_path(next_url)), SESSION_COOKIE, cookie, SESSION_SEC_MAX)
+
+
+def start_oidc_login(ctx: RequestContext) -> Response:
+    """Redirect to the OIDC provider. Only a cookie holds the attempt, so anonymous users fill no memory."""
+    accounts, oidc = _require_oidc(ctx)
+    until_ms = ctx.now_ms + ATTEMPT_SEC_MAX * 1000
+    attempt = _LoginAttempt(secrets.token_urlsafe(32), oidc.issuer, to_local_path(ctx.query_param("next")), until_ms)
+    response = ctx.redirect(
+        accounts.provider.build_login_url(oidc, attempt.state, *_derive_nonce_and_verifier(ctx, attempt))
+    )
+    cookie = ctx.app_state.sessions.sign(LOGIN_COOKIE, msgspec.json.encode(attempt))
+    return ctx.set_cookie(response, LOGIN_COOKIE, cookie, ATTEMPT_SEC_MAX)
+
+
+def handle_oidc_callback(ctx: RequestContext) -> Response:
+    """Log in somebody whom the provider sends back, or say why that failed."""
+    try:
+        response = _complete_oidc_login(ctx, *_require_oidc(ctx))
+    except BadInput as error:
+        response = _render_login(ctx, "", fault=words.sentence(_(str(error))), status=HTTPStatus.FORBIDDEN)
+    response.delete_cookie(ctx.cookie_names[LOGIN_COOKIE])
+    return response
+
+
+def _complete_oidc_login(ctx: RequestContext, accounts: OidcSessions, oidc: OidcEntry) -> Response:
+    content = ctx.app_state.sessions.verify(LOGIN_COOKIE, ctx.request.cookies.get(ctx.cookie_names[LOGIN_COOKIE], ""))
+    attempt = None if content is None else from_json(content, _LoginAttempt)
+    if attempt is None or attempt.until_ms <= ctx.now_ms or attempt.state != ctx.query_param("state"):
+        raise BadInput(N_("this login did not begin in this browser, or took too long; try again"))
+    if attempt.issuer != oidc.issuer or ctx.query_param("iss") not in ("", oidc.issuer):
+        raise BadInput(N_("this login comes from another provider; try again"))
+    if not ctx.query_param("code"):
+        raise BadInput(_("the provider did not log you in (`{code}`); try again", code=ctx.query_param("error")[:60]))
+    identity = accounts.provider.redeem(oidc, ctx.query_param("code"), *_derive_nonce_and_verifier(ctx, attempt))
+    person = accounts.record_login(oidc, identity, ctx.now_ms)
+    if person is None:
+        raise BadInput(
+            _("you are in no group that may review; ask to be added to one (your id is {id})", id=identity.subject)
+        )
+    session, cookie = ctx.app_state.sessions.begin(person, OIDC_BINDING, ctx.now_ms)
+    accounts.begin(session, oidc, identity, ctx.now_ms)
+    return ctx.set_cookie(ctx.redirect(attempt.onward), SESSION_COOKIE, cookie, SESSION_SEC_MAX)
+
+
+def _require_oidc(ctx: RequestContext) -> tuple[OidcSessions, OidcEntry]:
+    if ctx.app_state.accounts is None or ctx.policy.oidc is None:
+        raise HttpError(
+            HTTPStatus.NOT_FOUND, "only an enrolled page with `oidc: true` in `reviewers.yaml` has this login"
+        )
+    return ctx.app_state.accounts, ctx.policy.oidc
+
+
+def _derive_nonce_and_verifier(ctx: RequestContext, attempt: _LoginAttempt) -> tuple[str, str]:
+    compute_mac = ctx.app_state.sessions.compute_mac
+    return compute_mac("nonce", attempt.state.encode()), compute_mac("verifier", attempt.state.encode())
+
+
+def log_out(ctx: RequestContext) -> Response:
+    """Log out."""
+    if ctx.session is not None:
+        ctx.app_state.sessions.end(ctx.session, ctx.now_ms)
+        ctx.app_state.devices.remove_for_session(ctx.session)
+        if ctx.app_state.accounts is not None:
+            ctx.app_state.accounts.end(ctx.session)
+    response = ctx.redirect("/login")
+    response.delete_cookie(ctx.cookie_names[SESSION_COOKIE], path="/")
+    return response

@@ -1,0 +1,234 @@
+"""The JSON API, with the same rights as the pages, and its OpenAPI document, made from the table of routes.
+
+Send `Authorization: Bearer TOKEN` with your login token. The page's own script sends its session cookie and form token.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import cache
+from http import HTTPStatus
+from typing import Any, Final
+
+import msgspec
+from starlette.responses import Response
+
+from sluicegate.clients.desk.request import Request, VerdictAnswer
+from sluicegate.policies.authoring.explain import Explanation
+from sluicegate.policies.parsing.faults import PolicyFaults
+from sluicegate.schemas.codec import from_builtins
+from sluicegate.streams.views.reviewers import ReviewerRecord
+from sluicegate.web.jobs import job_page, list_page
+from sluicegate.web.pages import control_pages, people_pages
+from sluicegate.web.pages.metrics import Load, QueueLoad, Wait
+from sluicegate.web.pages.people_pages import DutyChange
+from sluicegate.web.policy.playground import explain_trial
+from sluicegate.web.review import batch, queue_page, request_page
+from sluicegate.web.review.actions import ACTIONS, perform_action
+from sluicegate.web.site.app_state import CommandResult, Switched
+from sluicegate.web.site.request_context import HttpError, RequestContext, Route
+
+PREFIX: Final = "/api"
+
+
+class Me(msgspec.Struct):
+    """Who is logged in, and their rights."""
+
+    id: str
+    name: str
+    rights: list[str]
+    queues: list[str]
+    record: ReviewerRecord
+
+
+class Shown(msgspec.Struct):
+    """One request in full. ``hidden`` says why it cannot be approved here; empty if it can."""
+
+    request: Request
+    hidden: str
+    similar: list[Request]
+
+
+class Board(msgspec.Struct):
+    """The figures of the board."""
+
+    waiting: int
+    waits: list[Wait]
+    queues: list[QueueLoad]
+    people: list[Load]
+    second_reviews: int
+    disagreements: int
+
+
+class Trial(msgspec.Struct, forbid_unknown_fields=True):
+    """An intent to test, in YAML or JSON; optionally with another rules document and facts."""
+
+    intent: str
+    rules: str = ""
+    facts: str = ""
+
+
+def _get_me(ctx: RequestContext) -> Response:
+    me = ctx.me
+    return ctx.json(Me(me.id, me.name, sorted(me.rights), list(me.queues), ctx.app_state.desk.record(me.id)))
+
+
+def _list_requests(ctx: RequestContext) -> Response:
+    return ctx.json(queue_page.find_matching_requests(ctx))
+
+
+def _get_request(ctx: RequestContext) -> Response:
+    request = request_page.get_request(ctx, ctx.path_param("request_id"))
+    request_page.record_look(ctx, request, whole=request.whole)
+    return ctx.json(Shown(request, request_page.hidden(request), request_page.past(ctx, request).similar))
+
+
+def _make_action_handler(action_name: str) -> Callable[[RequestContext], Response]:
+    def handle(ctx: RequestContext) -> Response:
+        _, desk_answer = perform_action(ctx, action_name, ctx.parse_json(ACTIONS[action_name].takes))
+        status_codes = {"accepted": HTTPStatus.OK, "refused": HTTPStatus.CONFLICT, "unanswered": HTTPStatus.ACCEPTED}
+        return ctx.json(desk_answer, status_codes[desk_answer.status])
+
+    return handle
+
+
+def _decide_batch(ctx: RequestContext) -> Response:
+    return ctx.json(batch.decide_batch(ctx, ctx.parse_json(batch.Several)))
+
+
+def _change_duty(ctx: RequestContext) -> Response:
+    answer = people_pages.change_duty(ctx, ctx.path_param("word"), ctx.parse_json(DutyChange))
+    return ctx.json(answer, HTTPStatus.CONFLICT if answer.status == "refused" else HTTPStatus.OK)
+
+
+def _get_board(ctx: RequestContext) -> Response:
+    return ctx.json(from_builtins(people_pages.collect_board_metrics(ctx), Board))
+
+
+def _get_timeline(ctx: RequestContext) -> Response:
+    return ctx.json(job_page.fetch_events(ctx, ctx.path_param("job_id")))
+
+
+def _explain(ctx: RequestContext) -> Response:
+    trial = ctx.parse_json(Trial)
+    try:
+        explanation, _ = explain_trial(ctx.policy.bundle, trial.rules, trial.intent, trial.facts)
+    except PolicyFaults as error:
+        raise HttpError(HTTPStatus.UNPROCESSABLE_ENTITY, str(error)) from None
+    return ctx.json(explanation)
+
+
+def _get_openapi(ctx: RequestContext) -> Response:
+    return ctx.json(build_openapi())
+
+
+def _make_route(
+    method: Any, path: str, handler: Callable[[RequestContext], Response], summary: str, **options: Any
+) -> Route:
+    return Route(method=method, path=PREFIX + path, answer=handler, about=summary, **options)
+
+
+API_ROUTES: Final = (
+    _make_route("GET", "/openapi.json", _get_openapi, "This document", right=None, gives=dict[str, Any]),
+    _make_route("GET", "/me", _get_me, "Who you are, and your rights", gives=Me),
+    _make_route(
+        "GET", "/requests", _list_requests, "The open requests; `queue`, `kind` and `words` filter", gives=list[Request]
+    ),
+    _make_route("GET", "/requests/{request_id}", _get_request, "One request in full", gives=Shown),
+    *[
+        _make_route(
+            "POST",
+            f"/requests/{{request_id}}/{action_name}",
+            _make_action_handler(action_name),
+            action.about,
+            right="decide",
+            takes=action.takes,
+            gives=VerdictAnswer,
+        )
+        for action_name, action in ACTIONS.items()
+    ],
+    _make_route(
+        "POST",
+        "/several",
+        _decide_batch,
+        "One answer to several requests; each is checked separately",
+        right="decide",
+        takes=batch.Several,
+        gives=list[VerdictAnswer],
+    ),
+    _make_route(
+        "POST",
+        "/duty/{word}",
+        _change_duty,
+        "`rest`, `back`, `delegate` or `undelegate`",
+        right="decide",
+        takes=DutyChange,
+        gives=VerdictAnswer,
+    ),
+    _make_route("GET", "/board", _get_board, "Waiting times, queues and people", right="oversee", gives=Board),
+    _make_route(
+        "GET", "/jobs", list_page.list_jobs_json, "Jobs, with the filters of the page `/jobs`", gives=list_page.JobList
+    ),
+    _make_route(
+        "GET", "/jobs/{job_id:path}/timeline", _get_timeline, "Every event about a job", gives=list[dict[str, Any]]
+    ),
+    _make_route("POST", "/explain", _explain, "What would be decided, and why", takes=Trial, gives=Explanation),
+    _make_route("GET", "/control", control_pages.get_state_json, "What is paused", right="operate", gives=Switched),
+    _make_route(
+        "POST",
+        "/control",
+        control_pages.send_command_json,
+        "Pause, resume, stop or revoke a scope",
+        right="operate",
+        takes=control_pages.Switching,
+        gives=CommandResult,
+    ),
+)
+
+
+@cache
+def build_openapi() -> dict[str, Any]:
+    """Build the OpenAPI document from the routes above."""
+    body_types = [
+        body_type for route in API_ROUTES for body_type in (route.takes, route.gives) if body_type is not None
+    ]
+    schemas, components = msgspec.json.schema_components(body_types, ref_template="#/components/schemas/{name}")
+    schemas_by_type = dict(zip(map(repr, body_types), schemas, strict=True))
+    paths: dict[str, dict[str, Any]] = {}
+    for route in API_ROUTES:
+        path = re.sub(r":\w+\}", "}", route.path)
+        paths.setdefault(path, {})[route.method.lower()] = _build_operation(route, schemas_by_type)
+    return {
+        "openapi": "3.1.0",
+        "info": {"title": "Sluicegate API for reviewers", "version": "1"},
+        "paths": paths,
+        "components": {
+            "schemas": components,
+            "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
+        },
+        "security": [{"token": []}],
+    }
+
+
+def _build_operation(route: Route, schemas_by_type: dict[str, Any]) -> dict[str, Any]:
+    operation: dict[str, Any] = {
+        "summary": route.about,
+        "parameters": [
+            {"name": name, "in": "path", "required": True, "schema": {"type": "string"}}
+            for name in re.findall(r"\{(\w+)", route.path)
+        ],
+        "responses": {
+            "200": {
+                "description": "done",
+                "content": {"application/json": {"schema": schemas_by_type[repr(route.gives)]}},
+            },
+            "default": {"description": "`error` says what went wrong and what to do"},
+        },
+        "x-right": route.right or "anybody",
+    }
+    if route.takes is not None:
+        operation["requestBody"] = {"content": {"application/json": {"schema": schemas_by_type[repr(route.takes)]}}}
+    if route.right is None:
+        operation["security"] = []
+    return operation

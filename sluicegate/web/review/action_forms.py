@@ -1,0 +1,105 @@
+"""Form handlers for one request: perform the action, then show its result after a redirect."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Any
+
+from starlette.responses import Response
+
+from sluicegate.clients.desk.request import Request
+from sluicegate.schemas.errors import BadInput
+from sluicegate.web.review import delivery, request_page
+from sluicegate.web.review.actions import (
+    ACTIONS,
+    DESK_TIMEOUT_SEC,
+    EDIT_FIELD_PREFIX,
+    parse_action_form,
+    perform_action,
+    validate_action,
+)
+from sluicegate.web.review.limits import LIMIT_FIELD_PREFIX
+from sluicegate.web.review.queue_page import filters
+from sluicegate.web.site import words
+from sluicegate.web.site.language import _
+from sluicegate.web.site.request_context import HttpError, Notice, RequestContext
+
+
+def handle_action(ctx: RequestContext) -> Response:
+    """Perform the action of a button. A form with an error comes back as it was typed, with the error."""
+    action_name = ctx.path_param("word")
+    if action_name not in ACTIONS:
+        raise HttpError(HTTPStatus.NOT_FOUND, _("unknown action `{word}`", word=action_name))
+    request = request_page.get_request(ctx, ctx.path_param("request_id"))
+    try:
+        body = parse_action_form(ctx, request, action_name)
+        if action_name in words.DECISIONS:
+            return _submit_decision(ctx, request, action_name, body)
+        desk_answer = perform_action(ctx, action_name, body)[1]
+    except BadInput as error:
+        return _render_form_error(ctx, request, words.sentence(str(error)))
+    if ctx.is_partial:  # the script renews a claim
+        return Response(status_code=HTTPStatus.NO_CONTENT)
+    if desk_answer.status == "refused":
+        return _render_form_error(ctx, request, words.refusal(desk_answer, ""))
+    notice = Notice(f"{_(ACTIONS[action_name].done)}.")
+    if desk_answer.status == "unanswered":
+        notice = Notice(_("Sluicegate has not answered yet. What you sent is saved and will be processed."), "bad")
+    return ctx.redirect(f"/requests/{request.request_id}{filters(ctx)}", notice)
+
+
+def _render_form_error(ctx: RequestContext, request: Request, message: str) -> Response:
+    form_values = {**_collect_form_values(ctx), "word": ctx.path_param("word")}
+    return request_page.page(
+        ctx, request, status=HTTPStatus.BAD_REQUEST, notice=Notice(message, "bad"), given=form_values
+    )
+
+
+def _submit_decision(ctx: RequestContext, request: Request, action_name: str, body: Any) -> Response:
+    action, me = ACTIONS[action_name], ctx.me.id
+    validate_action(ctx, request, action_name, body)
+    if action.approves and ctx.app_state.desk.record(me).rests_until_ms and not request.held_by(me):
+        return _render_form_error(ctx, request, _(words.RESTING))
+    reviewer = ctx.app_state.hand(me)
+    entry = delivery.enqueue_decision(
+        ctx, [request], action_name, _collect_form_values(ctx), lambda: [action.do(reviewer, request, body)]
+    )
+    if entry.state == "refused":
+        return ctx.redirect(f"/requests/{request.request_id}{filters(ctx)}")
+    # The undo delay is not reading time. The script reports that time itself, and leaves this field out.
+    opened_ms = ctx.form_field("opened_ms")
+    if entry.state == "waiting" and request_page.NUMBER.fullmatch(opened_ms):
+        request_page.record_view_time(ctx, [request.request_id], max(0, ctx.now_ms - int(opened_ms)))
+    return ctx.redirect(f"/{filters(ctx)}")
+
+
+def _collect_form_values(ctx: RequestContext) -> dict[str, Any]:
+    """Collect the submitted values, so that the form can be shown again."""
+    form = ctx.form
+    fields = {name: form[name][-1] for name in request_page.FIELDS if name in form}
+    limits: dict[str, Any] = {name: [] for name in form.get("listed", ())}
+    for name, values in form.items():
+        if name.startswith(LIMIT_FIELD_PREFIX) and values[-1]:
+            key = name.removeprefix(LIMIT_FIELD_PREFIX)
+            limits[key] = values if key in limits else values[-1]
+    edits = {
+        name.removeprefix(EDIT_FIELD_PREFIX): values[-1]
+        for name, values in form.items()
+        if name.startswith(EDIT_FIELD_PREFIX) and values[-1]
+    }
+    return {**fields, "limits": limits, "edits": edits}
+
+
+def show_unmasked(ctx: RequestContext) -> Response:
+    """Show a held output unmasked, once the desk has recorded that."""
+    request = request_page.get_request(ctx, ctx.path_param("request_id"))
+    raw = ctx.app_state.hand(ctx.me.id).view(request.request_id, DESK_TIMEOUT_SEC)
+    return request_page.page(ctx, request, raw=raw)
+
+
+def record_view_time(ctx: RequestContext) -> Response:
+    """Record how long a request was on the screen, as reported by the browser."""
+    shown_ms = ctx.form_field("shown_ms")
+    if request_page.NUMBER.fullmatch(shown_ms):
+        request_page.record_view_time(ctx, [ctx.path_param("request_id")], int(shown_ms))
+    return Response(status_code=HTTPStatus.NO_CONTENT)

@@ -1,0 +1,186 @@
+"""Undo: a decision waits ten seconds in the outbox. Then it is signed and sent, with or without its browser."""
+
+from __future__ import annotations
+
+import secrets
+import threading
+import time
+from collections.abc import Sequence
+from http import HTTPStatus
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from msgspec.structs import replace
+from starlette.responses import Response
+
+from sluicegate.clients.desk.request import Request, VerdictAnswer
+from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.web.review.actions import DESK_TIMEOUT_SEC
+from sluicegate.web.site import words
+from sluicegate.web.site.app_state import AppState
+from sluicegate.web.site.language import _
+from sluicegate.web.site.outbox import EntryState, OutboxEntry, SendVerdicts
+from sluicegate.web.site.request_context import HttpError, RequestContext, log, to_local_path
+
+UNDO_MS: Final = 10_000
+REMAINING_MS_MIN: Final = 30_000
+"""With less time to the deadline a decision is sent at once, so that waiting cannot make it late."""
+RETENTION_MS: Final = {"done": 20_000, "undone": 12 * 3_600_000}
+"""How long a decision is kept by its state. An undone one fills its form again."""
+FAILED_RETENTION_MS: Final = 7 * 86_400_000
+POLL_SEC: Final = 0.1
+CLOSE_SEC_MAX: Final = 3.0
+CLAIMS_MAX: Final = 20
+REASON_CHARS_MAX: Final = 10_000
+
+
+def enqueue_decision(
+    ctx: RequestContext, requests: Sequence[Request], action_name: str, form_values: dict[str, Any], send: SendVerdicts
+) -> OutboxEntry:
+    """Put a decision into the outbox; send it now if it is urgent. Raises BadInput or Unavailable before either."""
+    app_state, me = ctx.app_state, ctx.me.id
+    if len(form_values.get("reason", "")) > REASON_CHARS_MAX:
+        raise BadInput(_("a reason has at most {most} characters; shorten it", most=REASON_CHARS_MAX))
+    open_requests = [request for request in requests if request.outcome is None]
+    urgent = any(
+        request.expires_at_ms - ctx.now_ms < REMAINING_MS_MIN or words.stops_work(request, action_name)
+        for request in open_requests
+    )
+    entry = OutboxEntry(
+        id=secrets.token_hex(12),
+        person=me,
+        request_ids=tuple(request.request_id for request in requests),
+        word=action_name,
+        given=form_values,
+        at_ms=ctx.now_ms + UNDO_MS,
+        survives=action_name == "deny" and any(request.on_timeout == "approve" for request in requests),
+    )
+    app_state.outbox.add(entry, send)
+    if urgent or not open_requests:
+        return deliver(app_state, entry)
+    # The claim keeps others from approving meanwhile. An approval claims nothing: that would bypass a due break.
+    if action_name in ("deny", "destroy"):
+        try:
+            for request in open_requests[:CLAIMS_MAX]:
+                app_state.hand(me).claim(request.request_id, 0)
+        except SluicegateError as error:
+            log.warning("could not claim what `%s` is about to deny: %s", me, error)
+    return entry
+
+
+def deliver(app_state: AppState, entry: OutboxEntry) -> OutboxEntry:
+    """Send a decision that still waits, and note the desk's answer."""
+    taken, send = app_state.outbox.end_wait(entry.id, "sending")
+    if not taken:
+        return entry
+    answers: list[VerdictAnswer] = []
+    try:
+        if send is not None:
+            answers = send()
+        elif entry.survives:
+            reason = entry.given["reason"]
+            answers = app_state.hand(entry.person).deny_many(entry.request_ids, reason, DESK_TIMEOUT_SEC)
+    except BadInput as error:
+        answers = [_build_refusal(request_id, message=str(error)) for request_id in entry.request_ids]
+    except SluicegateError as error:
+        log.warning("a decision of `%s` may not have reached the desk: %s", entry.person, error)
+    finally:
+        entry = _record_answers(app_state, entry, answers)
+    return entry
+
+
+def _build_refusal(request_id: str, **details: Any) -> VerdictAnswer:
+    return VerdictAnswer(request_id=request_id, verdict_id="", status="refused", **details)
+
+
+def _record_answers(app_state: AppState, entry: OutboxEntry, answers: list[VerdictAnswer]) -> OutboxEntry:
+    statuses = {answer.status for answer in answers} or {"unanswered"}
+    state: EntryState = "unconfirmed" if "unanswered" in statuses else "refused" if "refused" in statuses else "done"
+    updated = replace(entry, state=state, answers=tuple(answers), at_ms=app_state.clock())
+    app_state.outbox.update(updated)
+    return updated
+
+
+def _resolve_unconfirmed(app_state: AppState, entry: OutboxEntry) -> None:
+    """Work out from the requests' state whether an unanswered decision was accepted."""
+    answers = []
+    verdict = "deny" if entry.word in ("deny", "destroy", "wrong", "harmful") else "approve"
+    for request_id in entry.request_ids:
+        request = app_state.desk.find(request_id, reader=entry.person)
+        if request is not None and (entry.person, verdict) in [(vote.person, vote.verdict) for vote in request.votes]:
+            needed = request.still_needed
+            answers.append(VerdictAnswer(request_id=request_id, verdict_id="", status="accepted", still_needed=needed))
+        elif request is not None and request.outcome is not None:
+            answers.append(_build_refusal(request_id, code="already_resolved"))
+        else:
+            return
+    _record_answers(app_state, entry, answers)
+
+
+class OutboxSender:
+    """A thread that sends decisions when they are due and removes old ones, until it is closed."""
+
+    def __init__(self, app_state: AppState) -> None:
+        self._app_state = app_state
+        self._stop = threading.Event()
+        self._delivery_threads: list[threading.Thread] = []
+        self._thread = threading.Thread(target=self._run, name="outbox", daemon=True)
+        self._thread.start()
+
+    def _run(self) -> None:
+        while not self._stop.wait(POLL_SEC):
+            for entry in reversed(self._app_state.outbox.list_entries()):
+                age_ms = self._app_state.clock() - entry.at_ms
+                if entry.state == "waiting" and age_ms >= 0:
+                    self._start_delivery(entry)
+                elif age_ms > RETENTION_MS.get(entry.state, FAILED_RETENTION_MS):
+                    self._app_state.outbox.remove(entry.id)
+                elif entry.state == "unconfirmed":
+                    _resolve_unconfirmed(self._app_state, entry)
+
+    def _start_delivery(self, entry: OutboxEntry) -> None:
+        # One thread per decision: while the desk is down, a blocked send must not delay the next one.
+        thread = threading.Thread(target=deliver, args=(self._app_state, entry), name="verdict", daemon=True)
+        self._delivery_threads = [*(running for running in self._delivery_threads if running.is_alive()), thread]
+        thread.start()
+
+    def close(self) -> None:
+        """Send what still waits, and end."""
+        self._stop.set()
+        self._thread.join()
+        for entry in self._app_state.outbox.list_entries():
+            if entry.state == "waiting":
+                self._start_delivery(entry)
+        deadline = time.monotonic() + CLOSE_SEC_MAX
+        for thread in self._delivery_threads:
+            thread.join(max(0.0, deadline - time.monotonic()))
+
+
+def show_outbox(ctx: RequestContext) -> Response:
+    """Render only the messages about the user's decisions, for the browser's script."""
+    return ctx.render("outbox.html")
+
+
+def handle_outbox_action(ctx: RequestContext) -> Response:
+    """Undo one's own decision, send it now, or dismiss the message about it."""
+    outbox, action = ctx.app_state.outbox, ctx.path_param("word")
+    entry = next(
+        (candidate for candidate in outbox.list_entries(ctx.me.id) if candidate.id == ctx.path_param("decision_id")),
+        None,
+    )
+    if action == "undo":
+        if entry is None or not (outbox.end_wait(entry.id, "undone")[0] or entry.state in ("undone", "interrupted")):
+            message = _("it is too late to undo this decision; an operator can still revoke or stop the job")
+            raise HttpError(HTTPStatus.CONFLICT, message)
+        return ctx.redirect(words.address(entry.request_ids))
+    if action not in ("send", "dismiss"):
+        raise HttpError(HTTPStatus.NOT_FOUND, _("unknown action `{word}`", word=action))
+    if entry is not None and action == "send":
+        deliver(ctx.app_state, entry)
+    elif entry is not None:
+        outbox.remove(entry.id)
+    try:
+        referer = urlsplit(ctx.request.headers.get("referer", ""))
+    except ValueError:
+        return ctx.redirect("/")
+    return ctx.redirect(to_local_path(f"/?{referer.query}") if referer.path == "/" else "/")

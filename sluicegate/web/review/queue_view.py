@@ -1,0 +1,91 @@
+"""One person's view of the queue: claimed requests, requests for them, and why the rest are not. Pure.
+
+This is only a hint: the desk checks every decision when it is made.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+import msgspec
+
+from sluicegate.clients.desk.request import Request
+from sluicegate.policies.people.offers import can_decide, has_free_claim_slot, list_claimable
+from sluicegate.streams.views.reviewers import Delegation
+from sluicegate.web.site.language import _
+from sluicegate.web.site.permissions import ActivePolicy, Person
+
+URGENT_SHARE: Final = 0.2
+URGENT_SEC: Final = 120
+"""A request is urgent in the last fifth of its time, or in its last two minutes."""
+
+
+class QueueItem(msgspec.Struct, frozen=True):
+    """One line of the queue. ``bar`` says why this person cannot decide it now; empty if they can."""
+
+    request: Request
+    bar: str
+    left_sec: float
+    left_share: float
+    """How much of its time is left, 0 to 1."""
+
+    @property
+    def is_urgent(self) -> bool:
+        """Whether little time is left."""
+        return self.left_share < URGENT_SHARE or self.left_sec < URGENT_SEC
+
+
+class QueueGroups(msgspec.Struct, frozen=True):
+    """The queue in three parts: claimed by this person, for this person, for others."""
+
+    mine: list[Request]
+    open: list[Request]
+    others: list[Request]
+
+
+class QueueView:
+    """The queue as one person sees it at one time. ``acts_for`` are those who have delegated to them."""
+
+    def __init__(self, person: Person, policy: ActivePolicy, acts_for: Sequence[Delegation], now_ms: int) -> None:
+        self._person, self._policy, self._acts_for, self._now_ms = person, policy, acts_for, now_ms
+
+    def group_requests(self, requests: Sequence[Request]) -> QueueGroups:
+        """Split the requests into the three groups, each with the most urgent first."""
+        me = self._person.id
+        available = []
+        if self._person.may("decide"):
+            available = list_claimable(self._policy.desk, requests, me, self._acts_for, self._now_ms)
+        claimed = [request for request in requests if request.claims and request.held_by(me)]
+        grouped_ids = set(map(id, available + claimed))
+        others = [request for request in requests if id(request) not in grouped_ids]
+        return QueueGroups(_sort_by_deadline(claimed), available, _sort_by_deadline(others))
+
+    def build_item(self, request: Request) -> QueueItem:
+        """Build the queue entry for a request."""
+        left_ms = max(0, request.expires_at_ms - self._now_ms)
+        total_ms = max(1, request.expires_at_ms - request.created_at_ms)
+        return QueueItem(request, self._explain_ineligibility(request), left_ms / 1000, min(1.0, left_ms / total_ms))
+
+    def _explain_ineligibility(self, request: Request) -> str:
+        person = self._person.id
+        if not self._person.may("decide"):
+            return _("you can read but not decide")
+        if person == request.agent_owner:
+            return _("you own this agent, so somebody else must decide")
+        if person == request.on_behalf_of:
+            return _("this is done on your behalf, so somebody else must decide")
+        if person in request.approved_by or person in request.excluded:
+            return _("you were involved earlier, so somebody else must decide")
+        if any(person in (vote.person, vote.acting_for) for vote in request.votes):
+            return _("you have decided; it needs one more person")
+        if request.outcome is None and request.queues:
+            if not can_decide(self._policy.desk, request, person, self._acts_for, self._now_ms):
+                return _("you do not serve the queue {queue}", queue=request.queue)
+            if not request.held_by(person) and not has_free_claim_slot(self._policy.desk, request):
+                return _("{name} has claimed it", name=self._policy.name_of(request.claims[0].person))
+        return ""
+
+
+def _sort_by_deadline(requests: Iterable[Request]) -> list[Request]:
+    return sorted(requests, key=lambda request: request.expires_at_ms)

@@ -1,0 +1,115 @@
+"""The application state: the desk view, reviewer clients, the active policy and the index that handlers use."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, Literal, Protocol
+
+import msgspec
+
+from sluicegate.clients.desk.request import Request
+from sluicegate.schemas.events import Alarmed
+from sluicegate.streams.contract.wall_clock import now_ms
+from sluicegate.streams.views.reviewers import ReviewerRecord
+from sluicegate.web.site.commands import CommandHistory
+
+if TYPE_CHECKING:
+    from sluicegate.clients.auditor import Auditor
+    from sluicegate.clients.reviewer import Reviewer
+    from sluicegate.web.access.accounts import OidcSessions
+    from sluicegate.web.access.devices import Devices
+    from sluicegate.web.access.logins import Logins
+    from sluicegate.web.access.sessions import Sessions
+    from sluicegate.web.index.store import Index
+    from sluicegate.web.index.titles import TitleIndex
+    from sluicegate.web.site.outbox import Outbox
+    from sluicegate.web.site.permissions import ActivePolicy
+    from sluicegate.web.site.publishing import PolicyPublisher
+    from sluicegate.web.slack_actions import Reply
+
+
+class DeskReader(Protocol):
+    """Read access to the desk: `sluicegate.clients.desk.view.DeskView`, or constructed events in tests."""
+
+    def refresh(self) -> None: ...
+    def await_change(self, since: int, timeout_sec: float) -> int: ...
+    def requests(self, queue: str | None = None, *, reader: str | None = None) -> list[Request]: ...
+    def closed(
+        self,
+        wanted: Callable[[Request], bool] = ...,
+        *,
+        topic: str | None = None,
+        reader: str | None = None,
+        voter: str | None = None,
+        count_max: int = ...,
+    ) -> list[Request]: ...
+    def find(self, request_id: str, keys: Any = None, *, reader: str | None = None) -> Request | None: ...
+    def second_reviews(self, reader: str) -> list[Request]: ...
+    def alarms(self) -> list[Alarmed]: ...
+    def record(self, person: str) -> ReviewerRecord: ...
+    def records(self) -> list[ReviewerRecord]: ...
+
+
+class SlackClickHandler(Protocol):
+    """Handles clicks on Slack messages: `sluicegate.web.create_slack_actions.SlackActions`."""
+
+    def handle(self, headers: Mapping[str, str], body: bytes) -> Reply: ...
+
+
+ControlAction = Literal["pause", "resume", "stop", "revoke"]
+
+
+class Switched(msgspec.Struct, kw_only=True):
+    """The current control state."""
+
+    paused: list[str]
+    policy_snapshot: str | None
+    emergency_access: list[tuple[str, int]] = []
+    """Scopes with emergency access, and when it ends."""
+
+
+class CommandResult(msgspec.Struct, kw_only=True):
+    """The outcome of a command. ``missing`` gate processes have not answered yet."""
+
+    command_id: str
+    acknowledged: int
+    missing: int = 0
+    refused: str = ""
+
+
+class ControlClient(Protocol):
+    """Reads the control state and signs commands for a person."""
+
+    def get_state(self) -> Switched: ...
+    def send_command(self, person: str, action: ControlAction, scope: str, reason: str) -> CommandResult: ...
+    def is_in_scope(self, scope: str, agent_id: str, topic: str, tags: tuple[str, ...], job_id: str) -> bool: ...
+    def validate_scope(self, scope: str) -> str | None: ...
+
+
+class AppState(msgspec.Struct, kw_only=True):
+    """The services that request handlers use. Thread-safe, as its parts are."""
+
+    desk: DeskReader
+    hand: Callable[[str], Reviewer]
+    """Returns the client that signs as a person. Raises BadInput if they have no key here."""
+    policy: Callable[[], ActivePolicy]
+    publishing: PolicyPublisher
+    switches: ControlClient
+    commands: CommandHistory = msgspec.field(default_factory=CommandHistory)
+    auditor: Auditor
+    index: Index
+    titles: TitleIndex
+    sessions: Sessions
+    logins: Logins
+    devices: Devices
+    outbox: Outbox
+    away: Callable[[], tuple[str, ...]] = tuple
+    """Which of `gate`, `desk` and `kafka` are known to be down. It does not block."""
+    accounts: OidcSessions | None = None
+    """Logins at the OIDC provider; only an enrolled web UI has them."""
+    tenant: str = ""
+    web_url: str = ""
+    """The address at which browsers reach the web UI."""
+    clicks: SlackClickHandler | None = None
+    """Handles clicks on Slack messages, where Slack is set up."""
+    clock: Callable[[], int] = now_ms

@@ -1,0 +1,328 @@
+"""Request handling: authentication, authorisation, forms and responses. Every handler gets a `RequestContext`."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from functools import cached_property
+from http import HTTPStatus
+from typing import Any, Final, Literal
+from urllib.parse import parse_qs, unquote, urlencode
+
+import msgspec
+from starlette.concurrency import run_in_threadpool
+from starlette.requests import Request
+from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Response
+
+from sluicegate.schemas.codec import from_json
+from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.web.access.accounts import OIDC_BINDING
+from sluicegate.web.access.guard import BODY_BYTES_MAX, LOOPBACK, parse_host_name
+from sluicegate.web.access.sessions import Session
+from sluicegate.web.site import words
+from sluicegate.web.site.app_state import AppState
+from sluicegate.web.site.language import UserLocale, _, choose_locale, use_locale
+from sluicegate.web.site.permissions import MISSING_RIGHT_MESSAGES, Person, Right
+from sluicegate.web.site.rendering import render
+from sluicegate.web.site.uploads import parse_multipart
+
+log = logging.getLogger(__name__)
+SESSION_COOKIE: Final = "sluicegate"
+NOTICE_COOKIE: Final = "sluicegate_notice"
+LOGIN_COOKIE: Final = "sluicegate_login"
+"""Holds a login attempt while the browser is at the OIDC provider."""
+LANGUAGE_COOKIE: Final = "sluicegate_language"
+THEME_COOKIE: Final = "sluicegate_theme"
+THEMES: Final = ("light", "dark")
+ZONE_COOKIE: Final = "sluicegate_zone"
+BODY_SEC_MAX: Final = 30.0
+FORM_TOKEN_FIELD: Final = "token"
+TOKEN_HEADER: Final = "x-form-token"
+FIELDS_MAX: Final = 2_000
+
+
+class HttpError(SluicegateError):
+    """An error that is answered with the given HTTP status."""
+
+    def __init__(self, status: HTTPStatus, message: str) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+class Notice(msgspec.Struct, frozen=True):
+    """A flash message: the result of the last action, shown at the top of the next page."""
+
+    text: str
+    tone: Literal["good", "bad"] = "good"
+
+
+class Route(msgspec.Struct, frozen=True, kw_only=True):
+    """One route. ``right`` is None if no login is needed; ``takes`` and ``gives`` are the types of the JSON bodies."""
+
+    method: Literal["GET", "POST"]
+    path: str
+    answer: Callable[[RequestContext], Response]
+    right: Right | None = "read"
+    about: str = ""
+    takes: Any = None
+    gives: Any = None
+
+
+class RequestContext:
+    """One HTTP request with its logged-in user, and helpers to build the response."""
+
+    def __init__(self, app_state: AppState, request: Request, body: bytes) -> None:
+        self.app_state, self.request, self.body = app_state, request, body
+        self.now_ms = app_state.clock()
+        self.policy = app_state.policy()
+        port = request.url.port  # browsers send cookies to every port of a host: the name keeps two pages apart
+        self.cookie_names = {
+            name: f"{name}_{port}" if port else name for name in (SESSION_COOKIE, NOTICE_COOKIE, LOGIN_COOKIE)
+        }
+        self.is_api = request.url.path.startswith("/api/")
+        self._auth_error: Unavailable | None = None
+        """The error that kept the session from being checked, if any."""
+        self.session, self.person = self._authenticate()
+        self.is_partial = "hx-request" in request.headers and "hx-boosted" not in request.headers
+        """Whether this is an htmx request that refreshes parts of an open document."""
+        self.notice = None if self.is_partial else self._read_notice()
+
+    def _authenticate(self) -> tuple[Session | None, Person | None]:
+        scheme, _, token = self.request.headers.get("authorization", "").partition(" ")
+        if self.is_api and scheme.lower() == "bearer":
+            person_id = self.app_state.logins.find_by_token(token.strip(), self.policy.tokens)
+            return None, None if person_id is None else self.policy.find_link_user(person_id)
+        session = self.app_state.sessions.read(
+            self.request.cookies.get(self.cookie_names[SESSION_COOKIE], ""), self.now_ms
+        )
+        if session is not None and session.bound == OIDC_BINDING:
+            return session, self._authenticate_oidc(session)
+        if session is None or session.bound != self.policy.tokens.get(session.person, ""):
+            return None, None
+        return session, self.policy.find_link_user(session.person)
+
+    def _authenticate_oidc(self, session: Session) -> Person | None:
+        if self.app_state.accounts is None or self.policy.oidc is None:
+            return None
+        try:
+            person_id = self.app_state.accounts.find_person(session, self.policy.oidc, self.now_ms)
+        except Unavailable as error:
+            self._auth_error = error
+            return None
+        self.policy = self.app_state.policy()  # their groups may have changed just now
+        return None if person_id is None else self.policy.find_person(person_id)
+
+    def _read_notice(self) -> Notice | None:
+        content = self.app_state.sessions.verify(
+            "notice", self.request.cookies.get(self.cookie_names[NOTICE_COOKIE], "")
+        )
+        return None if content is None else from_json(content, Notice)
+
+    @property
+    def me(self) -> Person:
+        """The logged-in user; the route has already checked that there is one."""
+        assert self.person is not None, "a page that needs a login was reached without one"
+        return self.person
+
+    @cached_property
+    def form(self) -> Mapping[str, list[str]]:
+        """The fields of the form by name. Raises HttpError if it cannot be read."""
+        if self.request.headers.get("content-type", "").partition(";")[0] != "application/x-www-form-urlencoded":
+            return self._multipart[0]
+        try:
+            text = self.body.decode().replace("%0D%0A", "%0A")  # browsers send each line break as CR LF
+            return parse_qs(text, keep_blank_values=True, strict_parsing=bool(self.body), max_num_fields=FIELDS_MAX)
+        except ValueError:
+            raise HttpError(HTTPStatus.BAD_REQUEST, _("the form cannot be read; open the page again")) from None
+
+    @property
+    def uploads(self) -> Mapping[str, bytes]:
+        """The uploaded files by their client-chosen names. Raises HttpError if the form cannot be read."""
+        return self._multipart[1]
+
+    @cached_property
+    def _multipart(self) -> tuple[dict[str, list[str]], dict[str, bytes]]:
+        if self.person is None:
+            return {}, {}  # no form that works without a login has files
+        try:
+            return parse_multipart(self.request.headers.get("content-type", ""), self.body, FIELDS_MAX)
+        except ValueError:
+            raise HttpError(HTTPStatus.BAD_REQUEST, _("the form cannot be read; open the page again")) from None
+
+    def form_field(self, name: str) -> str:
+        """Return a form field, stripped; empty if it is missing."""
+        return self.form.get(name, [""])[-1].strip()
+
+    def query_param(self, name: str) -> str:
+        """Return a query parameter, stripped; empty if it is missing."""
+        return self.request.query_params.get(name, "").strip()
+
+    def path_param(self, name: str) -> str:
+        """Return a path parameter."""
+        return str(self.request.path_params[name])
+
+    def parse_json(self, body_type: type[Any]) -> Any:
+        """Decode the JSON body. Raises HttpError if it does not match the type."""
+        try:
+            return from_json(self.body or b"{}", body_type)
+        except msgspec.DecodeError as error:
+            raise HttpError(HTTPStatus.UNPROCESSABLE_ENTITY, f"the JSON body is invalid: {error}") from None
+
+    def require_right(self, right: Right | None) -> None:
+        """Raise Refusal without this right or a valid form token; Unavailable if the OIDC provider is down."""
+        if right is None:
+            return
+        if self.person is None:
+            raise self._auth_error or HttpError(HTTPStatus.UNAUTHORIZED, "log in first")
+        if not self.person.may(right):
+            raise HttpError(HTTPStatus.FORBIDDEN, _(MISSING_RIGHT_MESSAGES[right]))
+        if self.request.method == "POST" and self.session is not None:
+            token = self.request.headers.get(TOKEN_HEADER) or self.form_field(FORM_TOKEN_FIELD)
+            if not self.app_state.sessions.is_valid_form_token(self.session, token):
+                raise HttpError(
+                    HTTPStatus.FORBIDDEN, _("this form is from another login; reload the page and try again")
+                )
+
+    def render(self, template: str, *, status: int = 200, **context: Any) -> HTMLResponse:
+        """Render a template with the context that all templates share."""
+        token = "" if self.session is None else self.app_state.sessions.make_form_token(self.session)
+        html = render(
+            template,
+            me=self.person,
+            form_token=token,
+            notice=context.pop("notice", self.notice),
+            now_ms=self.now_ms,
+            here=self.request.url.path,
+            policy=self.policy,
+            tenant=self.app_state.tenant,
+            theme=theme if (theme := self.request.cookies.get(THEME_COOKIE)) in THEMES else "",
+            away=self.app_state.away() if self.person else (),
+            outbox=[
+                (decision, self.app_state.desk.find(decision.request_ids[0], reader=decision.person))
+                for decision in (self.app_state.outbox.list_entries(self.person.id) if self.person else ())
+            ],
+            **context,
+        )
+        response = HTMLResponse(html, status)
+        if self.request.method == "POST":  # the address of a form is no page to reload or to go back to
+            response.headers["hx-push-url"] = "false"
+        if self.notice is not None:
+            response.delete_cookie(self.cookie_names[NOTICE_COOKIE], path="/")
+        return response
+
+    def json(self, value: Any, status: int = 200) -> Response:
+        """Build a JSON response."""
+        return Response(msgspec.json.encode(value), status, media_type="application/json")
+
+    def redirect(self, path: str, notice: Notice | None = None) -> Response:
+        """Redirect to a path; the notice is shown there."""
+        response = RedirectResponse(path, HTTPStatus.SEE_OTHER)
+        if notice is not None:
+            cookie = self.app_state.sessions.sign("notice", msgspec.json.encode(notice))
+            response.set_cookie(
+                self.cookie_names[NOTICE_COOKIE], cookie, max_age=60, path="/", httponly=True, samesite="lax"
+            )
+        return response
+
+    def set_cookie(self, response: Response, name: str, value: str, max_age_sec: int) -> Response:
+        """Set an HttpOnly cookie on the response, and return the response."""
+        host = parse_host_name(self.request.headers.get("host", ""))
+        secure = self.request.url.scheme == "https" or (
+            self.app_state.web_url.startswith("https:") and host not in LOOPBACK
+        )
+        response.set_cookie(
+            self.cookie_names.get(name, name), value, max_age_sec, httponly=True, samesite="lax", secure=secure
+        )
+        return response
+
+
+def to_local_path(url: str) -> str:
+    """Return the URL if it is a path on this site, else `/`. This prevents open redirects."""
+    is_local = url.startswith("/") and not url.startswith("//") and "\\" not in url and url.isprintable()
+    return url if is_local else "/"
+
+
+async def read_body(request: Request) -> bytes:
+    """Read the request body. Raises HttpError as soon as it is too large or takes too long."""
+    chunks: list[bytes] = []
+    size = 0
+    try:
+        async with asyncio.timeout(BODY_SEC_MAX):
+            async for chunk in request.stream():
+                size += len(chunk)
+                if size > BODY_BYTES_MAX:
+                    message = f"the request is larger than {BODY_BYTES_MAX} bytes"
+                    raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, message)
+                chunks.append(chunk)
+    except TimeoutError:
+        raise HttpError(HTTPStatus.REQUEST_TIMEOUT, "the request took too long; send it again") from None
+    return b"".join(chunks)
+
+
+def make_endpoint(app_state: AppState, route: Route) -> Callable[[Request], Awaitable[Response]]:
+    """Wrap a route's handler as a Starlette endpoint; the handler runs in a thread."""
+
+    def handle(request: Request, body: bytes) -> Response:
+        with use_locale(_read_locale(request)):
+            ctx = RequestContext(app_state, request, body)
+            try:
+                ctx.require_right(route.right)
+                return route.answer(ctx)
+            except SluicegateError as error:
+                return _build_error_response(ctx, error)
+
+    async def serve(request: Request) -> Response:
+        try:
+            return await run_in_threadpool(handle, request, await read_body(request))
+        except SluicegateError as error:  # before the login is known: the policy or the body cannot be read
+            status = error.status if isinstance(error, HttpError) else HTTPStatus.SERVICE_UNAVAILABLE
+            return JSONResponse({"error": str(error)}, status)
+
+    return serve
+
+
+def _read_locale(request: Request) -> UserLocale:
+    if request.url.path.startswith("/api/"):
+        return UserLocale()
+    language, zone = (unquote(request.cookies.get(name, "")) for name in (LANGUAGE_COOKIE, ZONE_COOKIE))
+    return choose_locale(language, request.headers.get("accept-language", ""), zone)
+
+
+def _render_unsent_form(ctx: RequestContext, status: HTTPStatus, error: SluicegateError) -> Response:
+    """Render the error for a failed form, with the typed text and a link back."""
+    try:
+        typed_text, request_ids = (
+            ctx.form_field("reason") or ctx.form_field("note") or ctx.form_field("text"),
+            ctx.form.get("id", []),
+        )
+    except HttpError:
+        typed_text, request_ids = "", []
+    back_url = words.address([ctx.path_param("request_id")] if "request_id" in ctx.request.path_params else request_ids)
+    if (path := ctx.request.url.path).startswith("/policy/"):
+        back_url = "/policy/proposal" if path.endswith(("/sign-off", "/proposal")) else "/policy/draft"
+    return ctx.render(
+        "unsent.html", status=status, message=str(error), code=int(status), typed=typed_text, back=back_url
+    )
+
+
+def _build_error_response(ctx: RequestContext, error: SluicegateError) -> Response:
+    status = HTTPStatus.SERVICE_UNAVAILABLE
+    if isinstance(error, HttpError):
+        status = error.status
+    elif isinstance(error, BadInput):
+        status = HTTPStatus.BAD_REQUEST
+    if ctx.is_api:
+        return ctx.json({"error": str(error)}, status)
+    if ctx.request.method == "POST" and ctx.request.url.path.startswith(
+        ("/requests/", "/several", "/outbox/", "/policy/")
+    ):
+        return _render_unsent_form(ctx, status, error)
+    if status is HTTPStatus.UNAUTHORIZED:
+        next_url = ctx.request.url.path + (f"?{ctx.request.url.query}" if ctx.request.url.query else "")
+        return ctx.redirect(
+            f"/login?{urlencode({'next': to_local_path(next_url)})}" if ctx.request.method == "GET" else "/login"
+        )
+    if status is HTTPStatus.SERVICE_UNAVAILABLE:
+        log.warning("could not answer `%s`: %s", ctx.request.url.path, error)
+    return ctx.render("fault.html", status=status, message=str(error), code=int(status))

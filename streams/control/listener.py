@@ -1,0 +1,43 @@
+"""Notifies a process of each accepted command. The topic also holds forged, duplicate and refused ones."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.events import Command
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import COMMANDS
+from sluicegate.streams.control.members import Fold
+from sluicegate.streams.control.state import ControlState
+
+Listener = Callable[[Command, int, int], None]
+"""Gets a command, its offset, and its append time in ms since the epoch."""
+
+
+class CommandHistory(Protocol):
+    """Keeps accepted commands. A checkpoint includes it, because the commands before that are not read again."""
+
+    def accept(self, command: Command, offset: int, at_ms: int) -> None:
+        """A `Listener`."""
+
+    def dump(self) -> bytes:
+        """All that it keeps."""
+
+    def restore(self, content: bytes) -> None:
+        """Go on from a `dump`. Raises msgspec.DecodeError, and changes nothing, if it cannot be read."""
+
+
+def with_listener(fold: Fold, codec: Codec, listener: Listener) -> Fold:
+    """Wrap a fold so that it also calls the listener for each accepted command."""
+
+    def fold_and_notify(state: ControlState, record: Record) -> ControlState:
+        state = fold(state, record)
+        if record.topic == COMMANDS and state.last is not None and state.last.accepted:
+            event = codec.decode(record.value)
+            if isinstance(event, Command):
+                listener(event, record.offset, record.timestamp_ms)
+        return state
+
+    return fold_and_notify

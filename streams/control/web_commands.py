@@ -1,0 +1,40 @@
+"""What enrolled web UIs may write to `control.commands`: pauses. Pure."""
+
+from __future__ import annotations
+
+import json
+from pathlib import PurePath
+from typing import Final
+
+from sluicegate.streams.control.state import ControlState, Snapshot
+from sluicegate.streams.keys.members import Member
+
+WEB_PRINCIPAL: Final = "web/web"
+"""The principal of a web UI itself."""
+SWITCH_COMMANDS: Final = ("pause", "resume", "stop", "revoke")
+"""The only commands that a web UI can give."""
+
+
+def find_pausing_web_hosts(snapshot: Snapshot) -> tuple[str, ...]:
+    """The pages with `may_pause` in a snapshot; none if it cannot be read.
+
+    Workers must agree with gates about pauses, but cannot tell which policy is active. So this counts as soon as an
+    operator asks to activate the snapshot. Operators need no sign-off to pause, either.
+    """
+    if '"may_pause"' not in snapshot.documents:
+        return ()
+    try:
+        documents = [
+            document for file, document in json.loads(snapshot.documents).items() if PurePath(file).stem == "reviewers"
+        ]
+        return tuple(name for name, host in documents[0]["pages"].items() if host.get("may_pause") is True)
+    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+        return ()
+
+
+def find_pausing_members(state: ControlState) -> dict[str, Member]:
+    """The enrolled web UIs that may give `SWITCH_COMMANDS`, by member id."""
+    web_members = ((key, member) for key, member in state.members.items() if member.role == "web")
+    return {
+        key: member for key, member in web_members if key in state.pausing_pages or member.name in state.pausing_pages
+    }

@@ -1,0 +1,24 @@
+"""Python and TypeScript make the same topic of a tool's name."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+
+from house import ROOT
+from test_policy_draft import NOT_ASCII
+
+from sluicegate.schemas.files.names import to_topic_segment
+
+
+def test_typescript_makes_the_same_topics() -> None:
+    """One policy serves both languages."""
+    names = [*NOT_ASCII, "Get.File", "_a", "", "a\0é-ß b"]
+    (function,) = re.findall(
+        r"^function topicWord.*?^}",
+        (ROOT / "sluicegate/adapters/typescript/ai.js").read_text(),
+        re.MULTILINE | re.DOTALL,
+    )
+    script = f"{function}; console.log(JSON.stringify({json.dumps(names)}.map(topicWord)))"
+    assert json.loads(subprocess.check_output(["node", "-e", script])) == list(map(to_topic_segment, names))
