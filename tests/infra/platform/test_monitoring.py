@@ -191,7 +191,7 @@ def test_the_parent_goes_through_the_api(site: Site, client: str) -> None:
         if client == "python":
             Client(site.url, site.token).call("job.order.read", {"id": "o-1"}, str)
     if client == "javascript":
-        script = f"""import {{ Client }} from "{ROOT}/typescript/index.js";
+        script = f"""import {{ Client }} from "{ROOT}/sluicegate/adapters/typescript/index.js";
             await new Client({{ traceparent: () => "{parent}" }}).call("job.order.read", {{ id: "o-1" }}, () => 1);"""
         subprocess.run(["node", "--input-type=module", "-e", script], env=env, check=True, timeout=60)
     if client == "mcp":
