@@ -109,7 +109,7 @@ class ReadyFile:
 def run_processor(name: str, settings: Settings, instance: str) -> int:
     """Run one of `SERVICES` until it is told to stop; the exit code. Raises BadInput for an unknown name."""
     if name not in SERVICES:
-        raise BadInput(f"unknown processor `{name}`; use one of {', '.join(SERVICES)}")
+        raise BadInput(f"unknown service `{name}`; use one of {', '.join(SERVICES)}")
     start = resolve_name(f"sluicegate.{SERVICES[name].start}")
 
     def work() -> None:

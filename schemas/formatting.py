@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime
-import time
 from decimal import ROUND_CEILING, ROUND_FLOOR, Decimal
 
 
@@ -46,11 +45,3 @@ def format_duration(sec: float) -> str:
     if sec < 120:
         return f"{sec:.3g} s"
     return f"{sec / 60:.3g} min" if sec < 7_200 else f"{round(sec / 3_600, 1):g} h"
-
-
-def format_time_left(until_ms: int, over: str = "expiring") -> str:
-    """Format the time until ``until_ms`` in its largest fitting unit; return ``over`` once it has passed."""
-    seconds = until_ms // 1000 - int(time.time())
-    if seconds <= 0:
-        return over
-    return f"{seconds} s" if seconds < 120 else f"{seconds // 60} min" if seconds < 7200 else f"{seconds // 3600} h"

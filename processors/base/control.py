@@ -19,9 +19,10 @@ from sluicegate.schemas.events import LoginAccepted
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.contract.step_settings import StepSettings
+from sluicegate.streams.contract.topics import GRANTS_PREFIX, LOGINS
 from sluicegate.streams.control.epochs import Epoch, compute_commitment
 from sluicegate.streams.control.logins import Names, open_names
-from sluicegate.streams.control.state import LOGINS, ControlState, Snapshot
+from sluicegate.streams.control.state import ControlState, Snapshot
 from sluicegate.streams.control.terms import Person, SnapshotTerms
 from sluicegate.streams.keys.identity import (
     MEMBER_SEPARATOR,
@@ -38,8 +39,6 @@ from sluicegate.streams.keys.members import Member, find_signing_member, has_con
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
-GRANTS_TOPIC_PREFIX = "job.grants."
-"""Topics of grants. The gate signs them, because workers check its signature."""
 RESOLUTIONS_TOPIC = "approval.resolutions"
 """The desk signs them, because they let jobs run."""
 INTENTS_TOPIC = "job.intents"
@@ -229,7 +228,7 @@ class Control:
         """Return the signer for an output record if it is a grant, a resolution or a workflow's intent, else None."""
         if topic == INTENTS_TOPIC:
             return self.agent_key(key)
-        return self.signer if topic in (RESOLUTIONS_TOPIC, LOGINS) or topic.startswith(GRANTS_TOPIC_PREFIX) else None
+        return self.signer if topic in (RESOLUTIONS_TOPIC, LOGINS) or topic.startswith(GRANTS_PREFIX) else None
 
     def get_verifier(self, key_id: str, at_ms: int | None = None) -> Verifier | None:
         """Return the verifier of a key id, or None if nobody may sign under it.

@@ -18,8 +18,8 @@ from sluicegate.processors.desk.resolve import refuse, verify_signer
 from sluicegate.processors.desk.state import DeskContext
 from sluicegate.schemas.events import LoginAccepted, LoginChecked
 from sluicegate.schemas.ids import derive_id
+from sluicegate.streams.contract.topics import LOGINS
 from sluicegate.streams.control.logins import kept_logins, open_names
-from sluicegate.streams.control.state import LOGINS
 from sluicegate.streams.keys.identity import AHEAD_MAX_MS, KEY_ID, MEMBER_SEPARATOR
 
 LOGINS_MAX: Final = 10_000

@@ -26,10 +26,10 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.titles import Title, TitleReader
 from sluicegate.streams.contract.engine import Position, Record, get_position
-from sluicegate.streams.contract.topics import COMMANDS, COPY_TOPICS, SNAPSHOTS, to_kafka_name
+from sluicegate.streams.contract.topics import COMMANDS, COPY_TOPICS, LOGINS, SNAPSHOTS, to_kafka_name
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.scopes import format_job_scope
-from sluicegate.streams.control.state import LOGINS, ControlState
+from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.identity import (
     ISSUED_AT,
     KEY_ID,

@@ -19,7 +19,7 @@ import msgspec
 
 from sluicegate.policies.rules.windows import parse_window
 from sluicegate.processors.base.context import ProcessorStep, WriteBuffer
-from sluicegate.processors.base.control import GRANTS_TOPIC_PREFIX, INTENTS_TOPIC, Control
+from sluicegate.processors.base.control import INTENTS_TOPIC, Control
 from sluicegate.processors.verify.draws import DRAW_TOPICS
 from sluicegate.processors.verify.recorded_answers import RecordedAnswers, RecordedDraw, ReplayControl
 from sluicegate.processors.verify.report import AS_RECORDED, ERASED, RECOMPUTED
@@ -40,6 +40,7 @@ from sluicegate.schemas.key_ids import job_digits, parse_key_id
 from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Out, Position, Record, Store, get_position
+from sluicegate.streams.contract.topics import GRANTS_PREFIX
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, StoredRecords
 
 BOOLEAN_FACTS_MAX: Final = 6
@@ -192,7 +193,7 @@ class Replayer:
         """Read what may be needed from the log, once, and only if something is erased."""
         if self._indexed:
             return
-        grants = [topic for topic in self._records.partitions if topic.startswith(GRANTS_TOPIC_PREFIX)]
+        grants = [topic for topic in self._records.partitions if topic.startswith(GRANTS_PREFIX)]
         for record in self._records.iter_records(*grants, INTENTS_TOPIC, "approval.requests", "job.decisions"):
             event = self._codec.decode_or_none(record.value)
             if isinstance(event, Decision):

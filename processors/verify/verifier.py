@@ -19,7 +19,6 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.processors.base.context import Processor, decode_key
-from sluicegate.processors.base.control import GRANTS_TOPIC_PREFIX
 from sluicegate.processors.desk import step as desk
 from sluicegate.processors.gate import step as gate
 from sluicegate.processors.outputs import step as outputs
@@ -48,6 +47,7 @@ from sluicegate.streams.contract.topics import (
     COMMANDS,
     COPY_TOPICS,
     FOREVER,
+    GRANTS_PREFIX,
     KEY_EVENTS,
     NOTICES,
     SNAPSHOTS,
@@ -232,10 +232,7 @@ class Verifier:
         )
         topics = {*present, *written} - {processor.journal_topic for processor in PROCESSORS}
         grants = [
-            (topic, partition)
-            for topic in present
-            if topic.startswith(GRANTS_TOPIC_PREFIX)
-            for partition in present[topic]
+            (topic, partition) for topic in present if topic.startswith(GRANTS_PREFIX) for partition in present[topic]
         ]
         return [
             self._check_erasures,

@@ -40,6 +40,7 @@ _STATUS_FIELDS: Final = {field.name for field in fields(Status)} - {"error", "pe
 _CONSTRAINTS: Final[ContextVar[dict[str, Any]]] = ContextVar("constraints")
 
 Answer = TypeVar("Answer")
+Pool = TypeVar("Pool")
 Output = TypeVar("Output")
 
 
@@ -117,7 +118,19 @@ class _Operations(ABC, Generic[Answer, Output]):
     ) -> None:
         self._connection, self._retry_sec = make_connection(url, token, ca_file), retry_sec
         self.url = self._connection.url
-        self._clients: dict[object, Any] = {}
+        self._pools: dict[int, Any] = {}  # by process id: a forked child must not read its parent's responses
+
+    def _open_pool(self, make_pool: Callable[..., Pool]) -> Pool:
+        """This process's connection pool, which is made at its first use."""
+        pid = os.getpid()
+        if pid not in self._pools:
+            self._pools.setdefault(pid, make_pool(**self._connection.pool))
+        pool: Pool = self._pools[pid]
+        return pool
+
+    def _close_pool(self) -> None:
+        if pool := self._pools.pop(os.getpid(), None):
+            pool.close()
 
     @abstractmethod
     def _request_status(self, request: Request) -> Answer: ...
@@ -403,8 +416,7 @@ class Client(_Operations[Status, Any]):
 
     def close(self) -> None:
         """Close the connections. Jobs stay as they are."""
-        if client := self._clients.pop(os.getpid(), None):
-            client.close()
+        self._close_pool()
 
     def __enter__(self) -> Self:
         return self
@@ -413,13 +425,8 @@ class Client(_Operations[Status, Any]):
         self.close()
 
     def _send(self, request: Request) -> dict[str, Any]:
-        exchange, pid = (
-            self._build_exchange(request),
-            os.getpid(),
-        )  # a forked child must not read its parent's responses
-        if pid not in self._clients:
-            self._clients.setdefault(pid, httpcore2.ConnectionPool(**self._connection.pool))
-        return _send_with(self._clients[pid], exchange)
+        exchange = self._build_exchange(request)
+        return _send_with(self._open_pool(httpcore2.ConnectionPool), exchange)
 
     def _request_status(self, request: Request) -> Status:
         return _parse_status(self._send(request))
@@ -461,8 +468,7 @@ class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
 
     async def aclose(self) -> None:
         """Close the connections. Jobs stay as they are."""
-        if pool := self._clients.pop(os.getpid(), None):
-            pool.close()
+        self._close_pool()
 
     async def __aenter__(self) -> Self:
         return self
@@ -471,10 +477,7 @@ class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
         await self.aclose()
 
     async def _send(self, request: Request) -> dict[str, Any]:
-        exchange, pid = self._build_exchange(request), os.getpid()
-        if pid not in self._clients:
-            self._clients.setdefault(pid, AsyncPool(**self._connection.pool))
-        pool = self._clients[pid]
+        exchange, pool = self._build_exchange(request), self._open_pool(AsyncPool)
         while True:
             try:
                 async with aclosing(await pool.send(exchange.request)) as response:

@@ -15,12 +15,13 @@ from sluicegate.infra import admin
 from sluicegate.infra.plan.check import is_self_managed
 from sluicegate.infra.plan.desired import plan_members
 from sluicegate.infra.plan.render import render_removal_script
-from sluicegate.processors.base.control import GRANTS_TOPIC_PREFIX, Control
+from sluicegate.processors.base.control import Control
 from sluicegate.processors.run import DRAWS, KNOWS_AGENTS, KNOWS_NAMES
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.files.names import NAME, PERSON
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.step_settings import StepSettings
+from sluicegate.streams.contract.topics import GRANTS_PREFIX
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.enrolment import KAFKA_CA, MEMBER_KEY, SALTS, build_member_login
@@ -82,9 +83,7 @@ class PendingEnrolment(NamedTuple):
 def add_existing_pools(settings: Settings) -> Settings:
     """Return a copy of the settings that lists every pool that has a grants topic in Kafka."""
     pools = tuple(
-        topic.removeprefix(GRANTS_TOPIC_PREFIX)
-        for topic in list_log_topics(settings)
-        if topic.startswith(GRANTS_TOPIC_PREFIX)
+        topic.removeprefix(GRANTS_PREFIX) for topic in list_log_topics(settings) if topic.startswith(GRANTS_PREFIX)
     )
     return settings.model_copy(update={"pools": pools})
 

@@ -25,6 +25,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.contract.topics import GRANTS_PREFIX
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import (
     ADMIN,
@@ -47,7 +48,6 @@ GIT_SEC_MAX: Final = 5.0
 RUN_DIR_BYTES_MAX: Final = 440
 """SQLite resolves links and accepts paths of up to 504 bytes; the rest is for our names in the run folder."""
 MONITOR: Final = "monitor"
-GRANTS_PREFIX: Final = "job.grants."
 
 
 class ActivationResult(msgspec.Struct, frozen=True):

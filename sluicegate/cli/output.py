@@ -155,6 +155,14 @@ def to_json(value: Any) -> str:
     return json.dumps(msgspec.to_builtins(value), ensure_ascii=True)
 
 
+def format_time_left(until_ms: int, over: str = "expiring") -> str:
+    """Format the time until ``until_ms`` in its largest fitting unit; return ``over`` once it has passed."""
+    seconds = until_ms // 1000 - int(time.time())
+    if seconds <= 0:
+        return over
+    return f"{seconds} s" if seconds < 120 else f"{seconds // 60} min" if seconds < 7200 else f"{seconds // 3600} h"
+
+
 def _get_column_value(entry: Any, column: str | Callable[[Any], Any]) -> Any:
     if not isinstance(column, str):
         return column(entry)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final, Literal, NamedTuple
 
 Secret = Literal["agent_master", "epoch_keys", "names_key", "payload_keys", "signing_key"]
-"""In this order: to check what agents sign, to draw samples, to open and seal payloads, to sign what lets a job run."""
+"""In this order: to check what agents sign, to draw samples, to read the names in logins, to open and seal payloads,
+to sign what lets a job run."""
 
 
 class Service(NamedTuple):

@@ -43,12 +43,15 @@ REQUESTS: Final = "approval.requests"
 VERDICTS: Final = "approval.verdicts"
 APPROVAL_EVENTS: Final = "approval.events"
 NOTICES: Final = "approval.notices"
+LOGINS: Final = "approval.logins"
 TRIGGERS: Final = "workflow.triggers"
 RUNS: Final = "workflow.runs"
 COMMANDS: Final = "control.commands"
 SNAPSHOTS: Final = "policy.snapshots"
 KEY_EVENTS: Final = "key.events"
 DEAD_LETTERS: Final = "dead.letters"
+GRANTS_PREFIX: Final = "job.grants."
+"""Followed by a pool, the topic of its grants. The gate signs them, because workers check its signature."""
 
 DEFAULT_TENANT: Final = "default"
 DEFAULT_POOL: Final = "default"
@@ -173,7 +176,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(
         "approval.resolutions", "reply_key", "desk", "gate outputs workflows", "Resolution Question ComparisonAnswered"
     ),
-    _define_topic("approval.logins", "desk", "desk", "reviewer web oversight keys", "LoginAccepted", single=True),
+    _define_topic(LOGINS, "desk", "desk", "reviewer web oversight keys", "LoginAccepted", single=True),
     _define_topic(NOTICES, "channel", "notify", "notify reviewer web operator", "Notice"),
     _define_topic(
         "timer.requests",
@@ -215,7 +218,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     ),
 )
 
-COPY_TOPICS: Final = frozenset({"workflow.replies", "approval.logins"})
+COPY_TOPICS: Final = frozenset({"workflow.replies", LOGINS})
 """Topics that repeat events of other journals; in ClickHouse they are only in the table `events`."""
 TOPICS_BY_NAME: Final[dict[str, TopicSpec]] = {spec.name: spec for spec in TOPICS}
 

@@ -29,11 +29,11 @@ from sluicegate.schemas.events import SnapshotPublished
 from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import get_format_stamp
-from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
+from sluicegate.streams.contract.topics import COMMANDS, LOGINS, SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.listener import CommandHistory, with_listener
 from sluicegate.streams.control.members import is_revoked
-from sluicegate.streams.control.state import LOGINS, ControlState, Snapshot, SnapshotEntry
+from sluicegate.streams.control.state import ControlState, Snapshot, SnapshotEntry
 from sluicegate.streams.control.terms import SnapshotTerms
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys.enrolment import MEMBER_KEY

@@ -34,7 +34,7 @@ from sluicegate.streams.contract.log_format import (
     check_tenant_format,
 )
 from sluicegate.streams.contract.step_settings import StepSettings
-from sluicegate.streams.contract.topics import SNAPSHOTS, to_kafka_name
+from sluicegate.streams.contract.topics import LOGINS, SNAPSHOTS, to_kafka_name
 from sluicegate.streams.control import epochs as control_epochs
 from sluicegate.streams.control import recent_ids
 from sluicegate.streams.control.logins import with_login
@@ -53,7 +53,6 @@ from sluicegate.streams.control.scopes import (
 )
 from sluicegate.streams.control.state import (
     IGNORE_UNKNOWN,
-    LOGINS,
     ControlState,
     FoldResult,
     LevelOverride,

@@ -22,7 +22,6 @@ from sluicegate.streams.keys.members import Member
 
 IGNORE_UNKNOWN: Final = "ignore-unknown-commands"
 """The reason with which a `resume` lets processes go on in spite of earlier commands that they cannot read."""
-LOGINS: Final = "approval.logins"
 
 
 class Snapshot(msgspec.Struct, frozen=True):

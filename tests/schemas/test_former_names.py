@@ -31,7 +31,7 @@ def test_a_service_starts_under_its_former_name(tmp_path: Path, monkeypatch: pyt
         started.append(name)
         return 0
 
-    monkeypatch.setattr(services, "run_processor", start)
+    monkeypatch.setattr(services, "run_to_exit_code", start)
     assert [run(["run", name]) for name in ("door", "watch", "window")] == [0, 0, 2]
     assert started == ["api", "timers"]
 

@@ -16,11 +16,11 @@ from waiting import until
 from sluicegate.clients.operator import Operator
 from sluicegate.schemas.events import Command
 from sluicegate.streams.contract.engine import Out, Record
-from sluicegate.streams.contract.topics import COMMANDS
+from sluicegate.streams.contract.topics import COMMANDS, LOGINS
 from sluicegate.streams.control import checkpoint
 from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
-from sluicegate.streams.control.state import LOGINS, ControlState, Snapshot
+from sluicegate.streams.control.state import ControlState, Snapshot
 from sluicegate.streams.control.terms import SnapshotTerms
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys import folder as keys

@@ -13,11 +13,10 @@ from world import CODEC, TENANT
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.processors.base.control import Control
 from sluicegate.schemas.events import Event, LoginAccepted, LoginChecked, MemberEnrolled, Refused
-from sluicegate.streams.contract.topics import COMMANDS
+from sluicegate.streams.contract.topics import COMMANDS, LOGINS
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.logins import Names, seal_names
 from sluicegate.streams.control.members import ROOT_OPERATOR
-from sluicegate.streams.control.state import LOGINS
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, names_key_of
 from sluicegate.testing.tenant import DESK
 

@@ -15,9 +15,8 @@ from sluicegate.cli.approvals.autonomy import preview_level, print_preview
 from sluicegate.cli.approvals.request import print_block, print_request
 from sluicegate.cli.operate.control import parse_duration_sec
 from sluicegate.cli.options import AsPerson, JsonOption, ReasonOption
-from sluicegate.cli.output import Columns, Output
+from sluicegate.cli.output import Columns, Output, format_time_left
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.schemas.formatting import format_time_left
 from sluicegate.schemas.records import Severity, TierWord
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock

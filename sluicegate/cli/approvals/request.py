@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from sluicegate.cli import output
-from sluicegate.cli.output import Output
-from sluicegate.schemas.formatting import format_time, format_time_left
+from sluicegate.cli.output import Output, format_time_left
+from sluicegate.schemas.formatting import format_time
 from sluicegate.schemas.ids import NOT_ENFORCED
 from sluicegate.schemas.safe_text import escape_line
 

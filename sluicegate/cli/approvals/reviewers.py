@@ -14,8 +14,7 @@ from sluicegate.cli.approvals.answers import load_desk_terms
 from sluicegate.cli.approvals.staffing import DEFAULT_SINCE, HandlingOption, PerHourOption, check_staff
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption, LogOption, PoliciesOption, SinceOption
-from sluicegate.cli.output import Columns, Output
-from sluicegate.schemas.formatting import format_time_left
+from sluicegate.cli.output import Columns, Output, format_time_left
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
 from sluicegate.web.login_link import create_login_link

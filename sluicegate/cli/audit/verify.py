@@ -97,8 +97,8 @@ def _check_options(log: Path | None, copy: Path | None, checkpoint: Path | None,
 def _warn_of_kafka_gaps(out: Output, settings: Settings) -> list[str]:
     """Warn if an externally administered Kafka differs from the plan, e.g. in retention; return the warnings."""
     from sluicegate.admin.kafka_gaps import warn_of_gaps
-    from sluicegate.admin.prepare import GRANTS_PREFIX
     from sluicegate.infra.plan.check import is_self_managed
+    from sluicegate.streams.contract.topics import GRANTS_PREFIX
     from sluicegate.streams.log.reading import list_log_topics
 
     if is_self_managed(settings):

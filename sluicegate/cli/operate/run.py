@@ -9,7 +9,6 @@ from typer import Argument, Option
 
 from sluicegate.cli.configuration import load_settings
 from sluicegate.schemas import former_names
-from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.services import SERVICES
 
 _NAMES: Final = ", ".join(SERVICES)
@@ -31,6 +30,4 @@ def run(
     from sluicegate.processors.run import run_processor
 
     name, settings = former_names.SERVICES.get(name, name), load_settings()
-    if name not in SERVICES:
-        raise BadInput(f"unknown service `{name}`; use one of {_NAMES}")
     raise typer.Exit(run_processor(name, settings, instance or settings.instance("0")))

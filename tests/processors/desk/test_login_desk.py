@@ -17,10 +17,10 @@ from sluicegate.processors.desk import logins
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.events import Command, LoginAccepted, LoginChecked, MemberRevoked, Threshold
 from sluicegate.streams.contract.engine import Out
-from sluicegate.streams.contract.topics import COMMANDS, MESSAGE_BYTES_MAX, SNAPSHOTS
+from sluicegate.streams.contract.topics import COMMANDS, LOGINS, MESSAGE_BYTES_MAX, SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.logins import LOGIN_KEPT_MS, Names, seal_names
-from sluicegate.streams.control.state import IGNORE_UNKNOWN, LOGINS, ControlState
+from sluicegate.streams.control.state import IGNORE_UNKNOWN, ControlState
 from sluicegate.streams.keys.identity import Ed25519Signer
 
 VALID_MS = 8 * 3_600_000
