@@ -38,7 +38,8 @@ _RECORD: Final = re2.compile(
 )
 _MARGIN: Final = re.compile(
     # the JSON before a text's first line; grep's file and line, or a line number; a diff marker; indent; a list's dash
-    rb"(?:[\[{](?:[\[{, ]*\"[\w./-]+\": ?(?:\"[\w./-]*\"|[0-9]+)?){1,8}+\")?"
+    # An atomic group, not `{1,8}+`: Python 3.11.2 (Debian 12) does not go back after a repetition that fails halfway.
+    rb"(?:[\[{](?>(?:[\[{, ]*\"[\w./-]+\": ?(?:\"[\w./-]*\"|[0-9]+)?){1,8})\")?"
     rb"(?:[\w./@-]{1,200}?[:-][0-9]{1,7}[:-]|[\w/@-]{0,200}\.[\w./-]{1,80}:(?=\w+=|  )|"
     rb" {0,8}[0-9]{1,7}(?:\t|\xe2\x86\x92|[:|-]))?(?P<indent>(?:\+|-(?! [^ ]|--))?[ \t]*(?P<dash>- +)?)"
 )
