@@ -25,6 +25,7 @@ from mcp_remote import serving
 from waiting import until
 
 from sluicegate.adapters.client import Client
+from sluicegate.adapters.mcp.results import NO_LONGER_FITS
 from sluicegate.api.status import INCOMPLETE
 from sluicegate.streams.log.reading import read_log
 
@@ -232,7 +233,7 @@ def test_nothing_is_offered_that_the_proxy_turns_off(wire: Wire) -> None:
     assert wire.ask(hello)["result"]["capabilities"] == {"tools": {}, "resources": {}}
     assert wire.got("initialize") == [{"capabilities": {"roots": {}}}]
     own, added = wire.ask({"id": 1, "method": "tools/list"})["result"]["tools"]
-    assert (own, added["name"][:-7]) == ({"name": "read"}, "sluicegate_result")
+    assert (own, added["name"][:-7]) == ({"name": "read", "outputSchema": {}}, "sluicegate_result")
     assert len(wire.ask({"id": 1, "method": "tools/list", "params": {"cursor": "2"}})["result"]["tools"]) == 1
 
 
@@ -281,10 +282,13 @@ def test_a_call_does_not_run_again_after_the_proxy_was_killed(site: Site, start:
     assert len(second.got(mark)) == 1
 
 
-def test_a_server_that_dies_is_a_reported_failure(start: Start) -> None:
-    """The proxy ends too, so that the client can start both again."""
+def test_a_server_that_dies_is_a_reported_failure(site: Site, start: Start, mark: str) -> None:
+    """It does not count against the agent. The proxy ends too, so that the client can start both again."""
     wire = start()
-    assert "This call failed" in text(wire.call("list", how="die"))
+    waiting = wire.call("pay", how="die", id=mark)
+    site.approve(mark)
+    assert "the MCP server has ended" in text(wire.ended(waiting))
+    assert site.http.get(f"/v1/jobs/{handle(waiting).partition('/')[0]}").json()["interrupted"]
     assert wire.process.wait(10) == 3
 
 
@@ -378,10 +382,33 @@ def test_a_picture_that_only_the_log_knows_is_a_text_that_says_so(site: Site, wi
     assert (again["isError"], again["content"][2]["text"]) == (True, INCOMPLETE)
 
 
-def test_an_observed_tool_keeps_its_output_schema(start: Start) -> None:
-    """No redaction can break it there."""
-    tools = start("--name", "watched").ask({"id": 1, "method": "tools/list"})["result"]["tools"]
-    assert tools[0] == {"name": "read", "outputSchema": {}}
+@pytest.mark.parametrize(
+    ("field", "value", "is_kept"),
+    [
+        ("note", f"card {REDACTED}", True),
+        ("link", "https://example.org/", True),
+        ("link", f"https://example.org/?card={REDACTED}", False),
+        ("links", [f"https://example.org/?card={REDACTED}"], False),
+        ("number", int(re.sub(r"\D", "", REDACTED)), False),
+    ],
+)
+def test_a_result_fits_its_output_schema_or_is_an_error(start: Start, field: str, value: Any, is_kept: bool) -> None:
+    """The schema stays. What a client would throw away comes as text, and says that the call has succeeded."""
+    link = {"type": "string", "format": "uri"}
+    properties = {"link": link, "links": {"items": {"anyOf": [link]}}, "number": {"type": "integer"}}
+    wire, schema = start(), {"type": "object", "properties": properties}
+    wire.define(tool := {"name": "list", "outputSchema": schema})
+    assert wire.ask({"id": 1, "method": "tools/list", "params": {"cursor": "2"}})["result"]["tools"] == [tool]
+    result = wire.replying({"result": {"content": [], "structuredContent": {field: value, "card": REDACTED}}})["result"]
+    assert ("structuredContent" in result, "isError" not in result) == (is_kept, is_kept)
+    assert (NO_LONGER_FITS not in text(result), '"card": "[REDACTED]"' not in text(result)) == (is_kept, is_kept)
+    assert REDACTED not in json.dumps(result)
+
+
+def test_a_tool_that_a_worker_runs_has_no_output_schema(start: Start) -> None:
+    """The server's schema says nothing about what the worker returns."""
+    tools = start("--name", "worker").ask({"id": 1, "method": "tools/list"})["result"]["tools"]
+    assert tools[0] == {"name": "read"}
 
 
 def test_a_server_that_is_down_troubles_no_person(site: Site, tmp_path: Path) -> None:

@@ -17,8 +17,9 @@ from sluicegate.adapters.lifecycle import LOGGER
 from sluicegate.adapters.mcp.listing import ServerDown
 from sluicegate.adapters.mcp.messages import Message, get_object
 from sluicegate.adapters.mcp.notes import CallNote, CallNoteStore, hash_json
-from sluicegate.adapters.mcp.results import make_error_result, to_answer, to_output
-from sluicegate.adapters.mcp.server import NewSession
+from sluicegate.adapters.mcp.output_schemas import hash_shape
+from sluicegate.adapters.mcp.results import STRUCTURED, fit_to_schema, make_error_result, to_answer, to_output
+from sluicegate.adapters.mcp.server import NewSession, NoAnswer
 from sluicegate.adapters.tools import was_interrupted_before
 from sluicegate.schemas.errors import BadPayload, SluicegateError
 from sluicegate.schemas.files.names import ID, RESULT_TOOL, is_result_tool, to_topic_segment, tool_topic
@@ -66,6 +67,10 @@ class ToolJobs:
     enforces: Collection[str]
     _joined: set[str] = field(default_factory=set)
     """Handles of jobs that a hook submitted."""
+    _output_schemas: dict[str, Message | None] = field(default_factory=dict)
+    """By tool, as the client has got them."""
+    _result_shapes: dict[str, str] = field(default_factory=dict)
+    """`hash_shape` of the server's structured result, by job id, until review has ended."""
 
     async def answer(self, params: Message, callbacks: CallCallbacks) -> Message:
         """Return the `result` or `error` for the ``params`` of `tools/call`."""
@@ -87,21 +92,20 @@ class ToolJobs:
                 LOGGER.warning("an operator adds this server with `sluicegate policy draft --name %s`", self.name)
             return make_error_result(LOST if code == "unknown_job" else message_of(error))
 
-    async def list_observed(self, tools: Collection[str]) -> set[str]:
-        """Return those of these tools whose results reach the client unchanged; none if the API does not answer."""
-        try:
-            async with asyncio.timeout(TOOLS_SEC_MAX):
-                catalog = await self.api.tools()
-        except (SluicegateError, TimeoutError):
-            return set()
-
-        def is_observed(topic: str) -> bool:
-            matching = (
-                action for action in (*catalog["tools"], *catalog["patterns"]) if fnmatchcase(topic, action["topic"])
-            )
-            return next((action["observed"] and action["run_by"] == "agent" for action in matching), False)
-
-        return {tool for tool in tools if is_observed(tool_topic(self.name, tool))}
+    async def note_output_schemas(self, tools: Collection[Message]) -> None:
+        """Remember the `outputSchema` of these definitions. Remove it where a worker, not the server, gives results."""
+        actions: list[Message] = []
+        if any("outputSchema" in tool for tool in tools):
+            with suppress(SluicegateError, TimeoutError):
+                async with asyncio.timeout(TOOLS_SEC_MAX):
+                    catalog = await self.api.tools()
+                actions = [*catalog["tools"], *catalog["patterns"]]
+        for tool in tools:
+            topic = tool_topic(self.name, tool["name"])
+            runners = (action["run_by"] for action in actions if fnmatchcase(topic, action["topic"]))
+            if next(runners, "agent") != "agent":
+                tool.pop("outputSchema", None)
+            self._output_schemas[tool["name"]] = tool.get("outputSchema")
 
     def _make_id_prefix(self, tool: str, definition: Message | None = None) -> str:
         """Return the prefix of job ids, so that a handle cannot use an approval for another server, tool or version."""
@@ -111,16 +115,23 @@ class ToolJobs:
     async def _run(
         self, job_id: str, tool: str, payload: Any, callbacks: CallCallbacks, *, has_waited: bool
     ) -> Message:
-        """Run the permitted call and return the raw result. Raises Failed or NoAnswer."""
+        """Run the permitted call and return the raw result. Raises Failed."""
 
         async def run_unless_changed() -> Message:
             if not job_id.startswith(self._make_id_prefix(tool, await callbacks.define(tool, has_waited))):
                 raise _ToolChanged
-            return to_output(await callbacks.run(tool, payload))
+            output = to_output(await callbacks.run(tool, payload))
+            if self._output_schemas.get(tool) is not None:
+                self._result_shapes[job_id] = hash_shape(output.get(STRUCTURED))
+            return output
 
-        with suppress(NewSession):
+        try:
+            with suppress(NewSession):
+                return await run_unless_changed()
             return await run_unless_changed()
-        return await run_unless_changed()
+        except NoAnswer as error:
+            # The server's outage is no error of the agent, so it counts neither way.
+            raise Failed({"error": {"type": type(error).__name__, "message": str(error)}}, interrupted=True) from error
 
     async def _resume_by_handle(self, handle: str, callbacks: CallCallbacks) -> Message:
         job_id, _, tool = handle.partition("/")
@@ -212,4 +223,8 @@ class ToolJobs:
         self.notes.forget(status.job_id)
         if isinstance(status.error, _ToolChanged):
             raise status.error
-        return to_answer(status, *[EARLIER] * earlier)
+        answer, original_shape = to_answer(status, *[EARLIER] * earlier), self._result_shapes.pop(status.job_id, None)
+        schema = self._output_schemas.get(tool)
+        if schema is None or (status.review == "passed" and status.run_by == "agent"):
+            return answer
+        return fit_to_schema(answer, original_shape, schema)

@@ -172,13 +172,9 @@ class Proxy:
             self._definitions.expire()  # the model may read a newer definition than we have
             result_tool = RESULT_DEFINITION | {"name": self._jobs.result_tool}
             tools = [tool for tool in messages.extract_tools(response) if not is_result_tool(tool["name"])]
-            with_schema = [tool["name"] for tool in tools if "outputSchema" in tool]
-            observed = await self._jobs.list_observed(with_schema) if with_schema else ()
+            await self._jobs.note_output_schemas(tools)
             for tool in tools:
                 tool.pop("execution", None)
-                if tool["name"] not in observed:
-                    # A client throws away a result that breaks `outputSchema`, as a redacted one or a worker's may.
-                    tool.pop("outputSchema", None)
             result["tools"] = tools + ([] if get_object(request, "params").get("cursor") else [result_tool])
         return response
 

@@ -8,8 +8,13 @@ from typing import Any, Final
 
 from sluicegate.adapters.client import Failed, Status
 from sluicegate.adapters.mcp.messages import Message, get_object
+from sluicegate.adapters.mcp.output_schemas import fits_after_review
 
 STRUCTURED: Final = "structuredContent"
+NO_LONGER_FITS: Final = (
+    "This call has succeeded; do not repeat it. It is marked as an error only because its reviewed result no longer "
+    "fits the tool's output schema."
+)
 _HAS_OBJECT: Final = re.compile(r"""[^{]{0,200}\{\s*["']""")
 """The start of a text that a server has made from an object, perhaps after a few words."""
 
@@ -58,6 +63,23 @@ def to_answer(status: Status, *notes: str) -> Message:
             blocks = _replace_copies(blocks, output[STRUCTURED])
         output = output | {"content": [*blocks, *_make_text_blocks(*notes)]}
     return {"result": output if status.ok else output | {"isError": True}}
+
+
+def fit_to_schema(answer: Message, original_shape: str | None, schema: Message) -> Message:
+    """Return an answer that review has changed in a form that a client accepts from a tool with this `outputSchema`.
+
+    If the structured content may no longer fit, it becomes an error result, which needs none, and says why.
+    """
+    result = get_object(answer, "result")
+    structured = result.get(STRUCTURED)
+    if not result or isinstance(structured, _Unchanged) or fits_after_review(structured, original_shape, schema):
+        return answer
+    blocks = list(result.get("content") or ())
+    if structured is not None and not any(_HAS_OBJECT.match(str(get_object(block).get("text"))) for block in blocks):
+        blocks += _make_text_blocks(json.dumps(structured, ensure_ascii=False))
+    if not result.get("isError"):
+        blocks += _make_text_blocks(NO_LONGER_FITS)
+    return {"result": {key: result[key] for key in result if key != STRUCTURED} | {"content": blocks, "isError": True}}
 
 
 def _replace_broken_media(block: Any) -> Any:
