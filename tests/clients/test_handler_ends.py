@@ -116,6 +116,12 @@ def test_a_fork_bomb_is_killed(either: World) -> None:
     assert ran.error == "TooManyProcesses"
 
 
+def test_the_kernel_allows_a_few_more_processes_than_the_limit(inside: World) -> None:
+    """Otherwise a fork bomb never exceeds the limit and is not killed. The test above shows that only if not root."""
+    soft, hard = inside.run("reads_process_rlimit", processes_max=40).value
+    assert 43 < soft == hard < 60  # the kernel also counts the processes that run the sandbox
+
+
 def test_killing_everything_kills_the_handler_alone(inside: World) -> None:
     """What it can signal is what it made: the worker answers the next one."""
     inside.run("kills_everything")

@@ -79,10 +79,8 @@ def test_nothing_that_hides_runs_on(either: World, tmp_path: Path, name: str) ->
 
 
 def test_threads_count_as_processes(either: World) -> None:
-    """A worker that is root has no limit of the kernel's, so they are counted; for another the kernel makes no more."""
-    held_by_kernel = either.namespaces and os.geteuid() != 0
-    word = "Overran" if held_by_kernel else "TooManyProcesses"
-    assert either.run("bomb_of_threads", processes_max=64, terms=EnforcedLimits(runtime_sec_max=2)).error == word
+    """More threads than allowed end the attempt, whether the worker is root or not."""
+    assert either.run("bomb_of_threads", processes_max=64).error == "TooManyProcesses"
 
 
 @pytest.mark.parametrize("runtime", [30 * 86_400.0, 1e300])

@@ -237,6 +237,10 @@ def bomb(call: Call) -> Any:
             time.sleep(0.01)
 
 
+def reads_process_rlimit(call: Call) -> Any:
+    return resource.getrlimit(resource.RLIMIT_NPROC)
+
+
 def kills_everything(call: Call) -> Any:
     """Only where there is a namespace of processes: else it would."""
     return tried(lambda: os.kill(-1, signal.SIGKILL))

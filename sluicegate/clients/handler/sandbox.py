@@ -34,6 +34,9 @@ import msgspec
 ON_LINUX: Final = platform.system() == "Linux"
 """Elsewhere there are no namespaces, and only `die_with_parent`, `raise_oom_score`, `set_dumpable` and `limit` work."""
 PARENT_CHECK_SEC: Final = 0.1
+RLIMIT_NPROC_MARGIN: Final = 8
+"""How far the kernel's limit is above an attempt's own. An attempt is killed only once it has exceeded its own limit,
+and the kernel also counts the processes that run the sandbox."""
 
 NEW_MOUNTS: Final = 0x0002_0000
 NEW_IPC: Final = 0x0800_0000
@@ -286,7 +289,8 @@ def set_rlimits(processes_max: int | None) -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (1, 1))  # with 0, a core_pattern pipe would still get them
     if processes_max is not None:
         _, hard = resource.getrlimit(resource.RLIMIT_NPROC)
-        nproc = processes_max if hard == resource.RLIM_INFINITY else min(processes_max, hard)
+        wanted = processes_max + RLIMIT_NPROC_MARGIN
+        nproc = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
         resource.setrlimit(resource.RLIMIT_NPROC, (nproc, nproc))
 
 
