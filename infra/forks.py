@@ -6,6 +6,7 @@ On macOS each is a new Python instead, because the system's libraries there may 
 
 from __future__ import annotations
 
+import io
 import multiprocessing
 import os
 import platform
@@ -93,6 +94,8 @@ def _run_child(module: str, arguments: tuple[str, ...], environment: dict[str, s
     for stream in (1, 2):
         os.dup2(descriptor, stream)
     os.close(descriptor)
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)  # otherwise lines reach the log late, or never after a kill
     os.environ.clear()
     os.environ.update(environment)
     sys.argv[1:] = arguments

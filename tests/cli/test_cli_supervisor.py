@@ -258,6 +258,20 @@ def test_a_log_does_not_grow_for_ever(make: Make, settings: Settings, monkeypatc
     assert found.status()[0].pid is not None
 
 
+def test_a_printed_line_is_in_the_log_at_once(settings: Settings, tmp_path: Path) -> None:
+    """Also without PYTHONUNBUFFERED, so a process that is killed loses no line."""
+    (tmp_path / "supervised.py").write_text(CHILD)
+    program = PARENT.format(folder=str(tmp_path), run_dir=str(settings.run_dir))
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}
+    with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, env=environment) as parent:
+        try:
+            assert parent.stdout is not None
+            assert parent.stdout.readline()
+            assert "good says hello" in (settings.run_dir / "logs" / "good.0.log").read_text()
+        finally:
+            parent.kill()
+
+
 def test_an_unknown_process_is_named(make: Make) -> None:
     """Killing what is not there says what there is."""
     with pytest.raises(BadInput, match=r"good\.0"):
