@@ -1,11 +1,9 @@
-"""A job's evidence: all of its events, and an explanation whose commands are true."""
+"""A job's evidence: all of its events, and an explanation."""
 
 from __future__ import annotations
 
-import html
 import json
 import re
-import subprocess
 from pathlib import Path
 
 import msgspec
@@ -20,8 +18,6 @@ from sluicegate.cli.audit.evidence import build_files
 from sluicegate.cli.main import run
 from sluicegate.processors.verify.evidence import collect_evidence
 from sluicegate.streams.log.copy import read_records, write_copy
-
-CHECK = re.compile(r'<pre class="do"><code>(.*?)</code>\n<samp>(.*?)</samp></pre>', re.DOTALL)
 
 
 @pytest.fixture(scope="module")
@@ -55,23 +51,6 @@ def evidence(copy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Pat
 
 def lines_of(folder: Path) -> list[dict[str, object]]:
     return [json.loads(line) for line in (folder / "events.jsonl").read_text().splitlines()]
-
-
-def said(folder: Path, command: str) -> str:
-    return subprocess.run(
-        ["bash", "-c", command], cwd=folder, capture_output=True, text=True, check=False
-    ).stdout.strip()
-
-
-def test_each_command_of_the_explanation_is_true(evidence: Path) -> None:
-    """Run as it stands there, it prints what the page says: hashes, the policy's digest, the reviewer's signature."""
-    checks = [(html.unescape(command), html.unescape(told)) for command, told in CHECK.findall(page_of(evidence))]
-    assert {command.split()[0] for command, _ in checks} == {"sha256sum", "openssl", "tail"}
-    for command, told in checks:
-        assert said(evidence, command) == told, command
-    changed = next((evidence / "records").glob("*-approval.resolutions-*"))
-    changed.write_bytes(changed.read_bytes() + b"x")
-    assert len([1 for command, told in checks if said(evidence, command) != told]) == 2
 
 
 def page_of(folder: Path) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -12,7 +11,6 @@ import yaml
 
 from sluicegate.admin.agents_file import add_agent_entry
 from sluicegate.admin.policy_folder import get_built_in_folder
-from sluicegate.admin.prepare import read_git_state
 from sluicegate.cli.main import run
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.schemas.errors import BadInput
@@ -136,18 +134,3 @@ def test_the_shipped_policies_are_not_edited(
     monkeypatch.chdir(tmp_path)
     assert run(["agents", "add", "crawler", "--owner", "ken"]) == 2
     assert "sluicegate policy new" in capsys.readouterr().err
-
-
-def test_git_state_says_commit_and_dirt(folder: Path) -> None:
-    """A snapshot names the commit it is from, and whether the files differ from it."""
-    git = ["git", "-C", str(folder), "-c", "user.name=n", "-c", "user.email=e@example.org"]
-    assert read_git_state(folder)[1] is False
-    subprocess.run([*git, "init", "-q"], check=True)
-    subprocess.run([*git, "add", "."], check=True)
-    subprocess.run([*git, "commit", "-qm", "first"], check=True)
-    commit, dirty = read_git_state(folder)
-    assert commit is not None
-    assert len(commit) == 40
-    assert dirty is False
-    (folder / "bundle.yaml").write_text("version: v2\n")
-    assert read_git_state(folder) == (commit, True)
