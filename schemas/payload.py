@@ -101,7 +101,7 @@ _DECODER: Final = json.JSONDecoder(
 )
 _LENIENT_DECODER: Final = json.JSONDecoder(object_pairs_hook=_reject_duplicates, parse_int=_parse_int)
 # Possessive, so that a string without an end is read once, too.
-_BRACKET: Final = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[\[{]|[\]}]', re.DOTALL)
+_BRACKET: Final = re.compile(rb'"[^"\\]*+(?>\\.[^"\\]*+)*+"?|[\[{]|[\]}]', re.DOTALL)
 _ESCAPE: Final = re.compile(
     rb"\\(?:u[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2}|(u[dD][89a-fA-F][0-9a-fA-F]{2})|.)", re.DOTALL
 )

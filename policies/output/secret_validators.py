@@ -138,7 +138,7 @@ def key_material(text: bytes, start: int, end: int) -> Span | None:
 
 _KEY_BODY: Final = re.compile(
     rb"(?is).{0,60}?(?:PRIVATE KEY(?: BLOCK)?|File-2)-*+"
-    rb"(?:\s*\Z|(?:\s|\\+[nr])++[a-z0-9+/=]{3,}+(?:\s*(?:\Z|-)|[\r\n]|\\+[nr]|\.\.)|"
+    rb"(?:\s*\Z|(?>\s|\\+[nr])++[a-z0-9+/=]{3,}+(?:\s*(?:\Z|-)|[\r\n]|\\+[nr]|\.\.)|"
     rb"(?:(?!-----END).){0,400}?(?-i:(?=[A-Za-z+/]{0,40}[0-9])[A-Za-z0-9+/]{32}|MII))"
 )
 

@@ -31,7 +31,7 @@ _MASKS: Final = {"values": "sensitive_values", "before": "before_sensitive", "af
 """Terraform marks values in a second document of the same shape."""
 _MARKABLE: Final = frozenset({*naming.VALUE_FIELDS, *_MASKS, "data", "stringdata", "attributes", "auth"})
 _JSON_START: Final = re.compile(r"\s*[\[{]")
-_JSON_SCALAR: Final = re.compile(r'"((?:[^"\\]++|\\.)*+)"(\s*:)?|[^\s,:\[\]{}"]+')
+_JSON_SCALAR: Final = re.compile(r'"((?>[^"\\]++|\\.)*+)"(\s*:)?|[^\s,:\[\]{}"]+')
 _JSON_CHARACTER: Final = re.compile(r"(?i)\\ud[89ab]..\\ud[c-f]..|\\u....|\\.|.", re.DOTALL)
 _KEY_BEGIN: Final = re.compile(r"-----BEGIN [A-Z0-9 ]*PRIVATE KEY")
 _KEY_END: Final = "-----END"

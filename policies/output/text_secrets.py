@@ -51,15 +51,15 @@ _VALUE_FIELD: Final = re.compile(rb"(?i)(?<![\w/])(?:%b)%b" % ("|".join(naming.V
 _OTHER_RECORD: Final = re.compile(rb"(?i)[{}]|\\n|/>|[\"']>\s*<(?!value)|</\w+>\s*</|\),")
 _ELEMENT_TEXT: Final = re.compile(rb"(?:[\"'][^<>\x00]{0,80}|</key>[^<\x00]*<string)>([^<\n\x00]+)</")
 _QUOTED: Final = re.compile(
-    rb"""[bur@]?(?:"{3}([^"\x00]+)"{3}|"((?:[^"\\\n\x00]|\\[^\x00])*+)"|'((?:[^'\n\x00]|'')*+)'|`([^`\n\x00]*)`)"""
+    rb"""[bur@]?(?:"{3}([^"\x00]+)"{3}|"((?>[^"\\\n\x00]|\\[^\x00])*+)"|'((?>[^'\n\x00]|'')*+)'|`([^`\n\x00]*)`)"""
 )
 _BARE_IN_LINE: Final = re.compile(rb"[^\s,}<\x00]*")
 _AFTER_VALUE: Final = re.compile(rb" #|</|\"(?:[}\]]|, ?\")")
-_CONTAINER: Final = re.compile(rb"[\[{](?:\"(?:[^\"\\\n\x00]|\\.)*+\"|[^\]}\"\n\x00])*+[\]}]")
-_STRING: Final = re.compile(rb"\"((?:[^\"\\]|\\.)*+)\"(\s*:)?")
+_CONTAINER: Final = re.compile(rb"[\[{](?>\"(?>[^\"\\\n\x00]|\\.)*+\"|[^\]}\"\n\x00])*+[\]}]")
+_STRING: Final = re.compile(rb"\"((?>[^\"\\]|\\.)*+)\"(\s*:)?")
 _BLOCK: Final = re.compile(rb"[|>][+-]?[0-9]?|<<-?[A-Z]+")
 _INLINE_DATA: Final = re.compile(rb"\b(?:data|stringData)\"?: ?\{([^{}]*)")
-_INLINE_VALUE: Final = re.compile(rb": ?(?:\"((?:[^\"\\]|\\.)*+)|([^\s,]+))")
+_INLINE_VALUE: Final = re.compile(rb": ?(?:\"((?>[^\"\\]|\\.)*+)|([^\s,]+))")
 _LINE: Final = re.compile(rb"[^\n\x00\x01]*")
 _COLUMN: Final = re2.compile(rb"(?im)(?:%b)s?[ \t]*\|(?:[^|]|$)|\|[\w .-]*(?:%b)s?[ \t\r]*$" % (_HINT, _HINT))
 _PROSE: Final = re.compile(rb"(?:option|flag|argument|parameter|switch)\b|[a-z]+ (?:from|to|the|is|a) ")

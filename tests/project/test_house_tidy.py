@@ -17,6 +17,8 @@ FORBIDDEN_NAMES: Final = frozenset("util utils common helper helpers manager man
 UNFINISHED: Final = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b")
 SLEEPS: Final = frozenset({"time.sleep", "sleep", "asyncio.sleep"})
 SKIPS: Final = frozenset("skip skipif xfail importorskip".split())
+GROUP_SYNTAX: Final = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\((?:\?>)?|\)(?:(?:[*+?]|\{[0-9,]+\})\+)?", re.DOTALL)
+"""In a regular expression: an escape, a set, the start of a group, or its end with a possessive quantifier."""
 
 SOURCES: Final = {path.relative_to(ROOT).as_posix(): path for path in python_files()}
 TEST_MODULES: Final = {name: path for name, path in SOURCES.items() if path.name.startswith("test_")}
@@ -72,6 +74,23 @@ def dodges(source: str) -> list[str]:
     return found
 
 
+def find_possessive_groups(source: str) -> list[str]:
+    """Each group of a regular expression that has a possessive quantifier and is not atomic."""
+    problems = []
+    for node in ast.walk(parsed(source)):
+        if isinstance(node, ast.Constant) and isinstance(node.value, str | bytes):
+            text = node.value if isinstance(node.value, str) else node.value.decode("latin-1")
+            open_groups = []
+            for token in GROUP_SYNTAX.findall(text.replace("()", "")):  # as in a list of characters
+                if token.startswith("("):
+                    open_groups.append(token)
+                elif token.startswith(")"):
+                    is_atomic = bool(open_groups) and open_groups.pop() == "(?>"
+                    if token != ")" and not is_atomic:
+                        problems.append(f"line {node.lineno}: {token}")
+    return problems
+
+
 def offenders(check: Callable[[str], Sequence[str]], files: Mapping[str, Path] = SOURCES) -> list[str]:
     """Everything that ``check`` finds in the sources of ``files``, each with its file."""
     assert files
@@ -115,6 +134,16 @@ def test_every_test_names_its_rule_and_runs() -> None:
     assert offenders(lambda source: [*unnamed_rules(source), *dodges(source)], TEST_MODULES) == []
 
 
+def test_a_group_with_a_possessive_quantifier_is_atomic() -> None:
+    """Write `(?>ab)*+`, never `(?:ab)*+`.
+
+    If a repetition fails halfway, Python 3.11.2 (Debian 12) goes on from there, not from the end of the last whole one.
+    An atomic group goes back by itself. `(?>(?:ab)*)` is right, too, but needs 150 bytes for each repetition.
+    """
+    shipped = {name: path for name, path in SOURCES.items() if not name.startswith("tests/")}
+    assert offenders(find_possessive_groups, shipped) == []
+
+
 def test_the_checks_can_fail() -> None:
     """Each check above finds a specimen of what it is for."""
     assert long_functions("def f():\n" + "    x = 1\n" * FUNCTION_LINES_MAX) == [f"f: {FUNCTION_LINES_MAX + 1} lines"]
@@ -124,3 +153,5 @@ def test_the_checks_can_fail() -> None:
     assert dodges("@pytest.mark.skip\ndef test_x(): ...\n") == ["line 1: skips"]
     assert unnamed_rules("def test_x(): ...\n") == ["test_x: no docstring"]
     assert left_for_later("x = 1  # TODO later\ny = 'TODO'\n") == ["# TODO later"]
+    assert find_possessive_groups(r"b'(?:(?>a)b){1,8}+', '(a[(?>])++'") == ["line 1: ){1,8}+", "line 1: )++"]
+    assert find_possessive_groups(r"r'(?>(?:a)b)*+\)*+[)*+](?:a)+'") == []

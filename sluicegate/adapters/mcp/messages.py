@@ -14,7 +14,7 @@ PROTOCOL: Final = "io.modelcontextprotocol/"
 VERSION: Final = f"{PROTOCOL}protocolVersion"
 """From revision 2026-07-28 on there is no `initialize`, and each request has this and the next key in `_meta`."""
 CAPABILITIES: Final = f"{PROTOCOL}clientCapabilities"
-_STRING_OR_INFINITY: Final = re.compile(r'("(?:[^"\\]++|\\.)*+")|Infinity')
+_STRING_OR_INFINITY: Final = re.compile(r'("(?>[^"\\]++|\\.)*+")|Infinity')
 
 
 def parse_json(text: str | bytes) -> Any:
