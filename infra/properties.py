@@ -20,6 +20,7 @@ FIXED_PROPERTIES: Final[dict[str, object]] = {
     "allow.everyone.if.no.acl.found": "false",
     "super.users": ";".join(f"User:{user}" for user in SUPER_USERS),
     "auto.create.topics.enable": "false",
+    # The topics are the evidence, so not even the super user may delete one.
     "delete.topic.enable": "false",
     # On a busy machine the only broker must not be fenced: it then fails to complete committed transactions, and
     # their readers wait for ever. After a kill, `render_controller_properties` ends the old session at once.

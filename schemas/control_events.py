@@ -66,6 +66,7 @@ class Command(Event, kw_only=True):
     domain: Annotated[str | None, "for set_level: the domain of topics it applies to; null for all"] = None
 
 
+# A control record and not a part of the policy, because revoking a token must not wait for a sign-off.
 class TokenChanged(Event, kw_only=True):
     """An operator gave an agent a new token for the agent API, or revoked it. The earlier token no longer counts."""
 

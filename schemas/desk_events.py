@@ -108,6 +108,7 @@ LoginGroups = Annotated[list[str], "those of their groups that `reviewers.yaml` 
 CheckedAt = Annotated[int, "when the page asked the provider, ms since the epoch"]
 
 
+# The ID token stays out of the log: it is a credential, and a pure step cannot fetch the provider's keys to check it.
 class LoginChecked(Event, kw_only=True):
     """An enrolled web UI says what the OIDC provider has told it about a person; signed by the web UI."""
 

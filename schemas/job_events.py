@@ -146,6 +146,7 @@ class Decision(SubmissionEvent, kw_only=True):
     title: JobTitle | None = None
 
 
+# Also written if the grant follows its decision at once, so that readers find the terms of all grants in one place.
 class Granted(SubmissionEvent, kw_only=True):
     """The gate permits one attempt; the terms of the grant it wrote."""
 
@@ -377,6 +378,7 @@ class Output(WorkerEvent, kw_only=True):
     output: Annotated[Sealed, "the returned JSON, encrypted"]
     output_hash: OutputHash
     output_size_bytes: Annotated[int, "size of the returned JSON, in bytes"]
+    # Repeats the `Breached` events, because topics have no common order and review may read the output first.
     breached: Annotated[list[str], "constraints that the attempt broke or tried to break"] = []
     interrupted: Interrupted = False
     api_review: Annotated[ApiReview | None, "only if `output` is the summary of a larger one"] = None

@@ -157,6 +157,7 @@ class Sealed(msgspec.Struct, kw_only=True):
     algorithm: Annotated[str, "`none` or the name of an AEAD cipher"]
     key_id: Annotated[str, "id of the key in the key store; empty for `none`"]
     nonce: Annotated[bytes, "nonce of the cipher; empty for `none`"]
+    # Called `bytes` in the schema. In the class, that name would hide the built-in type.
     content: Annotated[bytes, "the encrypted content: 16 bytes of salt, then the exact bytes submitted"] = (
         msgspec.field(name="bytes")
     )

@@ -80,4 +80,7 @@ class OidcEntry(StrictModel):
     recheck_sec: Annotated[int, Field(ge=1, le=3_600)] = 300
     """How old the provider's last answer may be when the web UI serves a person."""
     valid_sec: Annotated[int, Field(ge=60, le=86_400)] = 28_800
-    """How long the desk accepts a login that is recorded in the log."""
+    """How long the desk accepts a login that is recorded in the log.
+
+    Longer than `recheck_sec`, because the web UI records only changes and rare renewals.
+    """

@@ -36,6 +36,8 @@ class ScanLimits(msgspec.Struct, frozen=True, kw_only=True):
     ``candidate_times_max`` limits in the same way the bytes of all candidates that validators reject. ``decodings_max``
     is how deeply decodings may be nested, ``depth_max`` how deeply the document may be. ``candidates_max`` and
     ``findings_max`` apply to every `BUDGET_BYTES` of text, so that size alone never stops a scan.
+
+    They count work, not time, so that `verify` gets the same result.
     """
 
     depth_max: int = 64

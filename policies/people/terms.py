@@ -1,7 +1,8 @@
 """The compiled `reviewers.yaml` and reviewers' contract: who may decide what, and within which limits. Pure.
 
-The desk, the web UI and oversight use the same rules. Working hours do not matter here, because a verdict counts at any
-time (article, "Approve-everything gates", and its reviewer operations contract).
+The desk, the web UI and oversight use the same rules. Working hours do not matter here: a verdict counts at any time,
+and a step must not depend on a database of time zones (article, "Approve-everything gates", and its reviewer
+operations contract).
 """
 
 from __future__ import annotations

@@ -36,7 +36,7 @@ class Action(msgspec.Struct, frozen=True):
     """The settings of one topic: the tags of all matching entries, and other fields from the first that sets them.
 
     ``groups`` maps a fact, and `count`, to the entry whose topics share one window. Topics that match no entry share
-    one group.
+    one group. A window per topic would limit nothing, because the agent chooses the topic.
     """
 
     risk_tags: tuple[str, ...] = ()
@@ -47,7 +47,8 @@ class Action(msgspec.Struct, frozen=True):
     groups: Mapping[str, str] = {}
     reversible: bool | None = None
     audience: str | None = None
-    """Who reads the output. For a tool that the agent runs itself, the default is the agent's model."""
+    """Who reads the output. For a tool that the agent runs itself, the default is the agent's model, which cannot
+    answer a mail or pay a bill without the address or the account."""
     phrases: bool = False
     """Whether phrases found in a payload add risk tags."""
     payload_schema: PayloadSchema | None = None

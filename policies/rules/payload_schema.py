@@ -3,6 +3,8 @@
 Local references are inlined, so a schema is a tree and never recursive. The work is counted in steps and stops at a
 limit, so every machine gives the same answer. The keywords work as in sections 6 and 10 of draft 2020-12; `format` is
 not checked.
+
+No library is used, because those have no such limit, and agents choose the payloads.
 """
 
 from __future__ import annotations

@@ -193,7 +193,7 @@ class AutonomyTerms:
         return next((name for name, globs in self._domains if any(glob.matches(topic) for glob in globs)), "")
 
     def is_counted(self, topic: str) -> bool:
-        """Return whether jobs of a topic count towards a level."""
+        """Return whether jobs of a topic count towards a level: a thousand reads say nothing about writing."""
         return self._counted_globs is None or any(glob.matches(topic) for glob in self._counted_globs)
 
     def find_unmet_criterion(self, score: TrustScore) -> str | None:

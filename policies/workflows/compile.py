@@ -1,7 +1,8 @@
 """Compile a workflow document: include its subworkflows, compile the expressions, and sort the steps.
 
 A step of a subworkflow is named after the step that contains it, like ``fraud.score``. Its expressions are unchanged: a
-run gives `steps` and `trigger` their meaning inside the subworkflow.
+run gives `steps` and `trigger` their meaning inside the subworkflow. Subworkflows are included, so that a run has one
+state and runs need no messages between them.
 """
 
 from __future__ import annotations

@@ -46,6 +46,7 @@ Path = tuple[str | int, ...]
 PathLookup = Callable[[Path], Any]
 """Gives the value at a path, or `MISSING`."""
 
+# A path may contain `-`, because steps have names like `human-review`. So a minus needs spaces around it.
 GRAMMAR: Final = r"""
 ?start: either
 ?either: both (_OR both)*

@@ -275,4 +275,5 @@ class Control:
             return None
         if agent.key.kind == "ed25519":
             return parse_public_key(agent.key.public_key) if agent.key.public_key else None
+        # The desk and `outputs` do not have the master key. For them, what an agent's derived key signs has no signer.
         return None if self._master is None else HmacKey(key_id, derive_agent_secret(self._master, name))

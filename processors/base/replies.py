@@ -1,6 +1,8 @@
 """Forward gate and outputs journal events about a workflow's jobs to its run, keyed by the run id.
 
 Only the workflow engine signs as ``workflow/<name>``, so the run id in such a job can be trusted. Pure.
+
+The events are copied, because runs have another key than agents.
 """
 
 from __future__ import annotations

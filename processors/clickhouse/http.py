@@ -108,7 +108,10 @@ def _parse_parameters(query: str) -> dict[str, str]:
 
 
 def _check_request(parameters: dict[str, str], headers: Message, database: str) -> None:
-    """Raise BadInput for any parameter or header that ClickHouse would act on and that is not allowed here."""
+    """Raise BadInput for any parameter or header that ClickHouse would act on and that is not allowed here.
+
+    If it were ignored, somebody who sets a limit would not learn that it has no effect.
+    """
     for name in parameters:
         if name.startswith("param_"):
             raise BadInput(f"query parameters such as `{name[:40]}` are not supported; write the value into the query")

@@ -102,7 +102,8 @@ class Projector:
         self._recorded_coverage: dict[PartitionId, tuple[int, int]] = {}
         self._end_offsets: dict[PartitionId, int] = {}
         self._completion_target: tuple[int, dict[PartitionId, int]] | None = None
-        """A time and the end offsets then; once those are written, the projection is complete up to that time."""
+        """A time and the end offsets then; once those are written, the projection is complete up to that time.
+        No event's time could say this, because partitions do not wait for each other."""
         self._complete_at_ms: int | None = None
         self._counts = {"events": 0, "undecodable": 0, "expired": 0}
         self._written_at_ms: int | None = None

@@ -4,6 +4,8 @@ There are four independent barriers. The text must be one statement with balance
 own parser lists its nodes, tables and functions (`EXPLAIN AST`, which runs nothing), and each must be on an allowlist.
 The query runs as ``SELECT * FROM (...)``, where a second statement, `INTO OUTFILE` or `FORMAT` is a syntax error. And
 the connection is read-only and limited.
+
+`readonly=1` alone is not enough: the embedded ClickHouse still answers `file('/etc/passwd')`.
 """
 
 from __future__ import annotations

@@ -240,6 +240,7 @@ def _move(action: RequestAction) -> ActionResult | Fault:
     if queue is None or queue not in terms.queues or queue == entry.queue:
         return "unknown_queue", f"`{queue or ''}` is not another queue in reviewers.yaml"
     if is_high_risk(action.request):
+        # Otherwise an agent could flood a queue to choose who decides.
         return "tier_high", "high-risk requests stay in their queue"
     if entry.get_holders(ctx.at_ms) or entry.second_look:
         return "claimed", "somebody has claimed it"

@@ -1,7 +1,7 @@
 """Who has logged in at the OIDC provider, as enrolled web UIs report it. Pure.
 
 Logins and verdicts come on one topic, so the log says which groups a person had for each verdict. The desk copies each
-accepted login to `approval.logins`, signed, for the web UI, the key service and oversight.
+accepted login to `approval.logins`, signed, for the web UI, the key service and oversight. Those may not read verdicts.
 """
 
 from __future__ import annotations

@@ -81,7 +81,10 @@ class AgentHistory(msgspec.Struct, frozen=True):
     """The agent's level; None for its initial one."""
 
     def get_profile(self, topic: str) -> Profile | None:
-        """Return the agent's baseline for a topic; None before its first result and after 90 days without one."""
+        """Return the agent's baseline for a topic; None before its first result and after 90 days without one.
+
+        Only a result counts. Otherwise an agent could end `first_time_action` by asking once, even if it is denied.
+        """
         profile = self.memory.get(_profile_name(topic), Profile)
         return None if profile is None or profile.forget_at_ms <= self.at_ms else profile
 

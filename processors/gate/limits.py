@@ -148,6 +148,7 @@ def _check_topic_limit(state: GateState, topic: str, at_ms: int, topics_max: int
     """Count a topic against the day's limit, because the gate keeps state for each topic."""
     if state.day != at_ms // DAY_MS:
         state.day, state.topics_today = at_ms // DAY_MS, []
+    # SHA-256, because an agent could make topics collide under a weaker hash.
     topic_hash = int.from_bytes(hashlib.sha256(topic.encode("utf-8", "surrogatepass")).digest()[:8])
     if topic_hash in state.topics_today:
         return None

@@ -136,6 +136,7 @@ def build_job_request(
     return build_request(
         ctx,
         timeout_sec,
+        # The sequence number keeps the id unique when a job id is used again.
         request_id=derive_id("request", intent.agent_id, intent.job_id, job.requests, ctx.state.seq),
         kind=kind,
         queue=queue,

@@ -205,7 +205,7 @@ class Job(AttemptFields, kw_only=True, omit_defaults=True):
     submission_seq: int = 0
     """The number of its first event. It tells this job from earlier ones with the same id."""
     intent: bytes = b""
-    """The intent, exactly as it came, until the job is closed."""
+    """The intent, exactly as it came, until the job is closed. So what is judged later is what was signed."""
     title: Sealed | None = None
     """For events and requests about the job, until it is closed."""
     since: int = -1
@@ -344,7 +344,7 @@ def hold_job(ctx: GateContext, intent: Intent, job: Job, scope: str) -> None:
         job.hold_sec = min(settings.hold_max_sec, job.hold_sec * 2) if job.hold_sec else settings.hold_first_sec
         job.hold_until_ms = ctx.at_ms + job.hold_sec * 1000
     job.others = None  # other agents go on meanwhile, so the desk is asked again
-    mark_in_flight(ctx, job)
+    mark_in_flight(ctx, job)  # otherwise a pause would be a way around the agent's limits
     job.phase = "held"
     ctx.journal(
         Held,

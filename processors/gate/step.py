@@ -338,6 +338,7 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
         if not close_if_revoked(ctx, intent, job):
             close_job(ctx, intent, job, "withdrawn", event.detail or "revoked", "worker")
         return
+    # No retry, even if retries are safe: the next attempt would exceed the same limit.
     if event.outcome in ("overran", "exceeded"):
         _record_violation(ctx, event.job_id, job)
         audits.draw_audit(ctx, intent, job, "failed")

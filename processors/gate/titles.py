@@ -1,4 +1,8 @@
-"""The title of a job: made when the job comes or is edited. It is a field of decisions, grants and requests. Pure."""
+"""The title of a job: made when the job comes or is edited. It is a field of decisions, grants and requests. Pure.
+
+The gate makes it, because only the gate sees every payload. With the title in each request, reviewers and `notify` need
+not read the journal of all jobs.
+"""
 
 from __future__ import annotations
 

@@ -96,7 +96,10 @@ def get_level(ctx: GateContext, topic: str) -> int | None:
 
 
 def record_violation(ctx: GateContext, kind: TrustEventKind, job_id: str | None, by: str | None = None) -> None:
-    """Count a violation or an incident, which lowers the level in every domain."""
+    """Count a violation or an incident, which lowers the level in every domain.
+
+    Where an agent went wrong once says little about where it will next.
+    """
     terms = ctx.control.policy.autonomy
     for domain in () if terms is None else terms.domains:
         record_event(ctx, kind, None, domain, job_id, by)
@@ -211,7 +214,10 @@ def _score_since(before: Trust, after: Trust, domain: str) -> TrustScore:
 
 
 def is_policy_violation(rules: list[RuleRef]) -> bool:
-    """Return whether a policy rule denied the job, and not only one of the gate's built-in rules."""
+    """Return whether a policy rule denied the job, and not only one of the gate's built-in rules.
+
+    After a denial by the default or by a schema, the agent has broken no rule that somebody wrote.
+    """
     return any(rule.decision == "DENY" and rule.layer not in BUILT_IN_LAYERS for rule in rules)
 
 

@@ -311,6 +311,7 @@ class NotifyService:
                     await outbox.queue.put((notification, notification.subject, pending_ack))
 
     async def _serve_channel(self, outbox: ChannelOutbox) -> None:
+        """Send events in order, even if retries delay them: an outcome must not arrive before its request."""
         while True:
             notification, subject, pending_ack = await outbox.queue.get()
             for delivery_id, ref in self._plan_notices(outbox, notification, subject):

@@ -280,6 +280,7 @@ def release_output(
     if choice == RELEASE:
         content, salt = keys.open(raw)
         return "ALLOW", keys.seal(content, salt, get_release_key_id(raw), event.request_id), ""
+    # The redaction from the time of the hold, even if the policy has changed: people decided about what they saw.
     if choice == RELEASE_REDACTED and redacted is not None:
         return "REDACT", redacted, hashlib.sha256(keys.open(redacted)[0]).hexdigest()
     return "QUARANTINE", None, ""

@@ -417,6 +417,8 @@ def _note_leases(ctx: OutputsContext, job_id: str | None, until_ms: int) -> None
 def _check_lease(ctx: OutputsContext, job_id: str, late_ms: int) -> int:
     """End the attempt if its lease has expired. Return the lease's end; 0 if the job does not run or has just ended."""
     attempt = ctx.get(entry_name(job_id), Attempt)
+    # A worker's grant lapses only when a worker says so, because its start may not have been read yet. An agent's can
+    # lapse by this timer, because its start is confirmed here before anything runs.
     if attempt is None or attempt.phase not in (("open", "started") if attempt.report_within_ms else ("started",)):
         return 0
     if ctx.at_ms >= attempt.lease_until_ms and late_ms > TIMER_DELAY_MS_MAX:

@@ -41,6 +41,9 @@ def check_difference(command: Command, before: ControlState, after: ControlState
     """Return what is wrong with the ``difference`` of an accepted activation, or None.
 
     ``before`` and ``after`` are the states before and after it.
+
+    The list is its writer's claim until it is recomputed here. The wording is compared, too, so after a change of
+    wording older activations no longer match.
     """
     if command.kind != "activate" or after.last is None or not after.last.accepted:
         return None

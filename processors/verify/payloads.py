@@ -253,7 +253,10 @@ class Replayer:
         return RerunResult(step(overlay, source, control), overlay, category)
 
     def _iter_answers(self, key: bytes, group: EventGroup, tainted: set[str]) -> Iterator[RecordedAnswers]:
-        """Yield the answers from a group of events, once for each way to read its facts of 0 or 1."""
+        """Yield the answers from a group of events, once for each way to read its facts of 0 or 1.
+
+        The journal does not show whether such a fact was a number or a boolean.
+        """
         events: list[Event] = [event for _, event in group]
         decision = next((event for event in events if isinstance(event, Decision)), None)
         if decision is None:

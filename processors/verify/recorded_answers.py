@@ -184,6 +184,7 @@ class RecordedAnswers:
         return (None, []) if recorded is None else (recorded.action, recorded.shares)
 
     def _has_form(self, payload: Any, permit: permits.StoredPermit) -> bool:
+        """As `permits.has_form`. An erased payload's structure is unknown, so the recorded decision answers."""
         if payload is not ERASED_PAYLOAD and permit.form != permits.ERASED_FORM:
             return permits.has_form(payload, permit)
         self.used_recorded = True

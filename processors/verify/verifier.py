@@ -192,6 +192,7 @@ class Verifier:
             for partition in self._list_partitions(step.processor)
         ]
         results = run_tasks(tasks, count)
+        # In separate replays, an input that is answered on two partitions would not be reported as such.
         crossed = {result.processor for result in results if result.crosses}
         tasks = [partial(replay_journal, log, step, None, folder) for step in steps if step.processor.name in crossed]
         results = [result for result in results if result.processor not in crossed] + run_tasks(tasks, count)

@@ -102,6 +102,8 @@ def verify_since(
 
     Without a file, with ``whole``, and when anything new does not match, the whole log is verified and also returned:
     its running hashes show what was changed before the checkpoint. Raises BadInput for an unusable checkpoint.
+
+    A mismatch alone is no fault, because after an erasure a replay may need records from before the checkpoint.
     """
     master = keys.load_master(settings)
     previous = _read_checkpoint(settings, path, master)

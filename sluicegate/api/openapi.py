@@ -1,4 +1,7 @@
-"""The agent API's OpenAPI 3.1 document, made from its operations and models. Pure."""
+"""The agent API's OpenAPI 3.1 document, made from its operations and models. Pure.
+
+FastAPI is not used: the token must be checked before a body is read, and a body parsed as strictly as by the gate.
+"""
 
 from __future__ import annotations
 

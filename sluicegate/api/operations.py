@@ -248,6 +248,7 @@ JOB_OPERATIONS: Final = (
     Operation("POST", "/v1/jobs", submit_job, Submission),
     Operation("GET", "/v1/jobs/{job_id}", get_job, Wait),
     Operation("DELETE", "/v1/jobs/{job_id}", withdraw_job, Model),
+    # Only a POST takes a permission, because clients and proxies repeat a GET freely.
     Operation("POST", "/v1/jobs/{job_id}/start", start_job, Start),
     Operation("POST", "/v1/jobs/{job_id}/output", report_output, Report, reports=True),
     Operation("POST", "/v1/jobs/{job_id}/answer", answer_reviewer, Reply),

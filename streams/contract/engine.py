@@ -17,7 +17,10 @@ from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, get_topic_spec
 Headers = tuple[tuple[str, bytes], ...]
 
 TRANSACTION_TIMEOUT_MS: Final = 10_000
-"""Kafka aborts a transaction that is open for longer. Readers wait for that if its writer's host is lost."""
+"""Kafka aborts a transaction that is open for longer. Readers wait for that if its writer's host is lost.
+
+So a transaction that a failover delays is done again and gets no more time.
+"""
 OUTAGE_SEC_MAX: Final = 25.0
 """How long a process waits while Kafka is unavailable. Kafka needs about 10 s to replace a broker that died."""
 ABORTING_SEC_MAX: Final = 60.0
@@ -25,7 +28,10 @@ ABORTING_SEC_MAX: Final = 60.0
 SESSION_TIMEOUT_MS: Final = 6_000
 """A process that Kafka does not hear from for this long loses its partitions to the other processes."""
 CLUSTER_SESSION_TIMEOUT_MS: Final = 18_000
-"""The same on several brokers. It outlasts a failover of the group coordinator, when no heartbeats arrive."""
+"""The same on several brokers. It outlasts a failover of the group coordinator, when no heartbeats arrive.
+
+With 6 s, a failover took all partitions away, and librdkafka then fences a static member that does not poll at once.
+"""
 RECORD_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 2_048
 """Maximum size of key, value and headers of one `Out`, in bytes; Kafka's record batch needs the rest."""
 STATE_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 8_192

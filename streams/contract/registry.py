@@ -31,7 +31,10 @@ _ID_MAX: Final = 2**32 - 1
 
 
 def compute_schema_id(schema: dict[str, Any]) -> int:
-    """A deterministic id: 31 bits of the SHA-256 of the schema's parsing canonical form (Avro specification)."""
+    """A deterministic id: 31 bits of the SHA-256 of the schema's parsing canonical form (Avro specification).
+
+    So a released schema cannot change, not even by a field with a default: old records would have an unknown id.
+    """
     canonical = fastavro.schema.to_parsing_canonical_form(schema)
     return int.from_bytes(hashlib.sha256(canonical.encode()).digest()[:4], "big") >> 1
 

@@ -305,6 +305,7 @@ class ControlFold:
             lease_sec = max(1, min(settings.attempt_lease_sec, state.shortest_lease_sec or settings.attempt_lease_sec))
             state = msgspec.structs.replace(state, shortest_lease_sec=lease_sec)
         entry = state.find_snapshot(event.policy_digest or "", event.policy_snapshot or "")
+        # Only earlier snapshots count, so all processes agree, whichever of the two topics they read first.
         if entry is None or entry.appended_at_ms > record.timestamp_ms:
             return _refuse(state, event.command_id, "unknown_snapshot")
         snapshot = self._load(entry)

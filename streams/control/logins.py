@@ -27,7 +27,10 @@ class Names(msgspec.Struct, frozen=True):
 
 
 def seal_names(key: bytes, names: Names, login_id: str) -> Sealed:
-    """Encrypt the names for the login with this id."""
+    """Encrypt the names for the login with this id.
+
+    The key is not from the key service: the desk needs the names to refuse people's own jobs, also while that is down.
+    """
     return seal_with(key, msgspec.json.encode(names), bytes(SALT_BYTES), NAMES_KEY_ID, login_id)
 
 

@@ -122,7 +122,10 @@ class ControlState(msgspec.Struct, frozen=True):
     """The offset of an operator's command that this version cannot read."""
 
     def check_understood(self) -> bool:
-        """Return True, or raise NewerVersion: an unreadable command may forbid what this process is about to do."""
+        """Return True, or raise NewerVersion: an unreadable command may forbid what this process is about to do.
+
+        Only an operator's command stops a process. If an unknown input did, one forged record would block a partition.
+        """
         if self.unknown_at is not None:
             raise NewerVersion(
                 f"this version does not know the command at offset {self.unknown_at} of `{COMMANDS}`; upgrade this "

@@ -245,6 +245,7 @@ class _QuixStore:
     def __init__(self, state: PartitionTransaction[bytes, Any], key: bytes) -> None:
         self._state = state
         # Writers choose the keys, so a key may be too long for a changelog record; then its hash is used.
+        # The length comes first, because a key may contain the `|` that Quix puts between key and entry name.
         self._prefix = len(key).to_bytes(4, "big") + (key if len(key) <= KEY_BYTES_MAX else sha256(key).digest())
 
     def get(self, name: str) -> bytes | None:

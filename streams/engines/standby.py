@@ -3,6 +3,8 @@
 Quix recovers only after a partition was assigned, record by record, and meanwhile nobody works on it. This reads in
 batches: before an instance joins its group, and afterwards for the partitions of the others. It writes only committed
 changes, each batch together with its offset. Quix reads what is still missing, so a copy that fails costs only time.
+
+Every instance copies all partitions, because Kafka's `range` assignment cannot prefer an instance that has a copy.
 """
 
 from __future__ import annotations

@@ -87,7 +87,10 @@ class HmacKey:
         return hmac.compare_digest(self.sign(message), signature)
 
     def salt(self, job_id: str) -> bytes:
-        """The salt of a job: always the same, and unknown to anyone without the key."""
+        """The salt of a job: always the same, and unknown to anyone without the key.
+
+        So a job that another process sends again has the same hash, and nobody can guess a payload from its hash.
+        """
         return hmac.digest(self._secret, join_framed(b"salt", job_id.encode()), "sha256")[:16]
 
 

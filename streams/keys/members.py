@@ -2,6 +2,8 @@
 
 A member signs for a principal as ``kind/name#member``. Its public key is in `control.commands`, so every process
 learns of an enrolment and of a revocation as it learns of a pause.
+
+A host does not get a copy of its role's key, because a copy could not be revoked by itself.
 """
 
 from __future__ import annotations

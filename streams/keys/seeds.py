@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
 
 CACHE_SEC_MAX: Final = 60.0
+"""How long seeds stay in memory, and so how long an erased key may still be used if no command reports it."""
 CACHE_SIZE_MAX: Final = 20_000
 """The most seeds that a keyring keeps in memory, and the most keys."""
 STEP_TIMEOUT_SEC: Final = 2.0

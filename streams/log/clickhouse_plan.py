@@ -44,6 +44,7 @@ def plan_server(settings: Settings, salt: str) -> list[str]:
     on_cluster = engine = engine_prefix = ""
     if settings.clickhouse_cluster:
         on_cluster, engine_prefix = f" ON CLUSTER `{settings.clickhouse_cluster}`", "Replicated"
+        # With this engine the projector can add the tables of a new version without rights on the cluster.
         engine = f" ENGINE = Replicated('/clickhouse/databases/{name}', '{{shard}}', '{{replica}}')"
     digest = hashlib.sha256((password + salt).encode()).hexdigest()
     return [

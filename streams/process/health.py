@@ -25,7 +25,7 @@ class Health(msgspec.Struct, frozen=True):
     ready: bool
     details: Mapping[str, Any] = {}
     live: bool = True
-    """False if only a restart helps."""
+    """False if only a restart helps. Not while Kafka is down: a restart would only lose the state in memory."""
 
     @property
     def working(self) -> bool:

@@ -14,6 +14,8 @@ READING_FLOOR_MS: Final = 5_000
 """A verdict sooner than this after opening the request is too fast to have read it.
 
 A request has about 40 words, which take 10 s at 240 words a minute; half of that allows for familiar ones.
+
+A fixed time, because a reading speed would need the length of encrypted texts.
 """
 STREAK_GAP_MS: Final = 30 * 60 * 1000
 """A pause this long between two approvals ends a series, as at the desk."""

@@ -1,4 +1,7 @@
-"""The explanation in a job's evidence: one page without scripts, with commands to check it."""
+"""The explanation in a job's evidence: one page without scripts, with commands to check it.
+
+It is HTML, not Markdown, because HTML can escape an agent's text safely and needs only a browser.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""`sluicegate policy draft`: from the tools of an MCP server to a policy in observe mode, and a first agent."""
+"""`sluicegate policy draft`: from the tools of an MCP server to a policy in observe mode, and a first agent.
+
+This is a command and not a part of the MCP proxy, because an agent's token must never change policy.
+"""
 
 from __future__ import annotations
 

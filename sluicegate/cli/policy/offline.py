@@ -198,6 +198,7 @@ def explain(
 
         intent_document = read_intent(str(intent), read_text_file(intent))
         given_facts = {} if facts is None else read_facts(str(facts), read_text_file(facts))
+        # The gate would hold such a job, but here an undefined level is most likely a typing error.
         if level is not None and policy.levels is not None and level not in policy.levels:
             defined = ", ".join(map(str, policy.levels)) or "none"
             raise BadInput(f"there is no level `{level}`; the policies define {defined}")

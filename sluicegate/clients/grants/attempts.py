@@ -298,7 +298,10 @@ class WorkerEvents:
         return self._build_attempt_record(STARTS, grant, GrantRefused, record_id, record.headers, **fields)
 
     def build_unreadable(self, record: Record) -> Out:
-        """Build the refusal of a record that is not a grant. The agent is unknown, so the worker id is the key."""
+        """Build the refusal of a record that is not a grant. The agent is unknown, so the worker id is the key.
+
+        It is an event, because a line in the worker's log file is no evidence.
+        """
         source = f"worker/{self._worker_id}"
         position = f"{record.topic}/{record.partition}/{record.offset}"
         event = GrantRefused(

@@ -9,6 +9,9 @@ is left, or the attempt was killed, the whole sandbox ends: the kernel kills eve
 
 The monitor reads no input from a handler, only from the worker and from process 1, so a handler cannot keep it from
 killing in time. Each process dies with its parent, and the zygote ends with the worker.
+
+No handler process serves two jobs, although that would be faster: it would keep one job's payload and credentials in
+the memory of the next.
 """
 
 from __future__ import annotations

@@ -98,6 +98,7 @@ class TitleIndex:
     def _load_next_batch(self) -> bool:
         file_generation = self._index.generation
         last_row = self._index.rows("SELECT max(job) FROM titles")[0][0] or 0
+        # The key service is asked about erasures, not the log: `erase` can fail after deleting and before recording.
         generation = (file_generation, self._reader.generation() if last_row else "")
         if generation != self._generation:
             self._clear()

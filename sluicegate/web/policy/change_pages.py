@@ -136,7 +136,10 @@ def _list_loosened_jobs(ctx: RequestContext, report: ImpactReport) -> list[tuple
 
 
 def publish(ctx: RequestContext) -> Response:
-    """Publish the draft, if it and the active policy are still the ones that the form showed."""
+    """Publish the draft, if it and the active policy are still the ones that the form showed.
+
+    It does not wait for the impact report, because a stricter policy can be urgent.
+    """
     user_draft = load_user_draft(ctx)
     bundle = parse_files(collect_draft_files(ctx, user_draft))[0]
     try:

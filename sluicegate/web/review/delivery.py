@@ -1,4 +1,8 @@
-"""Undo: a decision waits ten seconds in the outbox. Then it is signed and sent, with or without its browser."""
+"""Undo: a decision waits ten seconds in the outbox. Then it is signed and sent, with or without its browser.
+
+Undo is a wait before signing, because a grant cannot be taken back safely. After a crash no approval is sent: the
+person may have tried to undo it meanwhile.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """A payload as people read it: values, code, tables and images, compared with an earlier one. Pure.
 
 Nothing is left out. What cannot be laid out is shown as its exact text.
+
+Code has no syntax colours, because a lexer can take very long on hostile text.
 """
 
 from __future__ import annotations

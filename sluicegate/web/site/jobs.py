@@ -9,6 +9,7 @@ from sluicegate.web.site.request_context import RequestContext
 def find_hidden_jobs(ctx: RequestContext) -> set[tuple[str, str]]:
     """Return the (agent, job id) pairs to hide, because this user could still give them a second review.
 
+    They are left out and not masked, because filters, order and an edited amount would reveal the first verdict.
     Auditors decide nothing, so nothing is hidden from them. This reads the desk, because the index may lag.
     """
     if not ctx.me.may("decide"):

@@ -309,6 +309,7 @@ function move(step) {
   if (next) { next.scrollIntoView({ block: "nearest" }); entry(next).focus(); }
 }
 
+// A shortcut only moves to Approve or Deny, so that no single key decides. Enter presses the button.
 function reach(found) {
   found?.closest("details")?.setAttribute("open", "");
   found?.focus();
