@@ -157,6 +157,8 @@ check: $(DEV_STAMP) ## lint, format, layers and types
 
 docs: $(DEV_STAMP) ## the documents and the API reference as a site in build/site; a warning is an error
 	$(BIN)/python docs/collect_pages.py build/pages
+	$(BIN)/python docs/collect_examples.py build/examples
+	$(BIN)/mypy build/examples
 	$(BIN)/zensical build --strict --clean
 
 bench: $(STAMP) ## the figures of docs/figures.md; BENCH="jobs gate" measures only these

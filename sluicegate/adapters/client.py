@@ -74,13 +74,20 @@ def new_id() -> str:
 
 
 def constraints() -> dict[str, Any]:
-    """Return the current permission's constraints by name. Raises LookupError outside a gated function or tool.
+    """Return the constraints of the job that a gated function or tool is running.
 
     Returns:
         The constraints of its permission, by name.
 
     Raises:
-        LookupError: It is called elsewhere.
+        LookupError: It is called outside a gated function or tool.
+
+    Example:
+        ```python
+        @gated("job.refund.pay", enforces=["max_amount_usd"])
+        def pay(amount: int) -> int:
+            return min(amount, int(constraints().get("max_amount_usd", amount)))
+        ```
     """
     return _CONSTRAINTS.get()
 
@@ -118,6 +125,7 @@ class _Operations(ABC, Generic[Answer, Output]):
     ) -> None:
         self._connection, self._retry_sec = make_connection(url, token, ca_file), retry_sec
         self.url = self._connection.url
+        """The address of the agent API."""
         self._pools: dict[int, Any] = {}  # by process id: a forked child must not read its parent's responses
 
     def _open_pool(self, make_pool: Callable[..., Pool]) -> Pool:
@@ -403,7 +411,7 @@ class Client(_Operations[Status, Any]):
     """
 
     def tools(self) -> dict[str, Any]:
-        """Return what the agent may ask for: `agent_id`, `tools` and `patterns`, as in `GET /v1/tools`.
+        """Return what the agent may ask for.
 
         Returns:
             `agent_id`, `tools` and `patterns`, as in `GET /v1/tools`.

@@ -29,7 +29,7 @@ class Gated(Protocol, Generic[P, Answer_co]):
         """Submit the call as a new job."""
 
     def once(self, key: str) -> Callable[P, Answer_co]:
-        """Return the function with an idempotency key (letters, digits, `_.:@+=-`): a repeated call is the same job.
+        """Return the function with an idempotency key: a repeated call is the same job.
 
         Args:
             key: Your own key, of letters, digits and `_.:@+=-`.
@@ -39,7 +39,7 @@ class Gated(Protocol, Generic[P, Answer_co]):
         """
 
     def resume(self, job_id: str, *, wait_sec: float = WAIT_SEC) -> Answer_co:
-        """Continue a call that was not ``done``, in any process. Raises BadInput for a job of another topic.
+        """Continue a call that was not ``done``, in any process.
 
         Args:
             job_id: That of the call's status.

@@ -32,9 +32,9 @@ class Sluicegate(ToolGate[Sequence[Interrupt], Command[Any]], AgentMiddleware[An
 
     Example:
         ```python
-        gate, config = Sluicegate("refund"), {"configurable": {"thread_id": "1"}}
+        gate, config = Sluicegate("refund"), RunnableConfig(configurable={"thread_id": "1"})
         agent = create_agent(model, [pay], middleware=[gate], checkpointer=InMemorySaver())
-        result = agent.invoke({"messages": "Refund order o-1"}, config)
+        result = agent.invoke({"messages": [{"role": "user", "content": "Refund order o-1"}]}, config)
         while parked := result.get("__interrupt__"):
             result = agent.invoke(gate.resume(parked), config)
         ```

@@ -95,7 +95,9 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         if isinstance(ungated, str):
             raise BadInput(f'`ungated` is a list of names; write `["{ungated}"]`')
         self.api = Client(url, token, ca_file=ca_file, retry_sec=retry_sec)
+        """The `Client` that it uses."""
         self.async_api = AsyncClient(url, token, ca_file=ca_file, retry_sec=retry_sec)
+        """The `AsyncClient` that it uses."""
         self.ungated, self.wait_sec = frozenset(ungated), wait_sec
         self._group, self._topics, self._enforces = group, topics or {}, enforces or {}
 

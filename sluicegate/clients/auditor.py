@@ -25,7 +25,7 @@ _START_HINT: Final = "start `sluicegate up`, or `sluicegate run projector`"
 
 
 class Table(msgspec.Struct, frozen=True):
-    """The rows of a query result. ``truncated`` means that there were more rows than the service returns.
+    """The rows of a query result.
 
     Attributes:
         columns: The names of the columns.

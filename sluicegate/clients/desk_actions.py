@@ -38,6 +38,9 @@ class DeskActions:
 
         Returns:
             The desk's answer; its `until_ms` is the end of the claim.
+
+        Raises:
+            Unavailable: Kafka does not answer.
         """
         return self._send_handling(request_id, "claim", timeout_sec)
 
@@ -51,6 +54,9 @@ class DeskActions:
 
         Returns:
             The desk's answer; check its `status`.
+
+        Raises:
+            Unavailable: Kafka does not answer.
         """
         return self._send_handling(request_id, "release", timeout_sec, to=person)
 
@@ -65,6 +71,9 @@ class DeskActions:
 
         Returns:
             The desk's answer; check its `status`.
+
+        Raises:
+            Unavailable: Kafka does not answer.
         """
         return self._send_handling(request_id, "hand_over", timeout_sec, to=to, note=note)
 
@@ -78,6 +87,9 @@ class DeskActions:
 
         Returns:
             The desk's answer; check its `status`.
+
+        Raises:
+            Unavailable: Kafka does not answer.
         """
         return self._send_handling(request_id, "snooze", timeout_sec, until_ms=until_ms)
 
@@ -110,6 +122,9 @@ class DeskActions:
 
         Returns:
             The desk's answer; check its `status`.
+
+        Raises:
+            Unavailable: Kafka does not answer.
         """
         return self._send_handling(request_id, "extend", timeout_sec, until_ms=until_ms)
 
@@ -126,6 +141,7 @@ class DeskActions:
 
         Raises:
             BadInput: The note is empty.
+            Unavailable: Kafka does not answer.
         """
         _require_text(note, "an escalation needs a note for the people who get the request")
         return self._send_handling(request_id, "escalate", timeout_sec, note=note)
@@ -143,6 +159,7 @@ class DeskActions:
 
         Raises:
             BadInput: The question is empty.
+            Unavailable: Kafka does not answer.
         """
         _require_text(question, "the question is empty")
         return self._send_handling(request_id, "ask", timeout_sec, note=question)
@@ -160,6 +177,9 @@ class DeskActions:
 
         Returns:
             The desk's answer; check its `status`.
+
+        Raises:
+            Unavailable: Kafka does not answer.
         """
         return self._send_duty("rest", person, timeout_sec, until_ms=until_ms, reason=reason)
 
@@ -172,6 +192,9 @@ class DeskActions:
 
         Returns:
             The desk's answer; check its `status`.
+
+        Raises:
+            Unavailable: Kafka does not answer.
         """
         return self._send_duty("back", person, timeout_sec)
 
@@ -188,6 +211,9 @@ class DeskActions:
 
         Returns:
             The desk's answer; check its `status`.
+
+        Raises:
+            Unavailable: Kafka does not answer.
         """
         return self._send_duty("delegate", None, timeout_sec, to=to, until_ms=until_ms, queues=queues)
 
@@ -200,6 +226,9 @@ class DeskActions:
 
         Returns:
             The desk's answer; check its `status`.
+
+        Raises:
+            Unavailable: Kafka does not answer.
         """
         return self._send_duty("undelegate", None, timeout_sec, to=to)
 

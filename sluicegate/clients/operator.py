@@ -231,7 +231,7 @@ class Operator(SigningClient):
 
         Args:
             kind: What to do, such as `pause`, `resume` or `stop`.
-            scope: To what: `everything`, `agent:ID`, `topic:PATTERN`, `tag:TAG` or `job:ID`.
+            scope: To what: `everything`, `agent:ID`, `topic:PATTERN`, `tag:TAG` or `job:AGENT/ID`.
             reason: Why; the log keeps it.
             **fields: What this kind needs besides; see `CommandFields`.
 

@@ -38,6 +38,7 @@ class Pending:
     def __init__(self, agent: Agent, reader: AgentEventReader, handle: Handle, *, is_current: bool = True) -> None:
         self._agent, self._reader, self._handle = agent, reader, handle
         self.job_id = handle.job_id
+        """The id of the job."""
         self._fold = JobFold(handle, agent.keys)
         self._changed = threading.Condition()
         self._listeners: set[Callable[[], None]] = set()
@@ -59,7 +60,7 @@ class Pending:
             return self._fold.state if self._is_current else "submitted"
 
     def title(self) -> Title | None:
-        """Return the job's title for people; None if it has none yet, or if it cannot be decrypted now.
+        """Return the job's title for people.
 
         Returns:
             The title; None if the job has none yet, or if it cannot be decrypted now.
@@ -115,7 +116,7 @@ class Pending:
             listener()
 
     def decision(self, timeout_sec: float = WAIT_SEC) -> Judged | Handle:
-        """Wait for the policy's decision. Returns the handle after ``timeout_sec``, as for a paused agent.
+        """Wait for the policy's decision.
 
         Args:
             timeout_sec: How many seconds to wait.
@@ -129,7 +130,7 @@ class Pending:
         return self._wait(self._get_decision, timeout_sec)
 
     def result(self, timeout_sec: float = WAIT_SEC) -> Outcome | Handle:
-        """Wait for the job's outcome. Returns the handle after ``timeout_sec``; ``done`` tells them apart.
+        """Wait for the job's outcome.
 
         Args:
             timeout_sec: How many seconds to wait. The job continues after a timeout.
@@ -144,7 +145,7 @@ class Pending:
         return self._wait(self._get_outcome, timeout_sec)
 
     def question(self, timeout_sec: float = 0.0) -> OpenQuestion | None:
-        """Wait for a reviewer's unanswered question. Returns None after ``timeout_sec`` or if the job ends.
+        """Wait for a reviewer's unanswered question.
 
         Args:
             timeout_sec: How many seconds to wait; by default it only looks.
@@ -159,7 +160,7 @@ class Pending:
         return result if isinstance(result, OpenQuestion) else None
 
     def answered(self, question: OpenQuestion, timeout_sec: float = WAIT_SEC) -> bool:
-        """Wait up to ``timeout_sec`` until the reviewer can see the answer to a question; return whether so.
+        """Wait until the reviewer can see the answer to a question.
 
         Args:
             question: The question that was given to `Agent.answer`.
@@ -278,6 +279,7 @@ class AsyncPending:
     def __init__(self, pending: Pending) -> None:
         self._pending = pending
         self.job_id = pending.job_id
+        """The id of the job."""
 
     @property
     def handle(self) -> Handle:

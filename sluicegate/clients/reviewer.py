@@ -85,6 +85,7 @@ class Reviewer(DeskActions):
         )
         super().__init__(desk_view, person_id, signer)
         self.desk = self.desk_view.desk
+        """The name of the desk."""
         self._owns_view = view is None
         self._payload_fault = payload_fault
         self._settings = settings
@@ -136,7 +137,7 @@ class Reviewer(DeskActions):
         return [self._record_look(request) for request in requests if request is not None]
 
     def show(self, request_id: str, *, texts: bool = True) -> Request:
-        """Return one request, open or closed; ``texts`` as in `requests`. Raises BadInput for an unknown id.
+        """Return one request, open or closed.
 
         Args:
             request_id: The id of the request.
@@ -514,7 +515,7 @@ def _to_async(
 
 
 class AsyncReviewer(AsyncClient[Reviewer]):
-    """`Reviewer` for asyncio, with the same arguments and methods. It connects in an `async with` block.
+    """`Reviewer` for asyncio, with the same arguments. It connects in an `async with` block.
 
     Example:
         ```python
@@ -542,24 +543,46 @@ class AsyncReviewer(AsyncClient[Reviewer]):
         )
 
     requests = _to_async(Reviewer.requests)
+    """As `Reviewer.requests`."""
     with_texts = _to_async(Reviewer.with_texts)
+    """As `Reviewer.with_texts`."""
     show = _to_async(Reviewer.show)
+    """As `Reviewer.show`."""
     approve = _to_async(Reviewer.approve)
+    """As `Reviewer.approve`."""
     deny = _to_async(Reviewer.deny)
+    """As `Reviewer.deny`."""
     release = _to_async(Reviewer.release)
+    """As `Reviewer.release`."""
     destroy = _to_async(Reviewer.destroy)
+    """As `Reviewer.destroy`."""
     find = _to_async(Reviewer.find)
+    """As `Reviewer.find`."""
     view = _to_async(Reviewer.view)
+    """As `Reviewer.view`."""
     claim = _to_async(Reviewer.claim)
+    """As `Reviewer.claim`."""
     release_claim = _to_async(Reviewer.release_claim)
+    """As `Reviewer.release_claim`."""
     ask = _to_async(Reviewer.ask)
+    """As `Reviewer.ask`."""
     approve_many = _to_async(Reviewer.approve_many)
+    """As `Reviewer.approve_many`."""
     deny_many = _to_async(Reviewer.deny_many)
+    """As `Reviewer.deny_many`."""
     hand_over = _to_async(Reviewer.hand_over)
+    """As `Reviewer.hand_over`."""
     snooze = _to_async(Reviewer.snooze)
+    """As `Reviewer.snooze`."""
     extend = _to_async(Reviewer.extend)
+    """As `Reviewer.extend`."""
     escalate = _to_async(Reviewer.escalate)
+    """As `Reviewer.escalate`."""
     rest = _to_async(Reviewer.rest)
+    """As `Reviewer.rest`."""
     back = _to_async(Reviewer.back)
+    """As `Reviewer.back`."""
     delegate = _to_async(Reviewer.delegate)
+    """As `Reviewer.delegate`."""
     undelegate = _to_async(Reviewer.undelegate)
+    """As `Reviewer.undelegate`."""

@@ -95,7 +95,7 @@ class Runs(SigningClient):
 
     Example:
         ```python
-        with Runs(Settings(), "support-bot") as runs:
+        with Runs(Settings(), "supporter") as runs:
             run_id = runs.begin("support.refund.requested", {"order": "A-17"})
             print(runs.result(run_id))
         ```
@@ -105,6 +105,7 @@ class Runs(SigningClient):
 
     def __init__(self, settings: Settings, agent_id: str, *, signer: AgentSigner | None = None) -> None:
         self.agent_id = agent_id
+        """The agent's id in the policy."""
         super().__init__(settings, f"agent.{agent_id}", signer or load_agent_signer(settings, agent_id))
         self._keys: Keyring = create_keyring(settings, self._signer, creates=True, patience_sec=KEY_RETRY_SEC_MAX)
 
@@ -167,7 +168,7 @@ class Runs(SigningClient):
         self._write(TRIGGERS, run_id, event, command_id)
 
     def result(self, run_id: str, timeout_sec: float = RESULT_SEC) -> RunResult:
-        """Wait for a run to end. The result has no ``outcome`` if it still runs after ``timeout_sec``.
+        """Wait for a run to end.
 
         Args:
             run_id: The id of the run.

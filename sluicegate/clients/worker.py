@@ -127,6 +127,7 @@ class Worker:
         instance = instance or settings.instance("1")
         self.pool, self.worker_id = pool, f"{pool}.{instance}"
         self.jobs_max = settings.handlers_max if jobs_max is None else jobs_max
+        """How many jobs run at once."""
         if self.jobs_max < 1:
             raise BadInput(f"`jobs_max` must be 1 or more, not `{jobs_max}`")
         self._settings, self._injected_control = settings, control
@@ -155,6 +156,7 @@ class Worker:
         self._thread: threading.Thread | None = None
         self._aborted_since: float | None = None
         self.failure: BaseException | None = None
+        """The error that ended the worker after `start`; None if there was none."""
 
     def handles(
         self,
@@ -191,7 +193,7 @@ class Worker:
         return self._handlers.isolation_support
 
     def manifest(self) -> dict[str, Any]:
-        """Return the constraints that this worker can enforce, for `sluicegate policy check --workers`.
+        """Return the constraints that this worker can enforce.
 
         Returns:
             JSON for `sluicegate policy check --workers`.

@@ -59,6 +59,7 @@ class VerdictRefused(SluicegateError):
     def __init__(self, code: str, message: str) -> None:
         super().__init__(f"{code}: {message}")
         self.code = code
+        """The rule that refused the verdict, in one word."""
 
 
 class GateSettings(TypedDict, total=False):
@@ -399,7 +400,7 @@ class Gate:
         raise BadInput(f"more than {STEPS_MAX} jobs ran after one call; a handler or a workflow starts itself again")
 
     def events(self, kind: type[E]) -> list[E]:
-        """Return every event of one class of `sluicegate.schemas.events`, oldest first: what `audit` would show.
+        """Return the events of one class: what `audit` would show.
 
         Args:
             kind: A class of `sluicegate.schemas.events`.

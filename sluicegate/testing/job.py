@@ -25,7 +25,10 @@ class Job:
     """
 
     def __init__(self, gate: Gate, handle: Handle) -> None:
-        self.id, self.agent = handle.job_id, handle.agent_id
+        self.id = handle.job_id
+        """The id of the job."""
+        self.agent = handle.agent_id
+        """The id of the agent that submitted it."""
         self._gate, self._fold, self._seen = gate, JobFold(handle), 0
 
     def __repr__(self) -> str:
@@ -121,6 +124,7 @@ class Run:
 
     def __init__(self, gate: Gate, run_id: str) -> None:
         self.id = run_id
+        """The id of the run."""
         self._gate = gate
 
     @property

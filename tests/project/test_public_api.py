@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import ast
+import builtins
 import re
-import textwrap
 from collections.abc import Iterator
 from functools import cache
 from typing import Any, Final
@@ -23,6 +22,8 @@ ENTRIES: Final = {
     path: (yaml.safe_load(options) or {}).get("options", {})
     for path, options in re.findall(r"^::: (\S+)\n((?: .*\n)*)", (ROOT / "docs/api.md").read_text(), re.MULTILINE)
 }
+ERRORS: Final = tuple(ENTRIES)[tuple(ENTRIES).index("sluicegate.schemas.errors") :]
+"""The last part of the reference. These need only a docstring."""
 UNITS: Final = {"_sec": "seconds", "_ms": "milliseconds"}
 WITHOUT_ARGS: Final = ("Pending", "AsyncPending", "Budget", "Job", "Run", "Settings")
 """Users get the first ones from a method. The keywords of `Settings` have a generated table in docs/operate.md."""
@@ -77,30 +78,37 @@ def find_function_gaps(function: Any) -> Iterator[str]:
 
 def find_class_gaps(path: str, shown: Any) -> Iterator[str]:
     members = list(list_members(path))
+    is_record = "dataclass" in shown.labels or bool({"msgspec.Struct", "TypedDict"} & set(map(str, shown.bases)))
     for member in members:
         if member.is_function:
             yield from (f"{member.name}: {gap}" for gap in find_function_gaps(member))
-        elif "property" in member.labels and member.docstring is None:
-            yield f"{member.name}: no docstring"
+        elif member.docstring is None and ("property" in member.labels or not is_record):
+            yield f"{member.name}: no docstring"  # the reference would leave it out
     if "__init__" in shown.members and shown.name not in WITHOUT_ARGS and "dataclass" not in shown.labels:
         yield from find_argument_gaps(shown["__init__"], shown)
     if "dataclass" in shown.labels or "msgspec.Struct" in map(str, shown.bases):
         described = {entry.name for entry in read_section(shown, "attributes")}
         fields = [member.name for member in members if member.is_attribute and member.docstring is None]
         yield from (f"Attributes lacks `{name}`" for name in fields if name not in described)
-    if "TypedDict" not in map(str, shown.bases):
-        example = re.search(r"^Example:\n +```python\n(.*?) +```", shown.docstring.value, re.DOTALL | re.MULTILINE)
-        if example is None:
-            yield "no Example"
-        else:
-            ast.parse(textwrap.dedent(example[1]))
 
 
-@pytest.mark.parametrize("path", [path for path in ENTRIES if path != "sluicegate.schemas.errors"])
+@pytest.mark.parametrize("path", [path for path in ENTRIES if path not in ERRORS])
 def test_a_public_name_is_documented(path: str) -> None:
-    """Arguments with their units, the return value, the errors that it raises itself, and for a class an example."""
+    """Arguments with their units, the return value, the errors that it raises itself, and an example."""
     shown = load_package()[path.partition(".")[2]]
     assert list(find_class_gaps(path, shown) if shown.is_class else find_function_gaps(shown)) == []
+    is_keyword_table = shown.is_class and "TypedDict" in map(str, shown.bases)
+    assert is_keyword_table or "\nExample:\n    ```python\n" in shown.docstring.value  # `make docs` checks its types
+
+
+def test_each_error_that_a_docstring_names_is_in_the_reference() -> None:
+    """Users must be able to look up where to import it from."""
+    shown = [load_package()[path.partition(".")[2]] for path in ENTRIES]
+    members = [member for path in ENTRIES if path not in ERRORS for member in list_members(path)]
+    documented = [item for item in (*shown, *members) if item.docstring is not None]
+    named = {str(entry.annotation) for item in documented for entry in read_section(item, "raises")}
+    known = {*dir(builtins), *load_package()["schemas.errors"].members, *(item.name for item in shown)}
+    assert named - known == set()
 
 
 def test_the_reference_has_everything_that_the_packages_export() -> None:

@@ -101,7 +101,7 @@ def _follow(out: Output, pending: Pending, wait_sec: float) -> None:
     with out.show_status("waiting for the gate"):
         decision = pending.decision(wait_sec)
     if decision.done:
-        _print_decision(out, decision)  # type: ignore[arg-type]  # only a handle is not done
+        _print_decision(out, decision)
         with out.show_status("waiting for the result"):
             pending.result(max(0.0, deadline - time.monotonic()))
 
@@ -135,8 +135,8 @@ def _report_state(out: Output, agent: str, pending: Pending, title: Title | None
         pending.decision(0.0),
         pending.result(0.0),
     )  # after the state, so that they are at least as new
-    decision: Judged | None = decision_or_handle if decision_or_handle.done else None  # type: ignore[assignment]  # only a handle is not done
-    outcome: Outcome | None = outcome_or_handle if outcome_or_handle.done else None  # type: ignore[assignment]  # as above
+    decision: Judged | None = decision_or_handle if decision_or_handle.done else None
+    outcome: Outcome | None = outcome_or_handle if outcome_or_handle.done else None
     fields = {"job_id": pending.job_id, "state": state, "decision": decision, "outcome": outcome, "question": question}
     out.print_json({**fields, "handle": handle.text, **({} if title is None else {"title": title})})
     if outcome is not None:
@@ -191,7 +191,7 @@ def status(
         if title is not None:
             out.say(f"title: {escape_line(title.line, 2_000)}")
         if decision.done:
-            _print_decision(out, decision)  # type: ignore[arg-type]  # only a handle is not done
+            _print_decision(out, decision)
         _report_state(out, handle.agent_id, pending, title)
 
 

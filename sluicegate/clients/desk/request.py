@@ -126,7 +126,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """What the job does; None if its action has no title, or it cannot be decrypted now."""
     payload: str = ""
     context: str | None = None
-    """Lists without texts omit both, as well as ``output`` and the agent's answers."""
+    """Lists without texts omit it, as well as `payload`, `output` and the agent's answers."""
     chain: RunSummary | None = None
     """For requests from a workflow: the run so far."""
     reason: str
@@ -136,7 +136,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     facts: dict[str, tuple[float | None, str]] = {}
     level: int | None = None
     domain: str | None = None
-    """The agent's autonomy level, and the domain of a requested level."""
+    """For a requested autonomy level: its domain of topics."""
     constraints: dict[str, Any]
     policy_snapshot: str
     job_hash: str
@@ -154,7 +154,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """For the review of a finished job: its result, as safe text."""
     ended: str | None = None
     approved_by: tuple[str, ...] = ()
-    """How that job ended, and who approved it: they may not review it."""
+    """For the review of a finished job: who approved it. They may not review it."""
     excluded: tuple[str, ...] = ()
     """People who may not decide this, besides the agent's owner and the person it acts for."""
     category: str | None = None
@@ -176,7 +176,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """All its queues; the last one is the current one."""
     claims: tuple[Claim, ...] = ()
     snoozed: tuple[Claim, ...] = ()
-    """Who has claimed it, and who has snoozed it, each until when."""
+    """Who has snoozed it, and until when."""
     looks: tuple[Look, ...] = ()
     votes: tuple[Vote, ...] = ()
     still_needed: tuple[str, ...] = ()

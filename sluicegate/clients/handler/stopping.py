@@ -49,6 +49,7 @@ class Stopping:
     def __init__(self) -> None:
         self._event = threading.Event()
         self.reason: str | None = None
+        """Why the handler should stop; None before a stop request."""
 
     def is_set(self) -> bool:
         """Look for a stop request without waiting.

@@ -88,7 +88,7 @@ class Judged(msgspec.Struct, frozen=True, kw_only=True):
     """The emergency access command that lets the job run without approval."""
     permit_id: str | None = None
     """The earlier approval request that also approved this job."""
-    done: bool = True
+    done: Literal[True] = True
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
@@ -122,7 +122,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     code: str | None = None
     review: SafetyWord | None = None
     redactions: tuple[RedactionDetail, ...] = ()
-    done: bool = True
+    done: Literal[True] = True
 
     @property
     def succeeded(self) -> bool:
@@ -149,7 +149,7 @@ class NotCancelled(msgspec.Struct, frozen=True, kw_only=True):
     job_id: str
     code: str
     reason: str
-    done: bool = True
+    done: Literal[True] = True
 
 
 class OpenQuestion(msgspec.Struct, frozen=True, kw_only=True):
@@ -173,7 +173,7 @@ class OpenQuestion(msgspec.Struct, frozen=True, kw_only=True):
     request_id: str
     question_id: str
     text: str
-    done: bool = True
+    done: Literal[True] = True
 
 
 class Handle(msgspec.Struct, frozen=True, kw_only=True):
@@ -200,7 +200,7 @@ class Handle(msgspec.Struct, frozen=True, kw_only=True):
     offset: int = UNKNOWN_PLACE
     decisions_from: int = 0
     results_from: int = 0
-    done: bool = False
+    done: Literal[False] = False
 
     @property
     def text(self) -> str:
