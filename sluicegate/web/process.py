@@ -110,7 +110,7 @@ def _serve(
         lambda person: Reviewer(settings, person, view=view, payload_fault=validate_payload)
     )
     click_handler = create_slack_actions(settings, lambda slack_id: policy().find_by_slack_id(slack_id), reviewer_for)
-    sessions = Sessions(load_session_key(settings))
+    sessions = Sessions(load_session_key(settings), settings.run_dir / NAME / "logouts")
     app_state = AppState(
         desk=view,
         hand=reviewer_for,

@@ -321,6 +321,7 @@ class Page:
         self.answer = VerdictAnswer(request_id="", verdict_id="v", status="accepted")
         self.policy = POLICY
         self.run_dir = run_dir
+        sessions = Sessions(b"k" * KEY_BYTES, run_dir / "logouts")
         self.world = AppState(
             desk=self.desk,
             hand=lambda person: cast(Any, Hand(person, self)),
@@ -330,9 +331,9 @@ class Page:
             auditor=cast(Any, self.room),
             index=self.index,
             titles=TitleIndex(self.index, KeyringTitleReader(NoKeyring()), lambda: self.index_ms),
-            sessions=Sessions(b"k" * KEY_BYTES),
+            sessions=sessions,
             logins=Logins(run_dir),
-            devices=Devices(run_dir / "devices", Sessions(b"k" * KEY_BYTES)),
+            devices=Devices(run_dir / "devices", sessions),
             outbox=Outbox(run_dir / "outbox"),
         )
         self.changes = ChangeFeed(self.world)

@@ -103,6 +103,27 @@ def test_a_session_ends_with_its_day_its_token_and_its_log_out(page: Page) -> No
     assert browser.get("/").url.path == "/login"
 
 
+def test_a_logout_outlasts_a_restart(page: Page, tmp_path: Path) -> None:
+    """A cookie that was copied before stays useless, and other sessions go on."""
+    browsers = [page.browser("ken"), page.browser("ken")]
+    cookies = [dict(browser.cookies) for browser in browsers]
+    browsers[0].post("/logout")
+    restarted = Page(tmp_path).browser()
+    for copied, path in zip(cookies, ("/login", "/"), strict=True):
+        restarted.cookies.update(copied)
+        assert restarted.get("/").url.path == path
+
+
+def test_a_logout_that_cannot_be_stored_still_counts(page: Page, tmp_path: Path) -> None:
+    """A broken disk must not keep anybody logged in."""
+    browser = page.browser("ken")
+    cookies = dict(browser.cookies)
+    (tmp_path / "logouts").touch()
+    browser.post("/logout")
+    browser.cookies.update(cookies)
+    assert browser.get("/").url.path == "/login"
+
+
 def test_the_cookie_is_out_of_reach_of_scripts_and_of_other_pages(page: Page) -> None:
     """HttpOnly and SameSite."""
     answer = page.browser().post("/login", data={"secret": "token-ken"}, follow_redirects=False)

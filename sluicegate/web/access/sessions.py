@@ -1,16 +1,21 @@
-"""Logins as signed cookies, so that a restart of the web UI logs nobody out. Only the key is stored."""
+"""Logins as signed cookies, so that a restart of the web UI logs nobody out. Only the key and logouts are stored."""
 
 from __future__ import annotations
 
 import base64
 import hashlib
 import hmac
+import logging
 import secrets
+from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from sluicegate.schemas.codec import from_json
+from sluicegate.schemas.files.atomic import write_atomically
+
+log = logging.getLogger(__name__)
 
 SESSION_SEC_MAX: Final = 12 * 3600
 """How long a login lasts: a working day."""
@@ -27,13 +32,18 @@ class Session(msgspec.Struct, frozen=True):
 
 
 class Sessions:
-    """Makes and reads the cookies. ``key`` is 32 secret bytes; whoever has them can log in as anybody."""
+    """Makes and reads the cookies.
 
-    def __init__(self, key: bytes) -> None:
+    Args:
+        key: 32 secret bytes; whoever has them can log in as anybody.
+        logouts_dir: Gets an empty file for each session that was ended, until it would have expired.
+    """
+
+    def __init__(self, key: bytes, logouts_dir: Path) -> None:
         if len(key) != KEY_BYTES:
             raise ValueError(f"the key of sessions has {len(key)} bytes, not {KEY_BYTES}")
-        self._key = key
-        self._revoked: dict[str, int] = {}
+        self._key, self._logouts_dir = key, logouts_dir
+        self._unstored_logouts: set[Session] = set()
 
     def begin(self, person: str, bound: str, now_ms: int) -> tuple[Session, str]:
         """Start a session; return it and its cookie."""
@@ -49,12 +59,23 @@ class Sessions:
             session = from_json(content, Session)
         except msgspec.DecodeError:
             return None
-        return None if session.until_ms <= now_ms or session.nonce in self._revoked else session
+        has_ended = session in self._unstored_logouts or self._get_logout_path(session).exists()
+        return None if has_ended or session.until_ms <= now_ms else session
 
     def end(self, session: Session, now_ms: int) -> None:
-        """End a session for as long as this process lives; the browser deletes its cookie, too."""
-        self._revoked = {nonce: until_ms for nonce, until_ms in self._revoked.items() if until_ms > now_ms}
-        self._revoked[session.nonce] = session.until_ms
+        """End a session, so that copies of its cookie are useless, too."""
+        try:
+            self._logouts_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+            for path in self._logouts_dir.iterdir():
+                if path.stem.isdecimal() and int(path.stem) <= now_ms:
+                    path.unlink(missing_ok=True)
+            write_atomically(self._get_logout_path(session), b"")
+        except OSError as error:
+            log.warning("cannot store a logout in `%s`, so a restart undoes it: %s", self._logouts_dir, error)
+            self._unstored_logouts.add(session)
+
+    def _get_logout_path(self, session: Session) -> Path:
+        return self._logouts_dir / f"{session.until_ms}.{session.nonce}"
 
     def make_form_token(self, session: Session) -> str:
         """Return the session's CSRF token, which every form carries."""
