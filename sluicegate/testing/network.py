@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import _socket
 import socket
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache
 from typing import Any, Final
+from unittest.mock import patch
 
 from sluicegate.clients.proxy.allowlist import Allowlist, parse_target
 
@@ -17,16 +19,23 @@ class HostNotListed(PermissionError):
 
 
 class _AllowlistCheck:
-    """Checks each name that is resolved, and each address that is connected to without an earlier lookup."""
+    """Checks each name that is resolved, and each address that is connected to unless such a name resolved to it."""
 
     def __init__(self, hosts: Sequence[str], on_refused: Callable[[str], None]) -> None:
         self._allowlist, self._on_refused = Allowlist(hosts), on_refused
-        self._looked_up = False
+        self._resolved: set[tuple[Any, ...]] = set()
+        self._getaddrinfo = _socket.getaddrinfo
+
+    def resolve(self, *args: Any, **kwargs: Any) -> Any:
+        """Call `getaddrinfo`, and remember its addresses: an audit hook does not see results."""
+        answers = self._getaddrinfo(*args, **kwargs)
+        self._resolved.update(address[:2] for *_, address in answers)
+        return answers
 
     def __call__(self, event: str, args: tuple[Any, ...]) -> None:
         if event == "socket.getaddrinfo":
             host, port = args[:2]
-        elif event == "socket.connect" and args[0].family != socket.AF_UNIX and not self._looked_up:
+        elif event == "socket.connect" and args[0].family != socket.AF_UNIX and args[1][:2] not in self._resolved:
             host, port = args[1][:2]
         else:
             return
@@ -35,7 +44,6 @@ class _AllowlistCheck:
         if problem is not None:
             self._on_refused(f"{target}: {problem}")
             raise HostNotListed(f"{target}: {problem}")
-        self._looked_up = True
 
 
 _ACTIVE: Final[list[_AllowlistCheck]] = []
@@ -62,6 +70,8 @@ def restrict_hosts(hosts: Sequence[str] | None, refused: Callable[[str], None]) 
     check = _AllowlistCheck(hosts, refused)
     _ACTIVE.append(check)
     try:
-        yield
+        # `socket.getaddrinfo` calls this one, also for those who have imported it by name.
+        with patch.object(_socket, "getaddrinfo", check.resolve):
+            yield
     finally:
         _ACTIVE.remove(check)

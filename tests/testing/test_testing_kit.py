@@ -19,6 +19,7 @@ from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.streams.contract.topics import list_topic_names
 from sluicegate.streams.keys.identity import Ed25519Verifier
 from sluicegate.testing import Gate, VerdictRefused, tenant
+from sluicegate.testing.network import HostNotListed, restrict_hosts
 
 DEMO = ROOT / "policies" / "bundles" / "demo"
 ORDER = {"order": {"id": "o-1", "total_usd": 40}}
@@ -221,6 +222,20 @@ def test_a_host_that_is_not_listed_is_not_reached(gate: Gate) -> None:
     assert job.state == "output_held"
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
         assert client.getpeername() == server.getsockname()
+
+
+@pytest.mark.parametrize("name", ["127.0.0.1", "localhost"])
+def test_a_lookup_allows_only_its_own_addresses(name: str) -> None:
+    """After a listed host was reached, another address or port is still refused."""
+    refused: list[str] = []
+    with socket.create_server(("127.0.0.1", 0)) as listed, socket.create_server(("127.0.0.1", 0)) as other:
+        port = listed.getsockname()[1]
+        with restrict_hosts([f"{name}:{port}"], refused.append):
+            socket.create_connection((name, port)).close()
+            for address in (other.getsockname(), ("127.0.0.2", port)):
+                with socket.socket() as client, pytest.raises(HostNotListed):
+                    client.connect(address)
+    assert len(refused) == 2
 
 
 def test_a_workflow_runs_through_the_gate(gate: Gate) -> None:
