@@ -299,6 +299,8 @@ class Worker:
             SluicegateError: What `run` raises.
         """
         self._stopping.clear()
+        self._ready.clear()
+        self.failure = None
         self._thread = threading.Thread(target=self._run_in_thread, name=f"worker {self.worker_id}", daemon=True)
         self._thread.start()
         deadline = time.monotonic() + timeout_sec

@@ -89,6 +89,20 @@ def test_granted_job_runs_and_its_output_stands_in_the_log(worker: Worker, gate:
     assert Counter(of_grant(events, "g1")) == {"Started": 1, "Output": 1}
 
 
+def test_a_second_start_waits_until_the_worker_is_ready(worker: Worker, settings: Settings) -> None:
+    """That it was ready before says nothing: here it cannot start, and says so. The third start forgets that."""
+    worker.stop()
+    folder = keys.get_keys_dir(settings)
+    hidden = folder.rename(folder.with_name("hidden"))
+    try:
+        with pytest.raises(BadInput):
+            worker.start()
+    finally:
+        hidden.rename(folder)
+    worker.start()
+    assert worker.failure is None
+
+
 def test_handler_that_raises_gives_a_failed_output(worker: Worker, gate: Hand, outputs: Hand) -> None:
     """What a handler raises is the job's failure, with its kind and message; the worker goes on."""
     made = intent({"n": 1}, topic="job.fail")
