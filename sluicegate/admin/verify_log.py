@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 
 READS_MAX: Final = 3
-"""How many times a growing log is read before a fault is believed."""
+"""How many times a growing log is read while it shows faults."""
 RETRY_SEC: Final = 0.5
 PAGE_ROWS: Final = 2_000
 CATCH_UP_SEC: Final = 10.0
@@ -137,20 +137,22 @@ def verify_since(
 def _confirm_faults(
     verify_once: Callable[[], tuple[VerifyReport, Log[StoredRecords]]],
 ) -> tuple[VerifyReport, Log[StoredRecords]]:
-    """Verify repeatedly, until the log is clean or `READS_MAX` reads are done; keep the faults common to all.
+    """Verify repeatedly, until the log is clean or `READS_MAX` reads are done; keep the faults of the last two reads.
 
     The ends of many partitions are not read at one moment: under load a decision may have been read, but not the grant
-    that was committed with it. Such a fault disappears at the next read; a real one does not.
+    that was committed with it. Such a fault disappears at the next read; a real one does not. A real one that only the
+    last read shows is newer than the start of this run, and the next run reports it.
     """
+    previous = VerifyReport()
     report, log = verify_once()
     for _ in range(READS_MAX - 1):
         if report.clean:
             break
         time.sleep(RETRY_SEC)
-        latest, log = verify_once()
-        repeated = [fault for fault in latest.faults if fault in report.faults]
-        report = msgspec.structs.replace(latest, faults=repeated, faults_count=len(repeated))
-    return report, log
+        previous, (report, log) = report, verify_once()
+    repeated = [fault for fault in report.faults if fault in previous.faults]
+    unlisted_count = report.faults_count - len(report.faults)
+    return msgspec.structs.replace(report, faults=repeated, faults_count=len(repeated) + unlisted_count), log
 
 
 def _read_since(settings: Settings, since: Checkpoint | None) -> Log[StoredRecords]:
