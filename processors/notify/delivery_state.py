@@ -57,9 +57,10 @@ class DeliveryState:
             self._last_notices[key] = {}
         if notice.cause.offset == self._last_offsets[key]:
             self._last_notices[key][notice.notice_id] = notice
-        self._track_message(notice)
+        self.track_message(notice)
 
-    def _track_message(self, notice: Notice) -> None:
+    def track_message(self, notice: Notice) -> None:
+        """Process a notice only for the message that it has sent or updated."""
         if notice.request_id is None or notice.ref is None or notice.word == "intended":
             return
         refs = self._message_refs.setdefault((notice.channel, notice.request_id), [])

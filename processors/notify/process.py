@@ -34,9 +34,10 @@ from sluicegate.schemas.errors import Unavailable, Undecodable
 from sluicegate.schemas.events import Cause, Notice
 from sluicegate.schemas.records import NoticeWord
 from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.native_paths import make_plain_path
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.topics import APPLICATIONS, APPROVAL_EVENTS, NOTICES, to_kafka_name
+from sluicegate.streams.contract.topics import APPLICATIONS, APPROVAL_EVENTS, DAY_MS, NOTICES, to_kafka_name
 from sluicegate.streams.engines.faust_app import (
     SEND_SEC_MAX,
     SESSION_TIMEOUT_SEC,
@@ -71,7 +72,7 @@ INBOX_MAX: Final = 1_000
 FAILURES_MAX: Final = 3
 """After this many failed sends in a row there is an alarm for the channel."""
 LOOK_BACK_DAYS: Final = 14
-"""How far back notify reads at a start. After a longer pause it starts with new events."""
+"""After a longer pause notify starts with new events. A start reads further back only for requests that were open."""
 RENEW_SEC: Final = 24 * 3_600.0
 """How often the position of each channel is written again."""
 CATCH_UP_SEC_MAX: Final = 50.0
@@ -428,16 +429,16 @@ def restore_state(
 
     Raises Unavailable if they cannot be read completely, because notifications could then be sent twice.
     """
-    since_ms = wall_clock.now_ms() - LOOK_BACK_DAYS * 24 * 3_600_000
-    _fold_topic(settings, NOTICES, lambda value: _fold_notice(codec, deliveries, value), since_ms)
-    since_ms = min(since_ms, find_open_since_ms(settings, "notify", DEFAULT_DESK))
-    return _fold_topic(settings, EVENTS, lambda value: _remember_event(codec, builder, value), since_ms)
+    recent_ms = wall_clock.now_ms() - LOOK_BACK_DAYS * DAY_MS
+    # Not only what is open now: the end of a request may still have to be told.
+    since_ms = min(recent_ms, find_open_since_ms(settings, "notify", DEFAULT_DESK, recent_ms))
 
+    def fold_notice(record: Record) -> None:
+        if isinstance(notice := codec.decode(record.value), Notice):
+            (deliveries.fold if record.timestamp_ms >= recent_ms else deliveries.track_message)(notice)
 
-def _fold_notice(codec: Codec, deliveries: DeliveryState, value: bytes) -> None:
-    event = codec.decode(value)
-    if isinstance(event, Notice):
-        deliveries.fold(event)
+    _fold_topic(settings, NOTICES, fold_notice, since_ms)
+    return _fold_topic(settings, EVENTS, lambda record: _remember_event(codec, builder, record.value), since_ms)
 
 
 def _remember_event(codec: Codec, builder: NotificationBuilder, value: bytes) -> None:
@@ -445,14 +446,14 @@ def _remember_event(codec: Codec, builder: NotificationBuilder, value: bytes) ->
         builder.remember(codec.decode(value))
 
 
-def _fold_topic(settings: Settings, topic: str, fold: Callable[[bytes], None], since_ms: int) -> dict[int, int]:
+def _fold_topic(settings: Settings, topic: str, fold: Callable[[Record], None], since_ms: int) -> dict[int, int]:
     """Read a topic from a time to its current end; returns the end of each partition."""
     with contextlib.closing(Tail(settings, "notify", (topic,), start="end")) as tail:
         ends = tail.positions()
         tail.rewind_to(since_ms)
         for records in tail.read_to(ends, CATCH_UP_SEC_MAX):
             for record in records:
-                fold(record.value)
+                fold(record)
         return {partition: end for (_, partition), end in ends.items()}
 
 

@@ -5,59 +5,49 @@ No signature is checked: a forged command only makes the gate look again, and th
 
 from __future__ import annotations
 
-import logging
-import threading
-from contextlib import closing
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 from sluicegate.processors.timers.schedule import may_end_pause
-from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.events import Event
+from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import COMMANDS
-from sluicegate.streams.kafka.client import Tail
+from sluicegate.streams.kafka.client import Offsets
+from sluicegate.streams.views.follower import Source
 
-if TYPE_CHECKING:
-    from sluicegate.streams.settings import Settings
-
-log = logging.getLogger(__name__)
-
-USER: Final = "timers"
 LOOK_BACK: Final = 100
 """How many records of the past are read at the start."""
-POLL_SEC: Final = 0.5
-RETRY_SEC: Final = 2.0
+_PARTITION: Final = (COMMANDS, 0)
 
 
-class CommandReader:
-    """Reads in a thread from its creation until `close`, and connects again after an error."""
+class CommandsSink:
+    """The `Sink` that knows the last command that may end a pause."""
 
-    def __init__(self, settings: Settings, codec: Codec) -> None:
-        self._settings, self._codec = settings, codec
+    topics: Final = (COMMANDS,)
+    key: Final = None
+
+    def __init__(self) -> None:
         self.wake_offset = -1
-        """The offset of the last command that may end a pause."""
-        self._closing = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="commands", daemon=True)
-        self._thread.start()
+        """The offset of that command."""
+        self._next_offset = 0
+
+    def resume(self, source: Source) -> Offsets:
+        """As `Sink.resume`."""
+        first, end = source.spans[_PARTITION]
+        self._next_offset = max(first, end - LOOK_BACK)
+        self.wake_offset = max(self.wake_offset, self._next_offset - 1)  # any record that is skipped may be one
+        return {_PARTITION: self._next_offset}
+
+    def apply(self, events: Sequence[tuple[Event, Record]], offsets: Offsets) -> None:
+        """As `Sink.apply`. An offset without an event has a record that this version cannot read."""
+        by_offset = {record.offset: event for event, record in events}
+        for offset in range(self._next_offset, offsets[_PARTITION]):
+            if may_end_pause(by_offset.get(offset)):
+                self.wake_offset = max(self.wake_offset, offset)
+        self._next_offset = offsets[_PARTITION]
+
+    def maintain(self, now_ms: int, current_at_ms: int) -> None:
+        """As `Sink.maintain`; nothing expires."""
 
     def close(self) -> None:
-        """End the thread."""
-        self._closing.set()
-        self._thread.join(2 * POLL_SEC)
-
-    def _run(self) -> None:
-        while not self._closing.is_set():
-            try:
-                self._read()
-            except Exception:
-                log.exception("cannot read `%s`, so paused jobs stay paused; trying again in %g s", COMMANDS, RETRY_SEC)
-                self._closing.wait(RETRY_SEC)
-
-    def _read(self) -> None:
-        with closing(Tail(self._settings, USER, (), start={})) as tail:
-            first, end = tail.fetch_offset_range(COMMANDS, 0)
-        start = max(first, end - LOOK_BACK)
-        has_skipped = start > 0  # then the first record stands for all before it
-        with closing(Tail(self._settings, USER, (), start={(COMMANDS, 0): start})) as tail:
-            while not self._closing.is_set():
-                for record in tail.poll(POLL_SEC):
-                    if has_skipped or may_end_pause(self._codec.decode_or_none(record.value)):
-                        self.wake_offset, has_skipped = max(self.wake_offset, record.offset), False
+        """As `Sink.close`; it holds nothing."""

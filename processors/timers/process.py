@@ -28,7 +28,7 @@ import faust
 import msgspec
 from faust.types import EventT
 
-from sluicegate.processors.timers.commands import CommandReader
+from sluicegate.processors.timers.commands import CommandsSink
 from sluicegate.processors.timers.schedule import CYCLE_TIMERS_MAX, Timer, TimerSchedule
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable, Undecodable
@@ -51,6 +51,7 @@ from sluicegate.streams.engines.faust_process import STOP_SEC_MAX, serve
 from sluicegate.streams.kafka.client import build_event_headers
 from sluicegate.streams.kafka.connection import await_broker
 from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.streams.views.follower import Follower
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -279,7 +280,7 @@ class TimerService:
 def make_timer_service(config: FaustConfig, codec: Codec, wake_offset: Callable[[], int]) -> TimerService:
     """Return a timer service that is not started yet.
 
-    Needs a running event loop. ``wake_offset`` is that of `CommandReader`.
+    Needs a running event loop. ``wake_offset`` is that of `CommandsSink`.
     """
     app = make_app(config)
     table = add_changelog_table(app, "timers", to_kafka_name(config.tenant, TIMERS_CHANGELOG))
@@ -301,5 +302,6 @@ def main(settings: Settings, instance: str, on_start: Callable[[TimerService], o
         tenant=settings.tenant,
     )
     codec = Codec(get_registry(settings.registry_url))
-    with contextlib.closing(CommandReader(settings, codec)) as commands:
+    commands = CommandsSink()
+    with Follower(settings, "timers", commands).start(connect_first=False):
         asyncio.run(serve(lambda: make_timer_service(config, codec, lambda: commands.wake_offset), on_start))

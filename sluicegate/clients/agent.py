@@ -15,7 +15,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Unpack
 
-from sluicegate.clients.jobs.event_reader import AgentEventReader
+from sluicegate.clients.jobs.event_reader import AgentEventReader, locate_job
 from sluicegate.clients.jobs.intents import (
     AgentSigner,
     IntentOptions,
@@ -205,15 +205,18 @@ class Agent(SigningClient):
         return pending
 
     def find(self, job_id: str) -> Pending:
-        """Wait for the latest job with an id. Slower than `resume`: it reads the whole history of this agent.
+        """Wait for the latest job with an id. Slower than `resume`: it searches the log backwards for the job.
 
         Args:
             job_id: The id of a job of this agent.
 
         Returns:
             The job.
+
+        Raises:
+            Unavailable: Kafka does not answer.
         """
-        return self.resume(Handle.of_job(self.agent_id, job_id))
+        return self.resume(locate_job(self._settings, self.agent_id, job_id))
 
     def answer(self, question: OpenQuestion, answer: Any) -> None:
         """Answer a reviewer's question, and return as soon as Kafka has stored the answer.

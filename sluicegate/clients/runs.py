@@ -9,9 +9,11 @@ A run continues whether or not anybody waits for it.
 
 from __future__ import annotations
 
+import math
 import time
 import uuid
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import closing
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -23,7 +25,6 @@ from sluicegate.clients.signing import SigningClient
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, SealingError, Unavailable
 from sluicegate.schemas.events import (
-    Event,
     Noted,
     Refused,
     RunChanged,
@@ -39,6 +40,7 @@ from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import RUNS, TRIGGERS
 from sluicegate.streams.kafka.client import POLL_SEC, Publisher, Tail
@@ -211,24 +213,38 @@ class Runs(SigningClient):
 
 
 def follow_run(
-    settings: Settings, run_id: str, timeout_sec: float, *, user: str = AUDITOR_LOGIN, to_end: bool = False
-) -> Iterator[RunEvent]:
-    """Yield a run's events from its start until it ends or ``timeout_sec`` is over; with ``to_end``, only past ones.
+    settings: Settings, run_id: str, timeout_sec: float | None, *, user: str = AUDITOR_LOGIN
+) -> list[RunEvent]:
+    """Read the events of the latest run with an id, until it ends or ``timeout_sec`` is over; None for all past ones.
 
     Raises LoginRefused, NotPermitted or Unavailable if Kafka cannot be read.
     """
-    codec, key, deadline = Codec(get_registry(settings.registry_url)), run_id.encode(), time.monotonic() + timeout_sec
-    tail = Tail(settings, user, (RUNS,), start="beginning", key=key)
-    ended = False
-    try:
-        while not ((ended or to_end) and tail.is_at_end()) and time.monotonic() <= deadline:
-            for record in tail.poll(POLL_SEC):
-                event: Event | None = codec.decode_or_none(record.value) if record.key == key else None
-                if isinstance(event, (RunStarted, StepChanged, RunChanged, RunEnded, Refused, Noted)):
-                    ended = isinstance(event, RunEnded) or (ended and not isinstance(event, RunChanged))
-                    yield event
-    finally:
-        tail.close()
+    codec, key = Codec(get_registry(settings.registry_url)), run_id.encode()
+    deadline = math.inf if timeout_sec is None else time.monotonic() + timeout_sec
+
+    def decode(records: Iterable[Record]) -> list[RunEvent]:
+        decoded = (codec.decode_or_none(record.value) for record in records if record.key == key)
+        return [event for event in decoded if isinstance(event, RunEvent)]
+
+    events: list[RunEvent] = []
+    with (
+        closing(Tail(settings, user, (RUNS,), start="end", key=key)) as live,
+        closing(Tail(settings, user, (), start={}, once=True)) as past,
+    ):
+        ((place, end),) = live.positions().items()
+        for records in past.read_backwards(place, end):
+            # A run that was triggered just now starts after `end`, and then the search is over, too.
+            events = decode(reversed(records)) + events + decode(live.poll(0))
+            if any(isinstance(event, RunStarted) for event in events) or time.monotonic() > deadline:
+                break
+        while timeout_sec is not None and not _has_ended(events) and time.monotonic() <= deadline:
+            events += decode(live.poll(POLL_SEC))
+    return events[max((index for index, event in enumerate(events) if isinstance(event, RunStarted)), default=0) :]
+
+
+def _has_ended(events: Sequence[RunEvent]) -> bool:
+    changes = (event for event in reversed(events) if isinstance(event, (RunStarted, RunChanged, RunEnded)))
+    return isinstance(next(changes, None), RunEnded)
 
 
 def send_run_command(

@@ -7,7 +7,7 @@ running.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -16,6 +16,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.events import Ended, Event, Output, Progressed, Started, StopAnswered
 from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import OUTPUTS, STARTS
 from sluicegate.streams.control.scopes import is_covered
@@ -115,22 +116,26 @@ class StopListener:
     def wait(
         self, command_id: str, scope: str, wait_sec: float, on_response: Callable[[StopAnswered], Any]
     ) -> StopReport:
-        """Wait until every job in the scope has answered or ended, at most ``wait_sec``."""
+        """Wait until every job in the scope has answered or ended, at most ``wait_sec``. Raises as `Tail.read_to`."""
         started_at, reported_count = time.monotonic(), 0
-        settled_sec = self._settings.control_age_ms_max / 1000 + SETTLE_SEC
+        settled_sec = min(wait_sec, self._settings.control_age_ms_max / 1000 + SETTLE_SEC)
         while True:
-            for record in self._tail.poll(POLL_SEC):
-                event = self._codec.decode_or_none(record.value)
-                if event is not None:
-                    self._fold.apply(event)
+            waited_sec = time.monotonic() - started_at
+            self._apply(self._tail.poll(POLL_SEC))
+            if waited_sec >= settled_sec:  # a start that was not read must not pass for a job that has ended
+                for records in self._tail.read_to():
+                    self._apply(records)
             report = self._fold.build_report(command_id, scope)
             for response in report.answers[reported_count:]:
                 on_response(response)
             reported_count = len(report.answers)
-            waited_sec = time.monotonic() - started_at
-            done = not report.silent and not report.unclear and self._tail.is_at_end()
-            if waited_sec >= wait_sec or (done and waited_sec >= min(settled_sec, wait_sec)):
+            if waited_sec >= (wait_sec if report.silent or report.unclear else settled_sec):
                 return report
+
+    def _apply(self, records: Iterable[Record]) -> None:
+        for record in records:
+            if (event := self._codec.decode_or_none(record.value)) is not None:
+                self._fold.apply(event)
 
     def close(self) -> None:
         """Close the connection."""

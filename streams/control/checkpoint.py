@@ -16,15 +16,14 @@ from __future__ import annotations
 import hashlib
 import hmac
 import logging
-import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import InvariantBroken, SluicegateError, Unavailable
+from sluicegate.schemas.errors import InvariantBroken, SluicegateError
 from sluicegate.schemas.events import SnapshotPublished
 from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.contract.engine import Record
@@ -163,8 +162,8 @@ class CheckpointedFold:
         starts = {(topic, 0): last[topic].offset + 1 if topic in last else 0 for topic in self.topics}
         with closing(Tail(self._settings, self._user, (), start=starts, once=True)) as tail:
             # Asked in this order, the ends include whatever a record before them refers to.
-            ends = {topic: tail.fetch_offset_range(topic, 0)[1] for topic in reversed(self.topics)}
-            records = list(_read_until(tail, ends))
+            ends = {(topic, 0): tail.fetch_offset_range(topic, 0)[1] for topic in reversed(self.topics)}
+            records = list(tail.read_before(ends))
         for record in sorted(records, key=lambda record: self.topics.index(record.topic)):
             state, last[record.topic] = self.fold(state, record), record
         return self.save(state, last) if records else state
@@ -194,22 +193,16 @@ class CheckpointedFold:
         return terms
 
     def _read_at(self, offsets: Mapping[str, int]) -> dict[str, Record]:
-        """The record at an offset of each topic, or an earlier one or none if the topic does not have that offset."""
-        starts = {(topic, 0): offset for topic, offset in offsets.items()}
-        with closing(Tail(self._settings, self._user, (), start=starts, once=True)) as tail:
-            ends = {topic: offset + 1 for topic, offset in offsets.items()}
-            return {record.topic: record for record in _read_until(tail, ends, or_end=True)}
-
-
-def _read_until(tail: Tail, ends: Mapping[str, int], *, or_end: bool = False) -> Iterator[Record]:
-    """The records before an offset of each topic. With ``or_end`` the topics may be shorter. Raises Unavailable."""
-    deadline = time.monotonic() + STALL_SEC_MAX
-    while any(tail.positions()[topic, 0] < end for topic, end in ends.items()) and not (or_end and tail.is_at_end()):
-        if records := [record for record in tail.poll(POLL_SEC) if record.offset < ends[record.topic]]:
-            deadline = time.monotonic() + STALL_SEC_MAX
-        elif time.monotonic() > deadline:
-            raise Unavailable(f"no record of `{'`, `'.join(ends)}` arrived for {STALL_SEC_MAX:g} s; try again")
-        yield from records
+        """The record at an offset of each topic; none if the topic does not have that offset."""
+        with closing(Tail(self._settings, self._user, (), start={}, once=True)) as tail:
+            starts = {
+                (topic, 0): offset
+                for topic, offset in offsets.items()
+                if offset in range(*tail.fetch_offset_range(topic, 0))
+            }
+            tail.assign(starts)
+            ends = {place: offset + 1 for place, offset in starts.items()}
+            return {record.topic: record for record in tail.read_before(ends)}
 
 
 def _fingerprints(records: Mapping[str, Record]) -> dict[str, tuple[int, bytes]]:

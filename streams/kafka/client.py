@@ -40,6 +40,11 @@ ATTEMPT_SEC: Final = 1.0
 """After so long without an answer, a client asks whether another broker has taken over."""
 RETRY_SEC: Final = 0.2
 RECORDS_PER_POLL_MAX: Final = 500
+WINDOW_OFFSETS_MIN: Final = 200
+WINDOW_OFFSETS_MAX: Final = 20_000
+"""A backward search reads so many offsets at first, and at most at once. Each window costs a new connection."""
+CLOCK_SKEW_MS_MAX: Final = 3_600_000
+"""By how much the clocks of the brokers may differ without a search by time missing a record."""
 STALL_SEC_MAX: Final = 30.0
 """How long a reader waits for an open transaction, which Kafka aborts after 10 s."""
 
@@ -449,6 +454,32 @@ class Tail:
                     f"the log could not be read to its end: no record arrived for {stall_sec:g} s, perhaps because a "
                     "writer keeps a transaction open; try again"
                 )
+
+    def read_before(self, ends: Offsets) -> Iterator[Record]:
+        """Yield the records up to these offsets, and none beyond them. Raises as `read_to`."""
+        for records in self.read_to(ends):
+            yield from (record for record in records if record.offset < ends[record.topic, record.partition])
+
+    def read_backwards(self, place: tuple[str, int], end: int | None = None) -> Iterator[list[Record]]:
+        """Search one partition from its end, so that the age of the log does not matter for what is recent.
+
+        Args:
+            place: The logical topic and the partition. Afterwards the tail reads no other.
+            end: The offset before which to begin; by default the end of the partition.
+
+        Yields:
+            The records of ever earlier ranges of offsets, the newest record first.
+
+        Raises:
+            SluicegateError: As `read_to`.
+        """
+        first, log_end = self.fetch_offset_range(*place)
+        end, count = log_end if end is None else min(end, log_end), WINDOW_OFFSETS_MIN
+        while end > first:
+            start = max(first, end - count)
+            self.assign({place: start})
+            yield list(self.read_before({place: end}))[::-1]
+            end, count = start, min(8 * count, WINDOW_OFFSETS_MAX)
 
     def assign(self, offsets: Offsets) -> None:
         """Read these partitions from these offsets, and no others."""

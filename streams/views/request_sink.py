@@ -6,6 +6,7 @@ import logging
 import time
 from collections.abc import Sequence
 from contextlib import closing, suppress
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -18,7 +19,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import get_log_format
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS
-from sluicegate.streams.kafka.client import Offsets, Tail
+from sluicegate.streams.kafka.client import CLOCK_SKEW_MS_MAX, Offsets, Tail
 from sluicegate.streams.views.follower import Source
 from sluicegate.streams.views.requests import CLOSED_BYTES_MAX, CLOSED_KEPT_MS, RequestState, RequestsView
 from sluicegate.streams.views.reviewers import ReviewerStats
@@ -31,8 +32,6 @@ log = logging.getLogger(__name__)
 
 EVENTS: Final = APPROVAL_EVENTS
 HOUR_MS: Final = 3_600_000
-CLOCK_SKEW_MS_MAX: Final = HOUR_MS
-"""By how much the clocks of the brokers may differ without a view missing the start of an open request."""
 SAVE_SEC: Final = 5.0
 UNSAVED_MAX: Final = 500
 """The view is saved after so long, or after so many changed requests. What a crash loses is read again."""
@@ -58,8 +57,14 @@ class _DeskState(msgspec.Struct):
     """Topic, partition, offset and append time of the last record of the journal."""
 
 
-def find_open_since_ms(settings: Settings, user: str, desk: str) -> int:
+def find_open_since_ms(settings: Settings, user: str, desk: str, at_ms: int | None = None) -> int:
     """Find from when on the log tells all about the open requests, breaks and delegations of a desk.
+
+    Args:
+        settings: Where Kafka is.
+        user: The Kafka login.
+        desk: The name of the desk.
+        at_ms: Asks about what was open at this time, in ms since the epoch, and not about what is open now.
 
     Returns:
         A time in ms since the epoch; 0 if no request has ended yet.
@@ -70,15 +75,10 @@ def find_open_since_ms(settings: Settings, user: str, desk: str) -> int:
     codec, key = Codec(get_registry(settings.registry_url)), desk.encode()
     with closing(Tail(settings, user, (), start={}, once=True)) as tail:
         (place,) = tail.partitions_of((EVENTS,), key)
-        (first, end), count = tail.fetch_offset_range(*place), 200
-        while end > first:
-            start = max(first, end - count)
-            tail.assign({place: start})
-            records = [record for batch in tail.read_to({place: end}) for record in batch if record.key == key]
-            for record in reversed(records):
-                if isinstance(event := codec.decode_or_none(record.value), Resolved):
-                    return max(0, event.open_since_ms - CLOCK_SKEW_MS_MAX)
-            end, count = start, min(8 * count, BACKLOG_MAX)
+        end = None if at_ms is None else tail.offsets_at([place], at_ms).get(place)
+        for record in chain.from_iterable(tail.read_backwards(place, end)):
+            if record.key == key and isinstance(event := codec.decode_or_none(record.value), Resolved):
+                return max(0, event.open_since_ms - CLOCK_SKEW_MS_MAX)
     return 0
 
 

@@ -160,8 +160,9 @@ def test_job_of_another_process_is_found_by_its_id(settings: Settings, agent: Ag
         assert other.find("j1").result(WAIT_SEC).done
 
 
+@pytest.mark.parametrize(("from_start", "events_count"), [(True, 3), (False, 2)])
 def test_an_id_alone_finds_its_latest_job(
-    settings: Settings, gate: Hand, outputs: Hand, monkeypatch: pytest.MonkeyPatch
+    settings: Settings, gate: Hand, outputs: Hand, monkeypatch: pytest.MonkeyPatch, from_start: bool, events_count: int
 ) -> None:
     """There is no answer while the log is still being read: the first job of this id has succeeded."""
     gate.write("job.decisions", "a", decision())
@@ -176,9 +177,9 @@ def test_an_id_alone_finds_its_latest_job(
 
     monkeypatch.setattr(Pending, "see", see_and_look)
     with Agent(settings, "a") as other:
-        outcome = other.find("j1").result(WAIT_SEC)
+        outcome = (other.resume(Handle.of_job("a", "j1")) if from_start else other.find("j1")).result(WAIT_SEC)
     assert isinstance(outcome, Outcome)
-    assert (outcome.outcome, outcome.value, states) == ("denied", None, ["submitted"] * 3)
+    assert (outcome.outcome, outcome.value, states) == ("denied", None, ["submitted"] * events_count)
 
 
 def test_asyncio_waits_for_many_jobs_without_a_thread_each(settings: Settings, gate: Hand, outputs: Hand) -> None:

@@ -24,12 +24,12 @@ if TYPE_CHECKING:
     from sluicegate.clients.jobs.outcomes import Handle, Judged, NotCancelled, Outcome
     from sluicegate.clients.pending import Pending
     from sluicegate.schemas.titles import Title
+    from sluicegate.streams.contract.engine import Record
     from sluicegate.streams.settings import Settings
 
 app = typer.Typer(no_args_is_help=True, help="Submit, follow and cancel jobs as an agent.")
 
 JobArgument = Annotated[str, Argument(help="The id of a job or a workflow run, or a handle.", show_default=False)]
-READ_SEC_MAX: Final = 30.0
 DECISION_WAIT_SEC: Final = 5.0
 RESULT_WAIT_SEC: Final = 1.0
 """How long to look for the end of a known job: if its records exist, they arrive within a moment."""
@@ -197,12 +197,13 @@ def status(
 
 def _resolve_handle(settings: Settings, text: str, agent: str) -> Handle:
     """The handle itself, or one made of a job's id and the agent."""
+    from sluicegate.clients.jobs.event_reader import locate_job
     from sluicegate.clients.jobs.outcomes import Handle
 
     try:
         return Handle.parse(text)
     except BadInput:
-        return Handle.of_job(resolve_actor(settings, "agent", agent), text)
+        return locate_job(settings, resolve_actor(settings, "agent", agent), text)
 
 
 def _report_unknown_job(out: Output, handle: Handle) -> NoReturn:
@@ -221,20 +222,23 @@ def _wait_until_known(settings: Settings, handle: Handle, wait_sec: float) -> bo
     from sluicegate.clients.jobs.outcomes import JobFold
     from sluicegate.schemas.codec import Codec
     from sluicegate.streams.contract.registry import get_registry
+    from sluicegate.streams.contract.topics import DECISIONS
     from sluicegate.streams.kafka.client import POLL_SEC, Tail
 
     codec, fold = Codec(get_registry(settings.registry_url)), JobFold(handle)
     user, key = f"agent.{handle.agent_id}", handle.agent_id.encode()
-    began = time.monotonic()
-    with closing(Tail(settings, user, ("job.decisions",), start="beginning", key=key)) as tail:
-        while time.monotonic() - began < max(wait_sec, READ_SEC_MAX):
-            for record in tail.poll(POLL_SEC):
-                event = codec.decode_or_none(record.value) if record.key == key else None
-                if event is not None and fold.see(event):
-                    return True
-            if tail.is_at_end() and time.monotonic() - began >= wait_sec:
-                return False
-    return False
+
+    def mentions_job(records: list[Record]) -> bool:
+        events = (codec.decode_or_none(record.value) for record in records if record.key == key)
+        return any(fold.see(event) for event in events if event is not None)
+
+    deadline = time.monotonic() + wait_sec
+    with closing(Tail(settings, user, (), start={})) as tail:
+        tail.assign(dict.fromkeys(tail.partitions_of((DECISIONS,), key), handle.decisions_from))
+        is_known = any(map(mentions_job, tail.read_to()))
+        while not is_known and time.monotonic() < deadline:
+            is_known = mentions_job(tail.poll(POLL_SEC))
+    return is_known
 
 
 def _answer_question(out: Output, settings: Settings, handle: Handle, text: str, wait_sec: float) -> None:

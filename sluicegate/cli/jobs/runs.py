@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import typer
 
@@ -15,8 +15,6 @@ from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
 if TYPE_CHECKING:
     from sluicegate.clients.runs import RunEvent
     from sluicegate.streams.settings import Settings
-
-READ_SEC: Final = 5.0
 
 
 def parse_run_id(text: str) -> str | None:
@@ -31,7 +29,7 @@ def read_run_events(settings: Settings, text: str, agent: str) -> list[RunEvent]
     run_id = parse_run_id(text)
     if run_id is None:
         return []
-    return list(follow_run(settings, run_id, READ_SEC, user=f"agent.{agent}" if agent else AUDITOR_LOGIN, to_end=True))
+    return follow_run(settings, run_id, None, user=f"agent.{agent}" if agent else AUDITOR_LOGIN)
 
 
 def show_run(out: Output, run_id: str, events: list[RunEvent]) -> None:

@@ -6,20 +6,22 @@ import logging
 import queue
 import threading
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from itertools import chain
 from typing import TYPE_CHECKING, Final, Protocol
 
+from sluicegate.clients.jobs.outcomes import Handle
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError, Unavailable, Undecodable
-from sluicegate.schemas.events import Cause, Closed, Event, Result
+from sluicegate.schemas.events import Cause, Closed, Event, Result, SubmissionEvent
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import DECISIONS, RESULTS
-from sluicegate.streams.kafka.client import POLL_SEC, Tail
+from sluicegate.streams.kafka.client import CLOCK_SKEW_MS_MAX, POLL_SEC, Tail
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
-
-SEARCH_WINDOW_FIRST: Final = 2_000
-"""How many records a backward search for an older event reads first; each further window is ten times larger."""
 
 _LOGGER: Final = logging.getLogger("sluicegate.clients")
 
@@ -124,8 +126,8 @@ class AgentEventReader:
 
     def _report_caught_up(self) -> None:
         while self._catching_up:
-            (ends, caught_up), positions = self._catching_up[0], self._tail.positions()
-            if any(positions[place] < end for place, end in ends.items()):
+            ends, caught_up = self._catching_up[0]
+            if not self._tail.has_reached(ends):
                 return
             del self._catching_up[0]
             caught_up()
@@ -147,50 +149,54 @@ class AgentEventReader:
 
     def find_closed(self, job_id: str, submission_seq: int) -> Closed | None:
         """Search the log backwards for the latest `Closed` event of a job, on a separate connection."""
-
-        def matches(event: Event) -> bool:
-            wanted = (self._agent_id, job_id, submission_seq)
-            return isinstance(event, Closed) and (event.agent_id, event.job_id, event.submission_seq) == wanted
-
-        tail = self._open_tail()
-        try:
-            partition = next(part for topic, part in tail.positions() if topic == DECISIONS)
-            low, upper = tail.fetch_offset_range(DECISIONS, partition)
-            window = SEARCH_WINDOW_FIRST
-            while upper > low:
-                first = max(low, upper - window)
-                closed = self._find_last(DECISIONS, partition, first, upper, matches)
-                if isinstance(closed, Closed):
-                    return closed
-                upper, window = first, window * 10
-        finally:
-            tail.close()
+        with closing(Tail(self._settings, self._user, (), start={}, once=True)) as tail:
+            for _, event in _search_decisions(tail, self._codec, self._agent_id, job_id):
+                if isinstance(event, Closed) and event.submission_seq == submission_seq:
+                    return event
         return None
 
     def fetch_result(self, cause: Cause, job_id: str) -> Result | None:
         """Fetch the `Result` at the offset of ``cause``. Return None unless it belongs to the job."""
+        place = (RESULTS, cause.partition)
+        with closing(Tail(self._settings, self._user, (), start={}, once=True)) as tail:
+            if cause.offset not in range(*tail.fetch_offset_range(*place)):
+                return None
+            tail.assign({place: cause.offset})
+            record = next(tail.read_before({place: cause.offset + 1}), None)
+        event = None if record is None or record.key != self._key else self._codec.decode_or_none(record.value)
+        if isinstance(event, Result) and (event.agent_id, event.job_id) == (self._agent_id, job_id):
+            return event
+        return None
 
-        def matches(event: Event) -> bool:
-            return isinstance(event, Result) and event.job_id == job_id and event.agent_id == self._agent_id
 
-        result = self._find_last(RESULTS, cause.partition, cause.offset, cause.offset + 1, matches)
-        return result if isinstance(result, Result) else None
+def locate_job(settings: Settings, agent_id: str, job_id: str) -> Handle:
+    """Find where the latest job with an id begins in the log; at the end if there is none yet.
 
-    def _find_last(
-        self, topic: str, partition: int, first: int, end: int, matches: Callable[[Event], bool]
-    ) -> Event | None:
-        """Return the last committed event in [first, end) that matches, or None."""
-        start = {(topic, partition): first}
-        tail = Tail(self._settings, self._user, (), start=start, once=True)
-        last_match: Event | None = None
-        try:
-            while not tail.is_at_end() and not self._closing.is_set():
-                for record in tail.poll(POLL_SEC):
-                    if record.offset >= end:
-                        return last_match
-                    if record.key == self._key:
-                        event = self._codec.decode_or_none(record.value)
-                        last_match = event if event is not None and matches(event) else last_match
-        finally:
-            tail.close()
-        return last_match
+    Raises:
+        SluicegateError: LoginRefused, NotPermitted or Unavailable.
+    """
+    codec = Codec(get_registry(settings.registry_url))
+    with closing(Tail(settings, f"agent.{agent_id}", (), start={}, once=True)) as tail:
+        decisions, results = tail.partitions_of((DECISIONS, RESULTS), agent_id.encode())
+        results_from, decisions_from = (tail.fetch_offset_range(*place)[1] for place in (results, decisions))
+        first: Record | None = None
+        for record, event in _search_decisions(tail, codec, agent_id, job_id):
+            first = record
+            if isinstance(event, SubmissionEvent) and event.seq == event.submission_seq:
+                break
+        if first is not None:
+            decisions_from = min(decisions_from, first.offset)
+            since_ms = first.timestamp_ms - CLOCK_SKEW_MS_MAX
+            results_from = min(results_from, tail.offsets_at([results], since_ms).get(results, results_from))
+    return Handle(agent_id=agent_id, job_id=job_id, decisions_from=decisions_from, results_from=results_from)
+
+
+def _search_decisions(tail: Tail, codec: Codec, agent_id: str, job_id: str) -> Iterator[tuple[Record, Event]]:
+    """Yield the gate's events about a job id, the newest first."""
+    key, encoded_id = agent_id.encode(), job_id.encode(errors="replace")
+    (place,) = tail.partitions_of((DECISIONS,), key)
+    for record in chain.from_iterable(tail.read_backwards(place)):
+        # Looking for the bytes is many times faster than decoding.
+        event = codec.decode_or_none(record.value) if record.key == key and encoded_id in record.value else None
+        if event is not None and (getattr(event, "agent_id", ""), getattr(event, "job_id", "")) == (agent_id, job_id):
+            yield record, event
