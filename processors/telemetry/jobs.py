@@ -90,6 +90,8 @@ class Jobs:
 
     def __init__(self) -> None:
         self.open: dict[tuple[str, str], Job] = {}
+        self.changed: set[tuple[str, str]] = set()
+        """The jobs that the store has to write or delete. The store empties this."""
 
     def see(self, seen: JournalEntry) -> Job | None:
         """The job after this event; None if it is about no job whose beginning was read."""
@@ -99,6 +101,7 @@ class Jobs:
             self.open[key] = Job(*key, get_traceparent(seen.record.headers), seen.input_ms, seen.input_ms)
         job = self.open.get(key)
         if job is not None:
+            self.changed.add(key)
             state_before, job.view = job.view.state, apply(job.view, event)
             _time_stages(job, seen, has_moved=job.view.state != state_before)
             job.outcome = get_outcome(event) or ""

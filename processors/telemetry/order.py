@@ -45,6 +45,10 @@ class CausalOrder:
         self._last_inputs: dict[PartitionKey, tuple[tuple[str, int, int], int]] = {}
         """The last input of each journal and its time: one input can leave several events."""
 
+    def get_next_offset(self, partition: PartitionKey) -> int:
+        """The offset of the first record of a partition that was not released yet."""
+        return self._next_offsets[partition]
+
     def feed(self, records: Iterable[Record]) -> Iterator[JournalEntry]:
         """Add records, and yield the events that are no longer waiting for their cause."""
         for record in records:

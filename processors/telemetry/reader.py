@@ -1,7 +1,7 @@
 """Reads the log for metrics and traces, in a thread of the projector: that runs once, and may read every topic.
 
-It reads committed records only and keeps nothing on disk. At its start it reads a little of the past to know the open
-jobs, but counts none of that again. Whatever goes wrong here, the copy to ClickHouse goes on.
+It reads committed records only, and stores the open jobs in the run folder. At its start it reads what has happened to
+them since, but counts none of that. Whatever goes wrong here, the copy to ClickHouse goes on.
 """
 
 from __future__ import annotations
@@ -20,11 +20,12 @@ from prometheus_client.core import GaugeMetricFamily
 from sluicegate.processors.telemetry.jobs import QUEUED, Job, Jobs
 from sluicegate.processors.telemetry.meters import JobMetrics
 from sluicegate.processors.telemetry.order import INPUTS, JOURNALS, CausalOrder
+from sluicegate.processors.telemetry.store import JobsStore
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.traceparent import log_fields
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.topics import DEAD_LETTERS
+from sluicegate.streams.contract.topics import DEAD_LETTERS, DECISIONS, RESULTS
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.process.metrics import METRICS
 
@@ -34,8 +35,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("sluicegate.jobs")
 
 USER: Final = "projector"
-LOOK_BACK: Final = {"job.decisions": 100_000, "job.results": 150_000}
-"""How many offsets of the past are read at the start, in all partitions together."""
+LOOK_BACK: Final = {DECISIONS: 100_000, RESULTS: 150_000}
+"""Without stored jobs: how many offsets of the past are read at the start, in all partitions together."""
+SAVE_SEC: Final = 5.0
 POLL_SEC: Final = 0.2
 RETRY_SEC: Final = 5.0
 CLOSE_SEC_MAX: Final = 3.0
@@ -45,10 +47,10 @@ class Telemetry:
     """Turns records into metrics and log lines. ``trace`` sends the trace of a job and returns its id."""
 
     def __init__(
-        self, order: CausalOrder, registry: CollectorRegistry, trace: Callable[[Job], str] | None = None
+        self, order: CausalOrder, jobs: Jobs, registry: CollectorRegistry, trace: Callable[[Job], str] | None = None
     ) -> None:
         self._order, self._trace = order, trace
-        self._jobs, self._metrics = Jobs(), JobMetrics(registry)
+        self._jobs, self._metrics = jobs, JobMetrics(registry)
         self.read_to_ms = time.time() * 1000
         """Up to what time the log was read."""
         registry.register(self)
@@ -111,24 +113,28 @@ def run_telemetry(settings: Settings) -> Iterator[None]:
         yield
         return
     with closing(Tail(settings, USER, (*JOURNALS, DEAD_LETTERS, *INPUTS), start="end", once=True)) as tail:
-        ends = tail.positions()
-    starts = {
-        topic_partition: max(end - LOOK_BACK.get(topic_partition[0], 0) // settings.partitions, 0)
-        for topic_partition, end in ends.items()
-    }
+        ends, source = tail.positions(), f"{tail.cluster_id(DECISIONS)} {settings.tenant}"
+        spans = {place: tail.fetch_offset_range(*place) for place in ends if place[0] in (DECISIONS, RESULTS)}
+    jobs, stop, trace = Jobs(), threading.Event(), None
     with ExitStack() as stack:
-        tail, trace, stop = (
-            stack.enter_context(closing(Tail(settings, USER, (), start=starts))),
-            None,
-            threading.Event(),
+        store = stack.enter_context(
+            closing(JobsStore(settings.run_dir / "state" / "telemetry" / settings.tenant, jobs))
         )
+        starts = {place: max(end - LOOK_BACK.get(place[0], 0) // settings.partitions, 0) for place, end in ends.items()}
+        starts |= store.restore(source, spans)
+        tail = stack.enter_context(closing(Tail(settings, USER, (), start=starts)))
         if traced:
             from sluicegate.processors.telemetry.traces import TraceExporter
 
             trace = stack.enter_context(closing(TraceExporter(settings.tenant))).send
-        reader = Telemetry(CausalOrder(Codec(get_registry(settings.registry_url)), starts, ends), METRICS, trace)
+        order = CausalOrder(Codec(get_registry(settings.registry_url)), starts, ends)
+
+        def save() -> None:
+            store.save({place: order.get_next_offset(place) for place in spans})
+
+        reader = Telemetry(order, jobs, METRICS, trace)
         thread = threading.Thread(
-            target=_read_until_stopped, args=(tail, reader, stop, stack.pop_all()), name="telemetry", daemon=True
+            target=_read_until_stopped, args=(tail, reader, save, stop, stack.pop_all()), name="telemetry", daemon=True
         )
     thread.start()
     try:
@@ -138,9 +144,16 @@ def run_telemetry(settings: Settings) -> Iterator[None]:
         thread.join(CLOSE_SEC_MAX)  # a collector that does not answer must not hold up the end
 
 
-def _read_until_stopped(tail: Tail, reader: Telemetry, stop: threading.Event, resources: ExitStack) -> None:
+def _read_until_stopped(
+    tail: Tail, reader: Telemetry, save: Callable[[], None], stop: threading.Event, resources: ExitStack
+) -> None:
+    save_at = time.monotonic() + SAVE_SEC
     with resources:
+        resources.callback(save)
         while not stop.is_set():
+            if time.monotonic() >= save_at:
+                save()
+                save_at = time.monotonic() + SAVE_SEC
             try:
                 reader.feed(records := tail.poll(POLL_SEC))
                 if tail.is_at_end():

@@ -1,0 +1,76 @@
+"""Keeps the open jobs of metrics and traces between runs, so that a restart drops none, however old it is."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from sluicegate.processors.telemetry.jobs import Job, Jobs, Stage
+from sluicegate.schemas.codec import get_decoder
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.contract.log_format import get_log_format
+from sluicegate.streams.kafka.client import Offsets
+from sluicegate.streams.views.jobs import JobView
+from sluicegate.streams.views.store import SqliteStore
+
+log = logging.getLogger(__name__)
+
+_TABLES: Final = "CREATE TABLE jobs(agent TEXT, job_id TEXT, state BLOB, PRIMARY KEY (agent, job_id));"
+
+
+class JobsStore:
+    """Stores ``jobs`` in a folder. It is a cache: if it fails, that is logged, and metrics go on from memory."""
+
+    def __init__(self, folder: Path, jobs: Jobs) -> None:
+        self._folder, self._jobs = folder, jobs
+        self._store: SqliteStore | None = None
+        self._saved_offsets: Offsets = {}
+
+    def restore(self, source: str, spans: Mapping[tuple[str, int], tuple[int, int]]) -> Offsets:
+        """Fill the jobs. Arguments as `SqliteStore.resume`; returns where to go on, or nothing for a new store."""
+        layout = (get_log_format(), *(cls.__struct_fields__ for cls in (Job, Stage, JobView)))
+        try:
+            self._store = store = SqliteStore(self._folder, _TABLES, layout)
+            offsets = store.resume(source, spans)
+            with store.connection() as db:
+                if db.execute("SELECT 1 FROM offsets").fetchone() is None:
+                    return {}
+                stored = [get_decoder(Job).decode(row[0]) for row in db.execute("SELECT state FROM jobs")]
+        except (OSError, Unavailable, msgspec.DecodeError) as error:
+            self._give_up(error)
+            return {}
+        self._jobs.open.update({(job.agent_id, job.job_id): job for job in stored})
+        self._saved_offsets = offsets
+        return offsets
+
+    def save(self, offsets: Offsets) -> None:
+        """Write the jobs that have changed, and the offsets after their events."""
+        changed, self._jobs.changed = self._jobs.changed, set()
+        if self._store is None or offsets == self._saved_offsets:
+            return
+        rows = [(*key, msgspec.msgpack.encode(job)) for key in changed if (job := self._jobs.open.get(key))]
+        try:
+            with self._store.transaction(offsets) as db:
+                db.executemany("DELETE FROM jobs WHERE agent = ? AND job_id = ?", changed)
+                db.executemany("INSERT INTO jobs VALUES (?, ?, ?)", rows)
+        except Unavailable as error:
+            self._give_up(error)
+        self._saved_offsets = offsets
+
+    def close(self) -> None:
+        """Give the file up, so that the next process goes on with it."""
+        if self._store is not None:
+            self._store.close()
+        self._store = None
+
+    def _give_up(self, error: Exception) -> None:
+        log.warning("going on without storing the open jobs, so a restart knows only recent ones: %s", error)
+        if self._store is not None:
+            with suppress(OSError):
+                self._store.path.unlink()
+        self.close()
