@@ -46,7 +46,7 @@ _ErasureId = tuple[str, str, str | None, str | None]
 
 
 class KeyLog(Protocol):
-    """The topic `key.events`. Raises Unavailable."""
+    """The topic `key.events`; a `KeyIssued` goes to `key.issues`, and is not read. Raises Unavailable."""
 
     def read(self) -> list[KeyEvent]:
         """Return the events since the last call, up to the current end."""

@@ -19,7 +19,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.events import KeyIssued, KeysErased, KeysMade
 from sluicegate.schemas.payload import NONE
-from sluicegate.streams.contract.topics import KEY_EVENTS
+from sluicegate.streams.contract.topics import KEY_EVENTS, KEY_ISSUES
 from sluicegate.streams.kafka.client import Publisher, Tail, build_event_headers
 from sluicegate.streams.keys.folder import load_master
 from sluicegate.streams.keys.identity import VerifierLookup
@@ -111,7 +111,8 @@ class KafkaKeyLog:
         """As `KeyLog.write`."""
         publisher, self._publisher = self._publisher or Publisher(self._settings, USER), None
         headers = build_event_headers(event, f"sluicegate/{self._settings.tenant}/{USER}", event.proof)
-        publisher.publish(KEY_EVENTS, event.agent_id.encode(), self._codec.encode(event), headers)
+        topic = KEY_ISSUES if isinstance(event, KeyIssued) else KEY_EVENTS
+        publisher.publish(topic, event.agent_id.encode(), self._codec.encode(event), headers)
         self._publisher = publisher  # one that has failed is not used again
 
     def was_used(self) -> bool:

@@ -49,6 +49,7 @@ from sluicegate.streams.contract.topics import (
     FOREVER,
     GRANTS_PREFIX,
     KEY_EVENTS,
+    KEY_ISSUES,
     NOTICES,
     SNAPSHOTS,
     TIMER_OWNERS,
@@ -64,7 +65,7 @@ PROCESSORS: Final[tuple[Processor[Any], ...]] = (gate.PROCESSOR, outputs.PROCESS
 WRITTEN_BY_STEPS: Final = tuple(
     spec.name for spec in TOPICS if spec.writers <= {processor.name for processor in PROCESSORS}
 )
-NOT_RECOMPUTED: Final = (NOTICES, KEY_EVENTS)
+NOT_RECOMPUTED: Final = (NOTICES, KEY_EVENTS, KEY_ISSUES)
 """Topics that a process writes, but no step. Only the class of their events is checked."""
 AttemptKey = tuple[str, str, str, int]
 """The ids of grant, agent and job, and the number of the attempt."""

@@ -49,6 +49,7 @@ RUNS: Final = "workflow.runs"
 COMMANDS: Final = "control.commands"
 SNAPSHOTS: Final = "policy.snapshots"
 KEY_EVENTS: Final = "key.events"
+KEY_ISSUES: Final = "key.issues"
 DEAD_LETTERS: Final = "dead.letters"
 GRANTS_PREFIX: Final = "job.grants."
 """Followed by a pool, the topic of its grants. The gate signs them, because workers check its signature."""
@@ -212,7 +213,9 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "SnapshotPublished",
         single=True,
     ),
-    _define_topic(KEY_EVENTS, "agent", "keys", "keys", "KeysMade KeysErased KeyIssued", single=True),
+    _define_topic(KEY_EVENTS, "agent", "keys", "keys", "KeysMade KeysErased", single=True),
+    # Apart from `key.events`, because it grows with each look, and the key service reads that whole at each start.
+    _define_topic(KEY_ISSUES, "agent", "keys", "", "KeyIssued", single=True),
     _define_topic(
         DEAD_LETTERS, "the cause's", "gate outputs desk workflows", "operator", "DeadLetter", retention_ms=90 * DAY_MS
     ),

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from typing import Any
 
 import pytest
@@ -10,21 +12,25 @@ from clients_events import closed, decision, place, request_opened, resolved
 from clients_world import WAIT_SEC, Hand, now_ms
 from fixtures_clickhouse import sample
 from fixtures_kafka import TenantFactory
+from prometheus_client import CollectorRegistry
 from waiting import until
 from world import CODEC
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.runs import follow_run
 from sluicegate.clients.stops import StopListener
+from sluicegate.processors.keys.process import KafkaKeyLog
 from sluicegate.processors.notify import process as notify
 from sluicegate.processors.notify.delivery_state import DeliveryState
 from sluicegate.processors.notify.notifications import NotificationBuilder
+from sluicegate.processors.telemetry import reader as telemetry
 from sluicegate.processors.timers import commands
 from sluicegate.schemas.events import Notice
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS, COMMANDS, DAY_MS, DECISIONS, NOTICES, RUNS, STARTS
 from sluicegate.streams.kafka import client
 from sluicegate.streams.keys import folder as keys
+from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
 from sluicegate.streams.views import request_sink
 from sluicegate.streams.views.follower import Follower
@@ -37,7 +43,8 @@ def settings(tenant: TenantFactory, monkeypatch: pytest.MonkeyPatch) -> Settings
     """A tenant whose readers take a few records for many."""
     monkeypatch.setattr(client, "WINDOW_OFFSETS_MIN", 1)
     monkeypatch.setattr(client, "RECORDS_PER_POLL_MAX", 2)
-    return tenant(agents=("a",), services=("gate", "desk", "workflows", "notify", "timers", "operator", "auditor"))
+    services = ("gate", "desk", "workflows", "notify", "timers", "operator", "auditor", "projector", "keys")
+    return tenant(agents=("a",), services=services)
 
 
 def test_a_job_is_read_from_its_first_event_on(settings: Settings) -> None:
@@ -114,3 +121,44 @@ def test_timers_wake_for_a_command_that_they_skip_or_cannot_read(
             operator.write(COMMANDS, "all", sample("Command", kind="pause"))
             assert follower.wait_until_current(WAIT_SEC)
             assert sink.wake_offset == written.offset
+
+
+def test_metrics_know_an_open_job_after_a_restart_however_old_it_is(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nothing of the past is read here. What has ended meanwhile is no longer open."""
+    monkeypatch.setattr(telemetry, "LOOK_BACK", {})
+    gate = Hand(settings, "gate")
+
+    def write(name: str, job_id: str, seq: int, submission_seq: int, **fields: Any) -> None:
+        ids = {"agent_id": "a", "job_id": job_id, "seq": seq, "submission_seq": submission_seq}
+        gate.write(DECISIONS, "a", sample(name, **ids, cause=place("timer.fired.gate"), **fields))
+
+    @contextmanager
+    def list_waiting_pools() -> Iterator[Callable[[], set[str]]]:
+        monkeypatch.setattr(telemetry, "METRICS", registry := CollectorRegistry())
+        with telemetry.run_telemetry(settings.model_copy(update={"metrics_port": 1})):
+            gauges = ["sluicegate_oldest_grant_age_seconds"]
+            yield lambda: {
+                gauge.labels["pool"]
+                for metric in registry.collect()
+                if metric.name in gauges
+                for gauge in metric.samples
+            }
+        until(lambda: "telemetry" not in [thread.name for thread in threading.enumerate()])
+
+    with list_waiting_pools() as pools:
+        for seq, name in enumerate(("stays", "ends"), 1):
+            write("Granted", name, seq, seq, pool=name)
+        until(lambda: pools() == {"stays", "ends"})
+    write("Closed", "ends", 3, 2, outcome="withdrawn")
+    for _ in range(2):
+        with list_waiting_pools() as pools:
+            until(lambda: pools() == {"stays"})
+
+
+def test_the_key_service_does_not_read_which_keys_it_gave_out(settings: Settings) -> None:
+    """There is one such event for each look of a reviewer, and every start reads `key.events` whole."""
+    with closing(KafkaKeyLog(settings, CODEC)) as key_log:
+        key_log.write(sample("KeyIssued"))
+    assert [record.topic for record in read_log(settings).records] == ["key.issues"]

@@ -435,7 +435,7 @@ def on_timers_and_the_rest(world: World) -> None:
         appended_at_ms=1,
     )
     world.attack("admin", "dead.letters", "forged", "made up", world.plain("nobody", letter), VERIFY)
-    for topic in ("agent.autonomy", "agent.audits", "approval.logins", "approval.notices", "key.events"):
+    for topic in ("agent.autonomy", "agent.audits", "approval.logins", "approval.notices", "key.events", "key.issues"):
         world.attack("admin", topic, "forged", "no event may stand here", world.plain("nobody", letter), VERIFY)
 
 

@@ -280,8 +280,8 @@ def test_who_looked_at_what(room: AuditStore) -> None:
             record("approval.events", 3, sample("ViewAccepted", **asked, approver_id="ken")),
             record("approval.events", 4, sample("Handled", **asked, word="claim", by="person/ada")),
             record("approval.events", 5, sample("ViewAccepted", **asked, approver_id="mei")),
-            record("key.events", 6, sample("KeyIssued", request_id="r", person="ole", records_looks=False)),
-            record("key.events", 7, sample("KeyIssued", request_id="r", person="ada", records_looks=True)),
+            record("key.issues", 6, sample("KeyIssued", request_id="r", person="ole", records_looks=False)),
+            record("key.issues", 7, sample("KeyIssued", request_id="r", person="ada", records_looks=True)),
         ],
     )
     found = rows(room, "SELECT person, job_id, agent_id, kind, looks, unmasked, shown_sec, keys_taken FROM who_looked")
