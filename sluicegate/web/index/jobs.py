@@ -1,5 +1,8 @@
 """Jobs, their approval requests and their verdicts, as tables of the index.
 
+Requests and verdicts are copied from their events, and nothing is worked out about them; what is open, claimed or
+escalated is in `streams/views/requests.py`.
+
 Each submission has a row. Its state is that of `streams/views/jobs.py`; the web UI may not read `job.results`.
 The journals of gate and desk are read side by side, so each side brings the row up to date with the other (`_JOIN`).
 """
@@ -177,6 +180,11 @@ def _refused(db: Connection, event: Refused) -> None:
 
 
 def _opened(db: Connection, event: RequestOpened) -> None:
+    # An id that the desk has forgotten names a new request. The earlier one still counts in the board's charts.
+    earlier = "SELECT request_id || '@' || opened_ms FROM requests WHERE request_id = ? AND ended_ms IS NOT NULL"
+    for (earlier_id,) in db.execute(earlier, (event.request_id,)).fetchall():
+        db.execute("UPDATE requests SET request_id = ? WHERE request_id = ?", (earlier_id, event.request_id))
+        db.execute("UPDATE verdicts SET request_id = ? WHERE request_id = ?", (earlier_id, event.request_id))
     db.execute(
         """INSERT OR IGNORE INTO requests(request_id, kind, agent, job_id, submission_seq, queue, opened_ms)
         VALUES (?, ?, ?, ?, ?, ?, ?)""",
@@ -216,4 +224,5 @@ AREA: Final = Projection(
         VerdictAccepted: _said,
         Resolved: _resolved,
     },
+    version=2,
 )
