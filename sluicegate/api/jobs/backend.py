@@ -141,18 +141,14 @@ class Backend:
         records, positions = self._tail.poll(POLL_SEC), self._tail.positions()
         if records:
             self._index_records(records, positions)
-        if not self._caught_up and all(
-            positions[partition] >= end for partition, end in self._startup_end_offsets.items()
-        ):
+        if not self._caught_up and self._tail.has_reached(self._startup_end_offsets):
             self._caught_up = True
             self._wake(None)
 
     def _open_tail(self, since_ms: int) -> Tail:
         stored_offsets = self.index.positions()
         tail = Tail(self.settings, API_LOGIN, TOPICS, start=stored_offsets or "end")
-        self._startup_end_offsets = {
-            partition: tail.fetch_offset_range(*partition)[1] for partition in tail.positions()
-        }
+        self._startup_end_offsets = tail.ends()
         if not stored_offsets:
             tail.rewind_to(since_ms)
         return tail
@@ -171,7 +167,8 @@ class Backend:
                     replies[event.cause.partition, event.cause.offset] = event
             elif isinstance(event, (SubmissionEvent, Grant)):
                 entries.append((agent_id, job_id, Entry(record, event)))
-        self.index.add(entries, positions, self._kept_ms)
+        behind = [partition for partition, end in self._startup_end_offsets.items() if positions[partition] < end]
+        self.index.add(entries, positions, self._kept_ms, behind)
         self.replies.update(replies)  # only now: whoever sees a reply must see what came before it
         while len(self.replies) > REPLIES_MAX:
             self.replies.popitem(last=False)

@@ -39,6 +39,7 @@ class JobIndex:
 
     def __init__(self, path: Path, codec: Codec) -> None:
         self._codec, self._lock = codec, threading.Lock()
+        self._reached_ms: dict[tuple[str, int], int] = {}
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
             self._open(path)
@@ -62,11 +63,16 @@ class JobIndex:
             return {(topic, part): offset for topic, part, offset in self._db.execute("SELECT * FROM positions")}
 
     def add(
-        self, entries: Iterable[tuple[str, str, Entry]], positions: Mapping[tuple[str, int], int], kept_ms: int
+        self,
+        entries: Iterable[tuple[str, str, Entry]],
+        positions: Mapping[tuple[str, int], int],
+        kept_ms: int,
+        behind: Iterable[tuple[str, int]] = (),
     ) -> None:
         """Store (agent, job id, entry) tuples and the read offsets in one transaction, and purge expired jobs.
 
-        Forgets jobs that ended more than ``kept_ms`` before these entries.
+        Forgets jobs that ended more than ``kept_ms`` before these entries, and before the last entry of each partition
+        that is still ``behind``: a record that came after its job was forgotten would stay for ever, as an open job.
         """
         with self._lock, self._db as db:
             reached_ms = 0
@@ -75,7 +81,8 @@ class JobIndex:
                 place = (agent, job, getattr(event, "submission_seq", 0), record.topic, record.offset)
                 row = (*place, record.timestamp_ms, get_outcome(event) is not None, runner, _encode_record(record))
                 db.execute("INSERT OR IGNORE INTO records VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", row)
-                reached_ms = record.timestamp_ms
+                reached_ms = self._reached_ms[record.topic, record.partition] = record.timestamp_ms
+            reached_ms = min([reached_ms, *(self._reached_ms.get(partition, 0) for partition in behind)])
             db.executemany(
                 "REPLACE INTO positions VALUES (?, ?, ?)",
                 [(*partition, offset) for partition, offset in positions.items()],

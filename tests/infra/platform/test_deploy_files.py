@@ -112,7 +112,7 @@ def test_state_outlives_pods_and_replicas_go_one_at_a_time() -> None:
     objects = rendered(roles={"projector": {"replicas": 0}}, podMonitor={"enabled": True})
     sets = specs(objects, "StatefulSet")
     kept = {role for role, found in sets.items() if "volumeClaimTemplates" in found}
-    assert kept == {"gate", "outputs", "desk", "workflows", "keys", "web"}
+    assert kept == {"gate", "outputs", "desk", "workflows", "keys", "web", "api"}
     assert set(specs(objects, "PodDisruptionBudget")) == {"gate", "outputs", "api"}
     assert set(SERVICES) - set(sets) == {"notify", "projector"}
     assert settings_of(first_pod(sets["web"])[1]).audit_url == ""
