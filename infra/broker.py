@@ -8,7 +8,6 @@ one machine logins separate programs, not people.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import json
 import os
 import random
@@ -32,6 +31,7 @@ from sluicegate.infra.jars import ensure_kafka_jars, get_cache_folder
 from sluicegate.infra.java import Java, build_java_env, find_java
 from sluicegate.infra.properties import render_controller_properties, render_format_arguments, render_server_properties
 from sluicegate.schemas.errors import BadInput, LoginRefused, Unavailable
+from sluicegate.schemas.files.locks import try_lock
 from sluicegate.streams.contract.log_format import (
     FORMAT_FILE,
     check_folder_format,
@@ -212,18 +212,10 @@ class EmbeddedBroker:
     def _lock(self) -> int:
         """Lock the folder; returns a file descriptor. Waits for an older broker that is still stopping."""
         fd = os.open(self.folder / "lock", os.O_CREAT | os.O_RDWR, 0o600)
-        deadline = time.monotonic() + (LOCK_SEC_MAX if self._is_holder_unreachable() else 1.0)
-        while True:
-            try:
-                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                return fd
-            except BlockingIOError:
-                if time.monotonic() > deadline:
-                    os.close(fd)
-                    raise BadInput(
-                        f"another Kafka is running in `{self.folder.parent}`; stop it, or choose another `run_dir`"
-                    ) from None
-            time.sleep(_POLL_SEC)
+        if not try_lock(fd, LOCK_SEC_MAX if self._is_holder_unreachable() else 1.0):
+            os.close(fd)
+            raise BadInput(f"another Kafka is running in `{self.folder.parent}`; stop it, or choose another `run_dir`")
+        return fd
 
     def _is_holder_unreachable(self) -> bool:
         """Whether the broker that holds the lock is stopping or still starting, and so accepts no connections."""

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import textwrap
-import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,6 +15,7 @@ import yaml
 from sluicegate.admin.policy_folder import write_texts
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.files.locks import try_lock
 
 HEADER = "# The agents that the gate accepts.\nagents: []\n"
 
@@ -26,15 +25,10 @@ LOCK_SEC_MAX: Final = 300
 @contextmanager
 def lock_folder(folder: Path) -> Iterator[None]:
     """Wait until no other command edits and publishes this folder. Raises Unavailable after `LOCK_SEC_MAX`."""
-    descriptor, deadline = os.open(folder, os.O_RDONLY), time.monotonic() + LOCK_SEC_MAX
+    descriptor = os.open(folder, os.O_RDONLY)
     try:
-        while True:
-            with suppress(BlockingIOError):
-                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                break
-            if time.monotonic() > deadline:
-                raise Unavailable(f"another command has been editing `{folder}` for {LOCK_SEC_MAX} s; try again")
-            time.sleep(0.05)
+        if not try_lock(descriptor, LOCK_SEC_MAX):
+            raise Unavailable(f"another command has been editing `{folder}` for {LOCK_SEC_MAX} s; try again")
         yield
     finally:
         os.close(descriptor)

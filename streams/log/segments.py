@@ -8,7 +8,6 @@ records how many lines of each it covers. Whoever keeps that hash can later chec
 
 from __future__ import annotations
 
-import fcntl
 import gzip
 import hashlib
 import io
@@ -22,6 +21,7 @@ from typing import Final, Self
 import msgspec
 
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.files.locks import try_lock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.log.copy import parse_partition_name, parse_record, to_json_line
 
@@ -76,10 +76,8 @@ class SegmentArchive:
         """Open the archive to add to it. Raises Unavailable while another process does."""
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         with (folder / LOCK).open("wb") as lock:
-            try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except OSError:
-                raise Unavailable(f"another process is archiving to `{folder}`; wait for it") from None
+            if not try_lock(lock):
+                raise Unavailable(f"another process is archiving to `{folder}`; wait for it")
             yield cls(folder)
 
     def get_end_offset(self, tp: PartitionId) -> int:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import logging
 import os
 import sqlite3
@@ -15,6 +14,7 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.files.locks import try_lock
 from sluicegate.streams.kafka.client import Offsets
 
 log = logging.getLogger(__name__)
@@ -191,10 +191,7 @@ def _free_file(folder: Path) -> tuple[IO[bytes], Path]:
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     for number in range(FILES_MAX):
         held = (folder / f"{number}.lock").open("wb")
-        try:
-            fcntl.flock(held, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            held.close()
-        else:
+        if try_lock(held):
             return held, folder.resolve() / f"{number}.sqlite"
+        held.close()
     raise Unavailable(f"{FILES_MAX} processes use `{folder}` already; stop one, or use another run folder")

@@ -6,7 +6,6 @@ MCP has no id for a call that outlives a connection. A note is only a hint: the 
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import hashlib
 import json
 import os
@@ -18,6 +17,7 @@ from typing import Any, BinaryIO, Final
 
 from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.files.locks import try_lock
 
 RETENTION_SEC: Final = 3 * 86_400
 """The agent API keeps an ended job as long."""
@@ -64,7 +64,7 @@ class CallNoteStore:
         number, deadline = 0, time.monotonic() + ANSWER_SEC_MAX
         while time.monotonic() < deadline:
             with (self._folder / hash_json(self._owner, tool, arguments, number)).open("a+b", buffering=0) as file:
-                if _try_lock(file):
+                if _lock_existing(file):
                     yield CallNote(file)
                     return
                 number += CallNote(file).started
@@ -91,9 +91,5 @@ class CallNoteStore:
                     path.unlink()
 
 
-def _try_lock(file: BinaryIO) -> bool:
-    try:
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return os.fstat(file.fileno()).st_nlink > 0  # whoever had the lock may have removed the file
+def _lock_existing(file: BinaryIO) -> bool:
+    return try_lock(file) and os.fstat(file.fileno()).st_nlink > 0  # whoever had the lock may have removed the file
