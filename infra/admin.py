@@ -34,7 +34,7 @@ from sluicegate.infra.plan.desired import MIN_ISR_SETTING, SCRAM_ITERATIONS, com
 from sluicegate.infra.quotas import ensure_quotas
 from sluicegate.infra.retention import is_archived
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.keys.logins import (
     ADMIN,
@@ -202,7 +202,7 @@ def list_agents(settings: Settings) -> list[str]:
 
 def list_pools(settings: Settings, client: AdminClient) -> list[str]:
     """List the pools of this tenant that have a grants topic on the broker."""
-    prefix = to_kafka_name(settings.tenant, "job.grants.")
+    prefix = to_kafka_name(settings.tenant, GRANTS_PREFIX)
     topics = client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics
     return sorted(name.removeprefix(prefix) for name in topics if name.startswith(prefix))
 

@@ -30,6 +30,7 @@ from sluicegate.schemas.events import (
     Sealed,
 )
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
+from sluicegate.streams.contract.topics import GRANTS_PREFIX
 
 OVERDUE_RETENTION_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
 """How long a job without a report is kept: longer than `outputs` accepts one."""
@@ -323,7 +324,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
         on_behalf_of=intent.on_behalf_of,
         context=intent.context if job.by_agent else None,
     )
-    ctx.send(f"job.grants.{action.pool}", intent.job_id, grant_event, job.grant_id)
+    ctx.send(GRANTS_PREFIX + action.pool, intent.job_id, grant_event, job.grant_id)
 
 
 def _compute_start_deadline(ctx: GateContext, job: Job) -> int:

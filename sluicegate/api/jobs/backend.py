@@ -22,7 +22,7 @@ from sluicegate.schemas.events import AttemptOpened, AttemptRenewed, Grant, Refu
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.topics import DECISIONS, INTENTS, RESULTS
+from sluicegate.streams.contract.topics import DECISIONS, GRANTS_PREFIX, INTENTS, RESULTS
 from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Publisher, Tail
@@ -32,7 +32,7 @@ from sluicegate.streams.keys.logins import API_LOGIN
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-TOPICS: Final = (DECISIONS, RESULTS, f"job.grants.{AGENT_POOL}")
+TOPICS: Final = (DECISIONS, RESULTS, GRANTS_PREFIX + AGENT_POOL)
 POLL_SEC: Final = 0.2
 DRAIN_SEC_MAX: Final = 2.0
 RECENT_CALL_SEC: Final = 0.5

@@ -15,7 +15,7 @@ from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import Grant
 from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, SESSION_TIMEOUT_MS, Record
 from sluicegate.streams.contract.partitioner import choose_partition
-from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
 from sluicegate.streams.kafka.client import (
     BrokerErrors,
     count_partitions,
@@ -57,7 +57,7 @@ class GrantConsumer:
 
     def __init__(self, settings: Settings, user: str, member: str, pool: str, codec: Codec) -> None:
         self._codec, self._user, self._member = codec, user, member
-        self._logical_topic = f"job.grants.{pool}"
+        self._logical_topic = GRANTS_PREFIX + pool
         self._topic = to_kafka_name(settings.tenant, self._logical_topic)
         self._errors = BrokerErrors(user)
         self._consumer: Consumer = create_consumer(
