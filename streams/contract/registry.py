@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import hashlib
 import json
+import ssl
 import threading
-from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
@@ -22,7 +22,7 @@ from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.schemas.urls import mask_passwords, mask_url, split_login
 
 if TYPE_CHECKING:
-    import httpx2
+    from confluent_kafka.schema_registry import SchemaRegistryClient
 
 TIMEOUT_SEC: Final = 10
 _READ_ONLY_STATUSES: Final = (401, 403, 405, 422)
@@ -89,32 +89,48 @@ class ServerRegistry:
             return self._names
 
     def _register_all(self) -> dict[int, str]:
-        import httpx2
+        from confluent_kafka.schema_registry import SchemaRegistryClient  # slow to import, and most have no server
 
-        address, login = split_login(self._url)
-        headers = {"Content-Type": "application/vnd.schemaregistry.v1+json"}
         try:
-            with httpx2.Client(base_url=address, auth=login, headers=headers, timeout=TIMEOUT_SEC) as http:
-                names = {self._register(http, name): name for name in EVENT_TYPES}
-        except (httpx2.HTTPError, httpx2.InvalidURL, OSError, ValueError) as error:
+            with SchemaRegistryClient(self._build_config()) as client:
+                names = {self._register(client, name): name for name in EVENT_TYPES}
+        except Unavailable:
+            raise
+        except Exception as error:  # noqa: BLE001  # the client checks no answer, so a wrong one can raise anything
             raise self._make_error(f"does not answer ({mask_passwords(str(error), self._url)})") from None
         if len(names) != len(EVENT_TYPES):
             raise self._make_error("gave two schemas the same id")
         return names
 
-    def _register(self, http: httpx2.Client, name: str) -> int:
-        subject, body = f"{NAMESPACE}.{name}", {"schema": json.dumps(schema_json(name))}
-        response = http.post(f"subjects/{subject}/versions", json=body)
-        status = response.status_code
-        if status in _READ_ONLY_STATUSES:
-            response = http.post(f"subjects/{subject}", json=body)  # finds what somebody else has registered
-        if not response.is_success:
-            raise self._make_error(f"answered {status} to the schema of subject `{subject}`")
-        with suppress(ValueError, RecursionError):
-            match response.json():
-                case {"id": int(schema_id)} if 0 <= schema_id <= _ID_MAX:
-                    return schema_id
-        raise self._make_error(f"gave no id for subject `{subject}`")
+    def _build_config(self) -> dict[str, Any]:
+        address, login = split_login(self._url)
+        trusted = ssl.get_default_verify_paths()
+        return {
+            "url": address,
+            "timeout": TIMEOUT_SEC,
+            "max.retries": 0,  # callers try again, and others wait for the lock meanwhile
+            "ssl.ca.location": trusted.cafile or trusted.capath,  # by default it ignores what this machine trusts
+            **({} if login is None else {"basic.auth.user.info": ":".join(login)}),
+        }
+
+    def _register(self, client: SchemaRegistryClient, name: str) -> int:
+        from confluent_kafka.schema_registry import Schema, SchemaRegistryError
+
+        subject, schema = f"{NAMESPACE}.{name}", Schema(json.dumps(schema_json(name)))
+        schema_id: object
+        try:
+            schema_id = client.register_schema(subject, schema)
+        except SchemaRegistryError as error:
+            refusal = self._make_error(f"answered {error.http_status_code} to the schema of subject `{subject}`")
+            if error.http_status_code not in _READ_ONLY_STATUSES:
+                raise refusal from None
+            try:
+                schema_id = client.lookup_schema(subject, schema).schema_id  # somebody else may have registered it
+            except SchemaRegistryError:
+                raise refusal from None
+        if not isinstance(schema_id, int) or not 0 <= schema_id <= _ID_MAX:
+            raise self._make_error(f"gave no id for subject `{subject}`")
+        return schema_id
 
     def _make_error(self, fault: str) -> Unavailable:
         return Unavailable(
