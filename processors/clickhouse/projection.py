@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from typing import Any, Final
 
 import msgspec
@@ -68,7 +67,7 @@ def _build_event_row(record: Record, kind: str, body: dict[str, Any]) -> tuple[A
         body.get("agent_id") or "",
         body.get("request_id") or "",
         _JSON.encode(body).decode(),
-        hashlib.sha256(record.value).hexdigest(),
+        record.hash_value().hex(),
         len(record.value),
     )
 

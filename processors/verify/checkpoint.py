@@ -25,7 +25,7 @@ Offsets = Mapping[Partition, int]
 TimerKey = tuple[str, bytes, str, str, int]
 """Owner, key of the record, key, id and time of a timer."""
 MAC_BYTES: Final = 32
-_PURPOSE: Final = b"sluicegate.checkpoint.v1"
+_PURPOSE: Final = b"sluicegate.checkpoint.v2"
 
 
 class KeyCheckpoint(msgspec.Struct, array_like=True):
@@ -79,7 +79,7 @@ def extend_chains(
         topic, partition, offset = get_position(record)
         chain = extended.get((topic, partition)) or HashChain(starts.get((topic, partition), 0))
         headers = [part for name, value in record.headers for part in (name.encode(), value)]
-        content = join_framed(b"%d" % offset, b"%d" % record.timestamp_ms, record.key, record.value, *headers)
+        content = join_framed(b"%d" % offset, b"%d" % record.timestamp_ms, record.key, record.hash_value(), *headers)
         extended[topic, partition] = HashChain(chain.start, hashlib.sha256(chain.digest + content).digest())
     return extended
 

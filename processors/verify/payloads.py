@@ -4,11 +4,14 @@ A payload counts as erased only where the key store says so and the log has an a
 or job. Then a step is run twice: as production would run it now, which refuses what it cannot open; and, where the log
 differs, with answers from the journal (`RecordedAnswers`). Whatever does not need the content is compared byte for byte
 in either case.
+
+An output that the archive has removed is put back if the log has a copy. If not, it is treated like an erased one.
 """
 
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import itertools
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -22,25 +25,29 @@ from sluicegate.processors.base.context import ProcessorStep, WriteBuffer
 from sluicegate.processors.base.control import INTENTS_TOPIC, Control
 from sluicegate.processors.verify.draws import DRAW_TOPICS
 from sluicegate.processors.verify.recorded_answers import RecordedAnswers, RecordedDraw, ReplayControl
-from sluicegate.processors.verify.report import AS_RECORDED, ERASED, RECOMPUTED
+from sluicegate.processors.verify.report import AS_RECORDED, ERASED, RECOMPUTED, iter_events
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import (
     ApprovalRequest,
     AuditDrawn,
     Command,
+    DeadLetter,
     Decision,
     Event,
     Grant,
     Intent,
+    Output,
+    Result,
     SecondReviewDrawn,
 )
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.key_ids import job_digits, parse_key_id
+from sluicegate.schemas.payload import NONE, SALT_BYTES
 from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Out, Position, Record, Store, get_position
-from sluicegate.streams.contract.topics import GRANTS_PREFIX
+from sluicegate.streams.contract.topics import DEAD_LETTERS, GRANTS_PREFIX, OUTPUTS, RESULTS
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, StoredRecords
 
 BOOLEAN_FACTS_MAX: Final = 6
@@ -173,6 +180,8 @@ class Replayer:
         self._keys = keys
         self._records = records
         self._indexed = False
+        self._removed: DiskDict[tuple[bytes, str], None] = DiskDict(tuple[bytes, str], None)
+        """Key and id of the jobs with an output that is removed, and has no copy."""
         self._requests: DiskDict[str, ApprovalRequest] = DiskDict(str, ApprovalRequest)
         self._payloads: DiskDict[str, Sealed] = DiskDict(str, Sealed)
         self._intents: DiskDict[str, Intent] = DiskDict(str, Intent)
@@ -188,6 +197,37 @@ class Replayer:
                     event.epoch, event.drawn
                 )
         return draws
+
+    @cached_property
+    def _dead_outputs(self) -> DiskDict[Position, Sealed]:
+        """The values of the records of `job.outputs` that have a dead letter."""
+        values: DiskDict[Position, Sealed] = DiskDict(Position, Sealed)
+        for letter in iter_events(self._codec, self._records.iter_records(DEAD_LETTERS), DeadLetter):
+            if letter.cause.topic == OUTPUTS and letter.value.algorithm == NONE:
+                values[OUTPUTS, letter.cause.partition, letter.cause.offset] = letter.value
+        return values
+
+    def _restore_output(self, source: Record, group: EventGroup) -> Record:
+        """Return the record as it was written, if a result or a dead letter has what the archive removed from it."""
+        output = self._codec.decode_or_none(source.value)
+        if not isinstance(output, Output):
+            return source
+        envelopes = [event.output for _, event in group if isinstance(event, Result) and event.output is not None]
+        values = [self._codec.encode(msgspec.structs.replace(output, output=envelope)) for envelope in envelopes]
+        if not values and (dead := self._dead_outputs.get(get_position(source))) is not None:
+            values = [dead.content[SALT_BYTES:]]
+        for value in values:
+            if hashlib.sha256(value).digest() == source.original_sha256:
+                return msgspec.structs.replace(source, value=value, original_sha256=b"")
+        self._removed[source.key, output.job_id] = None
+        return source
+
+    def _is_output_removed(self, step: ProcessorStep, source: Record, group: EventGroup) -> bool:
+        """Check whether a step of output review is about a job whose output is removed."""
+        if step.processor.journal_topic != RESULTS:
+            return False
+        job_ids = {getattr(event, "job_id", None) or "" for _, event in group}
+        return bool(source.original_sha256) or any((source.key, job_id) in self._removed for job_id in job_ids)
 
     def _build_index(self) -> None:
         """Read what may be needed from the log, once, and only if something is erased."""
@@ -221,6 +261,8 @@ class Replayer:
         ``tainted_by_key`` has, for each key of state, the computed facts that depend on erased payloads; `*` means all
         windows. The step adds to it.
         """
+        if source.original_sha256:
+            source = self._restore_output(source, group)
         self._keys.erased.clear()
         self._keys.group = group
         control = ReplayControl(control, lambda: self._draws.get(get_position(source)))
@@ -229,13 +271,15 @@ class Replayer:
         tainted = tainted_by_key.get(source.key, set())
         # A workflow's journal can match although the run submits another payload.
         matches = _matches_journal(step, first, group) and not (erased and step.processor.name == "workflows")
-        if matches or not (erased or tainted):
+        is_output_removed = not matches and self._is_output_removed(step, source, group)
+        if matches or not (erased or tainted or is_output_removed):
             first.erased = erased
             return first
         self._build_index()
         rerun = first
         for answers in self._iter_answers(source.key, group, tainted | ({RETRY_COUNT} if erased else set())):
-            control.answers = answers
+            control.answers, answers.is_output_removed = answers, is_output_removed
+            control.accepts_signature = answers.used_recorded = is_output_removed and bool(source.original_sha256)
             rerun = self._run_once(step, store, source, control, ERASED)
             rerun.erased = erased
             if answers.used_recorded:

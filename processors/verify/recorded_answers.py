@@ -3,12 +3,14 @@
 A step reads sealed content only through `Control.read`. Here is a control that has an answer from the journal for each
 function that a step reads with. The facts of a decision are in the journal, so the rules are evaluated again on them.
 What was made of the payload itself (an edit, a review, a fault of its content) is taken as recorded, and `taken` then
-says so. A new function that reads content needs an answer in `RecordedAnswers.answers`, too. Pure.
+says so. A new function that reads content needs an answer in `RecordedAnswers.answers`, too. The same answers
+serve for an output that the archive has removed. Pure.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from typing import Any, Final, TypeVar, TypeVarTuple
 
@@ -34,7 +36,9 @@ from sluicegate.processors.workflows import step as runs
 from sluicegate.processors.workflows.state import LoadedRun, RunContext
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import KeyErased
+from sluicegate.schemas.payload import NONE, SALT_BYTES
 from sluicegate.schemas.sealing import AES_256_GCM, OVERHEAD_BYTES
+from sluicegate.streams.keys.identity import Verifier
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -63,6 +67,11 @@ class RecordedDraw(msgspec.Struct, array_like=True):
     drawn: bool
 
 
+class _AcceptingVerifier:
+    def verify(self, message: bytes, signature: bytes) -> bool:
+        return True
+
+
 class ReplayControl(Control):
     """The control of one re-run step. ``drawn`` returns the draw that the log has for it."""
 
@@ -70,6 +79,13 @@ class ReplayControl(Control):
         vars(self).update(vars(control))
         self.get_draw = get_draw
         self.answers: RecordedAnswers | None = None
+        self.accepts_signature = False
+        """Whether the input's signature is taken as right, because the bytes that it covers were removed."""
+
+    def get_verifier(self, key_id: str, at_ms: int | None = None) -> Verifier | None:
+        """As `Control.get_verifier`. Who may sign is checked in any case."""
+        verifier = super().get_verifier(key_id, at_ms)
+        return _AcceptingVerifier() if verifier is not None and self.accepts_signature else verifier
 
     def read_sealed(self, function: Callable[[*Ts], T], *args: *Ts) -> T:
         """As `Control.read`, but with the journal's answer, if there is one."""
@@ -115,6 +131,8 @@ class RecordedAnswers:
         self.facts = {} if decision is None else {fact.name: fact.value for fact in decision.facts}
         self.used_recorded = False
         """Whether something was taken as recorded that does not follow from facts."""
+        self.is_output_removed = False
+        """Whether the archive has removed a raw output of the job."""
         self.judged_by_facts = False
         """Whether an erased payload was judged by its facts."""
         self.substitutes: Final[Mapping[Callable[..., Any], Callable[..., Any]]] = {
@@ -217,10 +235,11 @@ class RecordedAnswers:
         self, ctx: OutputsContext, event: ev.Output, attempt: Attempt, breaches: list[str]
     ) -> ReviewedOutput | tuple[str, str]:
         """Return the recorded review. What follows from hashes is computed again."""
-        try:
-            return content_review.review_content(ctx, event, attempt, breaches)
-        except KeyErased:
-            self.used_recorded = True
+        is_removed = self.is_output_removed and not any(event.output.content)
+        if not is_removed:
+            with suppress(KeyErased):
+                return content_review.review_content(ctx, event, attempt, breaches)
+        self.used_recorded = True
         recorded = next((candidate for candidate in self._events if _is_review(candidate, event.grant_id)), None)
         if isinstance(recorded, ev.Refused):
             return recorded.code, recorded.message
@@ -245,7 +264,8 @@ class RecordedAnswers:
             held = content_review.hold_if_breached(result, breaches)
             result = msgspec.structs.replace(held, details=result.details, redacted_details=result.redacted_details)
         if result.decision == "ALLOW":
-            return ReviewedOutput(result, event.output, event.output_hash)
+            released = _with_key_id(getattr(recorded, "output", None), event.output.key_id)
+            return ReviewedOutput(result, released if is_removed else event.output, event.output_hash)
         if result.decision == "REDACT" and isinstance(recorded, ev.Result):
             return ReviewedOutput(result, _with_key_id(recorded.output, event.output.key_id), recorded.result_hash)
         if request is None:
@@ -257,21 +277,19 @@ class RecordedAnswers:
     def _release(
         self, ctx: OutputsContext, event: ev.Resolution, choice: str | None, raw: ev.Sealed, redacted: ev.Sealed | None
     ) -> review.ReleaseResult:
-        try:
+        results = self._iter_events(ev.Result)
+        recorded = next((result for result in results if result.request_id == event.request_id and result.output), None)
+        if recorded is None:
             return review.release_output(ctx, event, choice, raw, redacted)
-        except KeyErased:
-            results = (
-                result
-                for result in self._iter_events(ev.Result)
-                if result.request_id == event.request_id and result.output
-            )
-            recorded = next(results, None)
-            if recorded is None:
-                raise
+        # A request that had no room for the redacted output has a stand-in, and then so has the replay.
+        if not (self.is_output_removed and choice == content_review.RELEASE_REDACTED):
+            with suppress(KeyErased):
+                return review.release_output(ctx, event, choice, raw, redacted)
         self.used_recorded = True
         if choice == review.RELEASE or redacted is None:
             return "ALLOW", _with_key_id(recorded.output, review.get_release_key_id(raw)), ""
-        stand_in = len(redacted.content) == OVERHEAD_BYTES + len(content_review.EMPTY_PREVIEW)
+        overhead_bytes = SALT_BYTES if redacted.algorithm == NONE else OVERHEAD_BYTES
+        stand_in = len(redacted.content) == overhead_bytes + len(content_review.EMPTY_PREVIEW)
         return "REDACT", _with_key_id(recorded.output, redacted.key_id) if stand_in else redacted, recorded.result_hash
 
     # --- workflows
@@ -386,10 +404,11 @@ def _collect_check_reasons(decision: ev.Decision) -> dict[str, str]:
 
 def _is_review(event: ev.Event, grant_id: str) -> bool:
     if isinstance(event, ev.Refused):
-        return event.ref == grant_id and event.code == "hash_mismatch"
+        return event.ref == grant_id and event.code in CONTENT_FAULTS
     return isinstance(event, (ev.Result, ev.Quarantined)) and event.grant_id == grant_id
 
 
 def _with_key_id(sealed: ev.Sealed | None, key_id: str) -> ev.Sealed | None:
     """Return an envelope from the log with the key id and algorithm that it must have."""
-    return None if sealed is None else msgspec.structs.replace(sealed, key_id=key_id, algorithm=AES_256_GCM)
+    algorithm = AES_256_GCM if key_id else NONE
+    return None if sealed is None else msgspec.structs.replace(sealed, key_id=key_id, algorithm=algorithm)

@@ -33,7 +33,8 @@ class VerifyReport(msgspec.Struct):
 
     ``recomputed`` events are byte for byte what their inputs give. So are ``erased`` ones, but their payload is erased,
     so its facts were taken from the journal. ``as_recorded`` ones contain something that was made of an erased payload
-    (a review, an edit, a fault of its content): that was taken as recorded, and only the rest was compared.
+    (a review, an edit, a fault of its content): that was taken as recorded, and only the rest was compared. So
+    is the review of an output that the archive has removed.
     """
 
     recomputed: dict[str, int] = {}

@@ -6,6 +6,7 @@ There are two engines: `sluicegate.streams.engines.quix` (Kafka, exactly once) a
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol, TypeVar
 
@@ -39,7 +40,7 @@ STATE_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 8_192
 _HEADER_FRAMING_BYTES: Final = 10
 
 
-class Record(msgspec.Struct, frozen=True):
+class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     """One record as the log holds it. ``topic`` is the logical name; ``timestamp_ms`` the broker's append time."""
 
     topic: str
@@ -49,6 +50,12 @@ class Record(msgspec.Struct, frozen=True):
     value: bytes
     headers: Headers
     timestamp_ms: int
+    original_sha256: bytes = b""
+    """The hash that ``value`` had before the archive removed an output from it. No record from Kafka has one."""
+
+    def hash_value(self) -> bytes:
+        """Return the SHA-256 of the value as it was written."""
+        return self.original_sha256 or hashlib.sha256(self.value).digest()
 
 
 Position = tuple[str, int, int]

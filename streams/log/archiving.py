@@ -7,8 +7,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.contract.topics import FOREVER, get_topic_spec
+from sluicegate.schemas.events import Output
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import FOREVER, OUTPUTS, get_topic_spec
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 from sluicegate.streams.log.reading import PartitionId, fetch_offset_ranges, list_log_topics, read_from
 
@@ -45,6 +48,7 @@ def archive_log(
 ) -> ArchiveResult:
     """Archive what is committed now and is new; with ``only_expiring``, of the topics that Kafka deletes by age.
 
+    Nothing is deleted from an archive. So with ``only_expiring``, which nobody has to ask for, it gets no raw outputs.
     ``user`` is the Kafka login. Raises BadInput when the archive belongs to another log.
     """
     partitions = [
@@ -78,9 +82,10 @@ def archive_log(
         result.segments += 1
         starts[tp], sizes[tp] = end, 0
 
+    codec = Codec(get_registry(settings.registry_url))
     for record in read_from(settings, starts, {tp: ends[tp] for tp in starts}, user=user):
         tp = (record.topic, record.partition)
-        buffers[tp].append(record)
+        buffers[tp].append(remove_output(record, codec) if only_expiring else record)
         sizes[tp] += len(record.value)
         if sizes[tp] >= SEGMENT_BYTES_MAX:
             add(tp, record.offset + 1)
@@ -91,6 +96,20 @@ def archive_log(
     return result
 
 
+def remove_output(record: Record, codec: Codec) -> Record:
+    """Return a record of `job.outputs` with zeros in place of the output, and any other record as it is.
+
+    Zeros keep all sizes, on which a step and the rows in ClickHouse depend, and take no room in a compressed file.
+    """
+    event = codec.decode_or_none(record.value) if record.topic == OUTPUTS else None
+    if not isinstance(event, Output):
+        return record
+    event.output.content = bytes(len(event.output.content))
+    if len(value := codec.encode(event)) != len(record.value):
+        return record  # not encoded as our workers do it; with another size its row would count as changed
+    return msgspec.structs.replace(record, value=value, original_sha256=record.hash_value())
+
+
 def _find_differences(settings: Settings, segments: SegmentArchive, lows: dict[PartitionId, int]) -> list[str]:
     """List the positions at which log and archive differ."""
     ends = {tp: segments.get_end_offset(tp) for tp in lows if segments.get_end_offset(tp) > lows[tp]}
@@ -98,10 +117,12 @@ def _find_differences(settings: Settings, segments: SegmentArchive, lows: dict[P
         (record.topic, record.partition, record.offset): record
         for record in read_from(settings, {tp: lows[tp] for tp in ends}, ends)
     }
+    codec = Codec(get_registry(settings.registry_url))
     for tp, end in ends.items():
         for record in segments.records(tp, lows[tp], end):
             position = (*tp, record.offset)
-            if live.get(position) == record:
+            other = live.get(position)
+            if other is not None and (remove_output(other, codec) if record.original_sha256 else other) == record:
                 del live[position]
             else:
                 live.setdefault(position, record)

@@ -1,7 +1,8 @@
 """A copy of the log in one file of JSON lines, for auditors and independent checkers.
 
 The first line is ``{"tenant", "partitions", "starts"}``. Each other line is one record with ``topic`` (logical name),
-``partition``, ``offset``, ``timestamp_ms``, and ``key``, ``value`` and header values in base64.
+``partition``, ``offset``, ``timestamp_ms``, and ``key``, ``value`` and header values in base64. A record whose
+output the archive has removed also has ``original_sha256``, in hex.
 """
 
 from __future__ import annotations
@@ -45,6 +46,8 @@ def to_json_line(record: Record) -> str:
         "value": _b64(record.value),
         "headers": [[name, _b64(value)] for name, value in record.headers],
     }
+    if record.original_sha256:
+        line["original_sha256"] = record.original_sha256.hex()
     return json.dumps(line) + "\n"
 
 
@@ -58,6 +61,7 @@ def parse_record(line: Any) -> Record:
         value=base64.b64decode(line["value"]),
         headers=tuple((name, base64.b64decode(value)) for name, value in line["headers"]),
         timestamp_ms=line["timestamp_ms"],
+        original_sha256=bytes.fromhex(line.get("original_sha256", "")),
     )
 
 

@@ -1,7 +1,7 @@
 """Archives what Kafka deletes by age, on a schedule, so that `verify` still has every input.
 
 It is a thread of the projector, which may read every topic: no further process or login. Topics that Kafka keeps for
-ever are left to `sluicegate archive`.
+ever are left to `sluicegate archive`, and so is the content of raw outputs, which must not outlive its topic.
 """
 
 from __future__ import annotations

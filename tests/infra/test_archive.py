@@ -19,9 +19,10 @@ from waiting import until
 
 from sluicegate.infra import admin
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.payload import SALT_BYTES, seal
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import to_kafka_name
-from sluicegate.streams.log.archiving import archive_log
+from sluicegate.streams.log.archiving import archive_log, remove_output
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.log.scheduled_archive import STAMP_FILE, ArchiveSchedule, archiving_on_schedule
 from sluicegate.streams.log.segments import SegmentArchive
@@ -190,17 +191,21 @@ def test_log_and_archive_are_read_as_one(tenant: TenantFactory, tmp_path: Path) 
 
 
 def test_the_schedule_keeps_what_kafka_deletes_without_any_setting(tenant: TenantFactory) -> None:
-    """With the projector's login, once in an interval. What Kafka keeps for ever is not copied."""
+    """With the projector's login, once in an interval. What Kafka keeps for ever is not copied, nor a raw output."""
     settings = tenant(services=("projector", "auditor"))
     writer = Writer(settings)
-    for topic, kind in (("job.outputs", "Output"), ("job.intents", "Intent")):
-        writer.write(topic, CODEC.encode(sample(kind)))
+    raw = b'{"token": "secret"}'
+    writer.write("job.outputs", CODEC.encode(sample("Output", output=seal(raw, bytes(SALT_BYTES)))))
+    writer.write("job.intents", CODEC.encode(sample("Intent")))
     writer.flush()
     before = read_log(settings).records
     with archiving_on_schedule(settings, "projector"):
         until(lambda: METRICS.get_sample_value("sluicegate_archive_due") == 0)
+    assert archive_log(settings, SegmentArchive(settings.archive_path), True, only_expiring=True).differing == []
     cut(settings, "job.outputs", 1)
-    assert sorted(read_log(settings).records, key=repr) == sorted(before, key=repr)
+    after = sorted(read_log(settings).records, key=repr)
+    assert [raw in record.value for record in (*before, *after)].count(True) == 1
+    assert after == sorted([remove_output(record, CODEC) for record in before], key=repr)
     assert SegmentArchive(settings.archive_path).get_end_offset(("job.intents", 0)) == 0
     writer.write("job.outputs", CODEC.encode(sample("Output")))
     writer.flush()

@@ -177,7 +177,7 @@ def _print_report(out: Output, report: VerifyReport, store_report: RowReport | N
     if report.erased:
         out.say(f"recomputed from recorded facts, because the payload is erased: {_format_counts(report.erased)}")
     if report.as_recorded:
-        out.say(f"not recomputed, because the payload is erased: {_format_counts(report.as_recorded)}")
+        out.say(f"not recomputed, because the content is erased or has expired: {_format_counts(report.as_recorded)}")
     if report.pending:
         out.say(f"{report.pending} recent inputs are not answered yet")
     if store_report is not None:

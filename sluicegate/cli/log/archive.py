@@ -32,9 +32,10 @@ def archive(
 ) -> None:
     """Copy new records from Kafka into a tamper-evident archive.
 
-    The projector does this each day for the topics that Kafka deletes by age; this command copies all topics. `verify`
-    and `audit` read from `archive_dir` what Kafka no longer has. The printed hash covers the whole archive: keep it
-    elsewhere, and check it later with --since. Exit code 1: records were lost before this run, or any were changed.
+    The projector does this each day for the topics that Kafka deletes by age, without the content of raw outputs; this
+    command copies everything. `verify` and `audit` read from `archive_dir` what Kafka no longer has. The printed hash
+    covers the whole archive: keep it elsewhere, and check it later with --since. Exit code 1: records were lost before
+    this run, or any were changed.
     """
     out = Output(as_json)
     settings = load_settings()

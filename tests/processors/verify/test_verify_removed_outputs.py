@@ -1,0 +1,118 @@
+"""Verify once raw outputs are only in the scheduled archive, which has removed their content."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from erasure_world import FILES, SSN, TOKEN, Erasing, done, erasing, finish, granted, quarantined
+from msgspec.structs import replace
+from world import CODEC, policy_files
+
+from sluicegate.processors.clickhouse.projection import to_rows
+from sluicegate.processors.outputs import content_review
+from sluicegate.processors.verify.checkpoint import extend_chains
+from sluicegate.schemas.events import Output, Parked, Refused, Result
+from sluicegate.streams.contract.engine import Out, Record
+from sluicegate.streams.contract.topics import DEAD_LETTERS, OUTPUTS, RESULTS
+from sluicegate.streams.log.archiving import remove_output
+
+
+@pytest.fixture(params=["encrypted", "plain"])
+def world(request: pytest.FixtureRequest, tmp_path: Path) -> Erasing:
+    return erasing(tmp_path) if request.param == "encrypted" else Erasing(policy_files(**FILES))
+
+
+def archived(world: Erasing) -> list[Record]:
+    return [remove_output(record, CODEC) for record in world.records()]
+
+
+def test_an_output_that_left_unchanged_is_still_recomputed(world: Erasing) -> None:
+    """Its result has the same envelope."""
+    granted(world)
+    finish(world, {"ok": True})
+    report = world.verified(archived(world))
+    assert (report.faults, report.as_recorded, report.recomputed) == ([], {}, world.verified().recomputed)
+
+
+def test_a_redaction_is_taken_as_recorded(world: Erasing) -> None:
+    """What was redacted is nowhere. Rows in ClickHouse and the hashes of a checkpoint still fit."""
+    done(world)
+    records = archived(world)
+    report = world.verified(records)
+    assert (report.faults, report.as_recorded) == ([], {"Result": 1})
+    assert not any(SSN.encode() in record.value for record in records)
+    assert extend_chains({}, records, {}) == extend_chains({}, world.records(), {})
+    assert [to_rows(record, CODEC) for record in records] == [to_rows(record, CODEC) for record in world.records()]
+
+
+@pytest.mark.parametrize("bytes_max", [content_review.REQUEST_BYTES_MAX, 1])
+@pytest.mark.parametrize(
+    ("choice", "word"), [("release", "approve"), ("release_redacted", "approve"), ("destroy", "deny")]
+)
+def test_a_held_output_is_verified(
+    world: Erasing, monkeypatch: pytest.MonkeyPatch, bytes_max: int, choice: str, word: Any
+) -> None:
+    """Also one whose request had no room for the redacted form."""
+    monkeypatch.setattr(content_review, "REQUEST_BYTES_MAX", bytes_max)
+    quarantined(world)
+    world.decide("j1", word, choice=choice)
+    assert world.verified(archived(world)).faults == []
+
+
+@pytest.mark.parametrize("value", [{"ok": True}, {"ssn": SSN}, {"token": TOKEN}])
+def test_an_output_that_came_before_its_start_is_verified(world: Erasing, value: Any) -> None:
+    """It is reviewed in the step of another input."""
+    granted(world)
+    world.finish(grant := world.grants("j1")[-1], json.dumps(value).encode())
+    world.start(grant)
+    assert world.events(RESULTS, Parked)
+    assert world.verified(archived(world)).faults == []
+
+
+def test_refused_outputs_are_verified(world: Erasing) -> None:
+    """One with a wrong hash, one whose signature does not match, and one too many."""
+    granted(world)
+    world.start(grant := world.grants("j1")[-1])
+    world.finish(grant, b"1", output_hash="0" * 64)
+    record = world.log.records(OUTPUTS)[-1]
+    forged = CODEC.encode(replace(world.last(OUTPUTS, Output), attempt=2))
+    world.log.append(Out(OUTPUTS, record.key, forged, record.headers))
+    world.finish(grant, b"2")
+    world.finish(grant, b"3")
+    assert [event.code for event in world.events(RESULTS, Refused)] == ["hash_mismatch", "bad_signature", "late"]
+    assert world.verified(archived(world)).faults == []
+
+
+def test_an_output_that_could_not_be_processed_is_verified(world: Erasing, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its dead letter has the whole record."""
+    granted(world)
+    monkeypatch.setattr(content_review, "_review", lambda *_: 1 // 0)
+    finish(world, {"ok": True})
+    assert world.log.records(DEAD_LETTERS)
+    assert world.verified(archived(world)).faults == []
+
+
+def test_a_removed_output_is_verified_after_an_erasure(tmp_path: Path) -> None:
+    """Neither needs the other."""
+    quarantined(world := erasing(tmp_path))
+    world.decide("j1", "approve", choice="release")
+    world.erase("j1")
+    assert world.verified(archived(world)).faults == []
+
+
+def test_zeros_in_kafka_excuse_nothing(world: Erasing) -> None:
+    """Only the archive can say that it has removed an output."""
+    done(world)
+    assert not world.verified([replace(record, original_sha256=b"") for record in archived(world)]).clean
+
+
+def test_what_needs_no_content_is_still_compared(world: Erasing) -> None:
+    """Here the result names another output."""
+    done(world)
+    result = world.last(RESULTS, Result)
+    before, after = CODEC.encode(result), CODEC.encode(replace(result, output_hash="0" * 64))
+    records = [replace(record, value=after) if record.value == before else record for record in archived(world)]
+    assert any("`output_hash`" in fault.message for fault in world.verified(records).faults)
