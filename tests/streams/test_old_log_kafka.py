@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from typing import Any
+from typing import Any, cast
 
 import pytest
 from clients_events import closed, decision, place, request_opened, resolved
@@ -25,7 +25,7 @@ from sluicegate.processors.notify.delivery_state import DeliveryState
 from sluicegate.processors.notify.notifications import NotificationBuilder
 from sluicegate.processors.telemetry import reader as telemetry
 from sluicegate.processors.timers import commands
-from sluicegate.schemas.events import Notice
+from sluicegate.schemas.events import KeyIssued, Notice
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS, COMMANDS, DAY_MS, DECISIONS, NOTICES, RUNS, STARTS
 from sluicegate.streams.kafka import client
@@ -160,5 +160,5 @@ def test_metrics_know_an_open_job_after_a_restart_however_old_it_is(
 def test_the_key_service_does_not_read_which_keys_it_gave_out(settings: Settings) -> None:
     """There is one such event for each look of a reviewer, and every start reads `key.events` whole."""
     with closing(KafkaKeyLog(settings, CODEC)) as key_log:
-        key_log.write(sample("KeyIssued"))
+        key_log.write(cast("KeyIssued", sample("KeyIssued")))
     assert [record.topic for record in read_log(settings).records] == ["key.issues"]
