@@ -45,8 +45,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 FOLDER: Final = "control"
-POLL_SEC: Final = 0.1
-STALL_SEC_MAX: Final = 30.0
 """How long reading may make no progress."""
 _MAC_BYTES: Final = 32
 

@@ -10,6 +10,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from fixtures_clickhouse import sample
 from house import ROOT
 
 from bench.page.history import DAY_MS, History
@@ -137,6 +138,17 @@ def test_jobs_that_ended_long_ago_expire_with_all_their_rows(tmp_path: Path, mon
         counts = {"titles": 3, "judgements": 3, "job_rules": 3, "rule_jobs": 3, "requests": 2, "verdicts": 1}
         assert {table: index.rows(f"SELECT count(*) FROM {table}")[0][0] for table in counts} == counts
         assert index.rows("SELECT sum(held + allowed) FROM rule_days")[0][0] == 6
+
+
+def test_old_draws_of_audits_expire(index: Index) -> None:
+    """Also those that nobody has answered; only the last 30 days are ever shown."""
+    for at_ms in (0, 2 * DAY_MS):
+        index.apply([sample("AuditDrawn", at_ms=at_ms, probability="1", request_id=f"r{at_ms}")])
+    delete_expired(index, DAY_MS)
+    assert [row[0] for row in index.rows("SELECT hour FROM audit_hours UNION ALL SELECT hour FROM audit_samples")] == [
+        48,
+        48,
+    ]
 
 
 def test_two_pages_have_a_file_each(index: Index, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Deletes old jobs and requests from the index. What is open stays, and so do the sums and the levels of agents."""
+"""Deletes old jobs, requests and audits from the index. What is open stays, and so do sums of rules and levels."""
 
 from __future__ import annotations
 
@@ -47,5 +47,6 @@ def delete_expired(index: Index, before_ms: int) -> bool:
         requests = db.execute(_OLD_REQUESTS, limits).fetchall()
         for table in ("verdicts", "requests"):
             db.executemany(f"DELETE FROM {table} WHERE request_id = ?", requests)
-        db.execute("DELETE FROM agent_troubles WHERE hour < ?", (before_ms // HOUR_MS,))
+        for table in ("agent_troubles", "audit_hours", "audit_samples"):
+            db.execute(f"DELETE FROM {table} WHERE hour < ?", (before_ms // HOUR_MS,))
     return BATCH in (len(jobs), len(requests))
