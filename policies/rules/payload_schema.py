@@ -206,7 +206,7 @@ def _check_contains(validation: _Validation, argument: tuple[_Node, float, float
 
 def _check_required(validation: _Validation, names: tuple[str, ...], value: Any) -> SchemaPath | None:
     validation.spend(len(names))
-    return () if isinstance(value, dict) and any(name not in value for name in names) else None
+    return next(((name,) for name in names if name not in value), None) if isinstance(value, dict) else None
 
 
 def _check_dependent_required(

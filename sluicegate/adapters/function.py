@@ -8,7 +8,8 @@ from collections.abc import Callable, Collection, Coroutine
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, Unpack, cast, overload
 
 from sluicegate.adapters.client import WAIT_SEC, AsyncClient, Client, JobOptions, Status, new_id
-from sluicegate.schemas.errors import BadInput
+from sluicegate.adapters.values import encode_arguments
+from sluicegate.schemas.errors import BadInput, BadPayload
 
 P = ParamSpec("P")
 Answer_co = TypeVar("Answer_co", covariant=True)
@@ -115,13 +116,13 @@ def _make_decorator(
 
         def run(payload: Any) -> Any:
             bound = inspect.BoundArguments(signature, payload)
+            bound.apply_defaults()
             return function(*bound.args, **bound.kwargs)
 
         def once(key: str | None) -> Any:
             def call(*args: Any, **kwargs: Any) -> Any:
                 bound, job_id = signature.bind(*args, **kwargs), f"{topic}:{new_id() if key is None else key}"
-                bound.apply_defaults()  # rules and reviewers see all that the function gets
-                return get_client().call(topic, dict(bound.arguments), run, job_id=job_id, enforces=enforces, **options)
+                return get_client().call(topic, _build_payload(bound), run, job_id=job_id, enforces=enforces, **options)
 
             async def call_async(*args: Any, **kwargs: Any) -> Any:
                 return await call(*args, **kwargs)
@@ -138,6 +139,24 @@ def _make_decorator(
         return wrapper
 
     return cast(_Decorator, decorate)
+
+
+def _build_payload(bound: inspect.BoundArguments) -> dict[str, Any]:
+    """Return the arguments with their defaults, so that rules and reviewers see what the function gets.
+
+    A default that nobody can review, such as `sys.stdout`, is left out: it is part of the function, not of the call.
+    """
+    given = set(bound.arguments)
+    bound.apply_defaults()
+    return {name: value for name, value in bound.arguments.items() if name in given or _is_reviewable(value)}
+
+
+def _is_reviewable(value: Any) -> bool:
+    try:
+        encode_arguments(value)
+    except BadPayload:
+        return False
+    return True
 
 
 def _check_gateable(function: Callable[..., Any], signature: inspect.Signature) -> None:

@@ -33,7 +33,7 @@ def describe(value: Any) -> Any:
     """Return the value with a document in place of each of the framework's objects."""
     name = next((name for name, kind in _CLASSES.items() if isinstance(value, kind)), None)
     if isinstance(value, _MODELS):
-        fields = {key: part for key, part in value if key != "type" and (part or key.endswith("content"))}
+        fields = {key: part for key, part in value if key != "type" and (key.endswith("content") or _is_set(part))}
         if isinstance(value, ToolMessage) and str(value.id).startswith("lc_"):  # LangChain makes another
             del fields["id"]
     elif isinstance(value, Send):
@@ -50,6 +50,11 @@ def describe(value: Any) -> Any:
     else:
         return type(value)(map(describe, value)) if type(value) in (list, tuple) else value
     return {KIND: name} | {key: describe(part) for key, part in fields.items()}
+
+
+def _is_set(field: Any) -> bool:
+    """Whether a field is neither None nor empty. An artifact may be a data frame, which has no truth value."""
+    return bool(field) if isinstance(field, str | list | dict) else field is not None
 
 
 def _list_details(error: BaseException | None) -> list[str]:

@@ -10,6 +10,7 @@ import base64
 import dataclasses
 import io
 import json
+import re
 import sys
 from collections import deque
 from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, KeysView, Mapping, Sequence, ValuesView
@@ -24,6 +25,7 @@ from typing import Any, Final, cast
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from sluicegate.adapters.tables import describe_table, get_printed_form, is_table
 from sluicegate.schemas.errors import BadPayload
 
 DEPTH_MAX: Final = 60
@@ -33,7 +35,7 @@ INT_BITS_MAX: Final = 2_000
 OPAQUE: Final = {"type": "opaque"}
 """The types of a value that cannot be rebuilt from its JSON."""
 _BINARY: Final = "data:application/octet-stream;base64,"
-_HAS_FAITHFUL_TEXT: Final = ("fractions", "ipaddress", "pydantic", "pydantic_core")
+_HAS_FAITHFUL_TEXT: Final = ("fractions", "ipaddress", "pydantic", "pydantic_core", "zoneinfo")
 """The packages whose objects are described by their text."""
 
 
@@ -93,8 +95,8 @@ def to_json(output: Any) -> Any:
 
 
 def to_text(value: Any) -> str:
-    """Return a string unchanged, and any other value as JSON text."""
-    plain = to_json(value)
+    """Return a string unchanged, and any other value as JSON text for a model. A table is only its printed form."""
+    plain = _encode(value, "$", 0, is_output=True, on_table=str)[0]
     return plain if isinstance(plain, str) else json.dumps(plain, ensure_ascii=False)
 
 
@@ -118,7 +120,9 @@ def _get_field_names(kind: type) -> Any:
     return getattr(kind, "_fields" if issubclass(kind, tuple) else "__struct_fields__", None)
 
 
-def _encode(value: Any, path: str, depth: int, *, is_output: bool) -> tuple[Any, Any]:
+def _encode(
+    value: Any, path: str, depth: int, *, is_output: bool, on_table: Callable[[Any], Any] = describe_table
+) -> tuple[Any, Any]:
     while isinstance(value, Described):
         value = value.description
     kind = type(value)
@@ -130,7 +134,7 @@ def _encode(value: Any, path: str, depth: int, *, is_output: bool) -> tuple[Any,
         raise BadPayload(f"`{path[:200]}` contains itself or is nested deeper than {DEPTH_MAX} levels; flatten it")
 
     def encode_part(part: Any, step: str) -> tuple[Any, Any]:
-        return _encode(part, path + step, depth + 1, is_output=is_output)
+        return _encode(part, path + step, depth + 1, is_output=is_output, on_table=on_table)
 
     class_type = {"type": "class", "name": f"{kind.__module__}:{kind.__qualname__}"}
     if isinstance(value, Enum):
@@ -141,6 +145,8 @@ def _encode(value: Any, path: str, depth: int, *, is_output: bool) -> tuple[Any,
         return plain, class_type | {"of": types}
     if isinstance(value, Mapping):
         return _encode_mapping(value, path, encode_part)
+    if is_table(value) and (is_output or kind.__module__ == "numpy"):
+        return on_table(value) if is_output else encode_part(value.tolist(), "")[0], OPAQUE
     if is_output and (content := _extract_content(value)) is not None:
         return encode_part(content, "")[0], OPAQUE
     if isinstance(value, list | tuple | set | frozenset | deque | KeysView | ValuesView | ItemsView | range):
@@ -163,6 +169,8 @@ def _extract_content(value: Any, levels_left: int = OBJECT_DEPTH_MAX) -> Any:
         return {str(key): part for key, part in zip(value.keys(), value, strict=True)}
     names = [*getattr(value, "__dict__", ()), *getattr(value, "__slots__", ())]
     parts = {name: getattr(value, name) for name in names if not name.startswith("_") and hasattr(value, name)}
+    if "status_code" in parts and isinstance(body := getattr(value, "_content", None), bytes):
+        parts["content"] = body  # of an HTTP response; its property could wait for the network
     if not parts or isinstance(value, type | ModuleType):
         return list(value) if isinstance(value, Sequence) else None
     # Objects can refer to each other in cycles, so only a few levels are followed.
@@ -170,7 +178,7 @@ def _extract_content(value: Any, levels_left: int = OBJECT_DEPTH_MAX) -> Any:
 
 
 def _truncate_depth(value: Any, levels_left: int) -> Any:
-    if isinstance(value, _SIMPLE) or value is None:
+    if isinstance(value, _SIMPLE) or value is None or is_table(value):
         return value
     if levels_left <= 0:
         return str(value)
@@ -209,6 +217,8 @@ def _encode_scalar(value: Any, path: str, *, is_output: bool) -> tuple[Any, Any]
             return to_plain(value), {"type": name} | ({"zone": zone.key} if isinstance(zone, ZoneInfo) else {})
     if isinstance(value, str | int | float):
         return json.loads(json.dumps(value)), OPAQUE
+    if isinstance(value, re.Pattern):
+        return _encode(value.pattern, path, 0, is_output=is_output)[0], OPAQUE  # its text is cut off
     is_described = is_output or type(value).__module__.partition(".")[0] in _HAS_FAITHFUL_TEXT
     if is_described and not isinstance(value, Iterator | AsyncIterator):
         return str(value), OPAQUE
@@ -268,6 +278,8 @@ def restore(changed: Any, sent: Any, original: Any, *, is_output: bool) -> Any:
         if type(changed) is not type(sent):
             return changed
         return original.rebuild(restore(changed, sent, original.description, is_output=is_output))
+    if is_output and is_table(original):
+        return get_printed_form(changed)
     fields = get_fields(original) if is_output else None
     mapping = original if isinstance(original, Mapping) else fields
     if mapping is not None and isinstance(changed, dict):

@@ -60,7 +60,7 @@ class Catalogue:
         fault = None if "payload_schema" in action.observed_fields else action.find_schema_violation(payload)
         if fault is not None and not self.policy.is_only_observed(self.policy.get_agent_class(agent_id)):
             text = f"the payload does not fit the schema of `{topic}`: {fault}"
-            raise Declined("unfit_payload", f"{text}; `GET /v1/tools` shows the schema")
+            raise Declined("unfit_payload", f"{text}; correct the arguments. The schema is in the list of tools")
 
     def list_tools(self, agent_id: str) -> Tools:
         """List the actions as tool definitions."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import re
 import sqlite3
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor
@@ -18,13 +19,17 @@ from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+import httpx2
+import numpy as np
+import pandas as pd
 import pytest
+import requests
 from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import BaseModel, SecretStr
 
 from sluicegate.adapters.threads import make_inherited_variable
-from sluicegate.adapters.values import decode, encode_arguments, restore, to_json
+from sluicegate.adapters.values import decode, encode_arguments, restore, to_json, to_text
 from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.schemas.errors import BadPayload
 
@@ -138,6 +143,56 @@ def test_review_sees_what_a_caller_can_read_of_any_object() -> None:
         row = database.execute("SELECT 'the secret' AS token").fetchone()
     described = to_json([row, Account(), io.BytesIO(b"the secret")])
     assert [described[0]["token"], described[1]["token"], described[2]] == ["the secret"] * 3
+
+
+def make_response(body: bytes) -> requests.Response:
+    response = requests.Response()
+    response.raw = io.BytesIO(body)
+    assert response.content == body
+    return response
+
+
+NOTES = ["x"] * 1_000 + ["the secret"] + ["x"] * 1_000
+
+
+@pytest.mark.parametrize(
+    "output",
+    [
+        pd.DataFrame({"number": range(len(NOTES)), "note": NOTES}),
+        pd.DataFrame({"note": ["x" * 200 + " the secret"]}),
+        pd.DataFrame({"note": [{"inner": note} for note in NOTES]}),
+        pd.DataFrame({"number": range(len(NOTES))}, index=NOTES),
+        pd.Series(NOTES),
+        np.array(NOTES),
+        np.array([[NOTES]], dtype="S"),
+    ],
+    ids=lambda output: type(output).__name__,
+)
+def test_review_sees_each_text_of_a_table(output: Any) -> None:
+    """A model still reads only the printed form. That is also all that remains of a redacted table."""
+    sent = to_json({"rows": output})
+    assert ("the secret" in json.dumps(sent), "the secret" in to_text({"rows": output})) == (True, False)
+    redacted = json.loads(json.dumps(sent).replace("the secret", "[REDACTED]"))
+    assert restore(redacted, sent, {"rows": output}, is_output=True) == {"rows": str(output)}
+    assert restore(sent, sent, {"rows": output}, is_output=True)["rows"] is output
+
+
+def test_the_numbers_of_a_table_take_no_room() -> None:
+    """Review finds a password by the name of its column."""
+    described = to_json(pd.DataFrame({"number": range(100_000), "password": "hunter2"}))
+    assert described["cells"] == {"password": ["hunter2"]}
+
+
+@pytest.mark.parametrize("response", [httpx2.Response(200, text="the secret"), make_response(b"the secret")])
+def test_review_sees_the_body_of_a_response(response: Any) -> None:
+    """The libraries keep it in a private attribute."""
+    assert to_json(response)["content"] == "the secret"
+
+
+def test_arguments_may_be_arrays_zones_and_patterns() -> None:
+    """People see all of each, which the printed form of a long one is not."""
+    arguments = [np.int64(7), np.arange(2_000), ZoneInfo("Europe/Berlin"), re.compile("a" * 300)]
+    assert encode_arguments(arguments)[0] == [7, list(range(2_000)), "Europe/Berlin", "a" * 300]
 
 
 def test_a_redacted_output_keeps_its_class() -> None:

@@ -10,6 +10,7 @@ from datetime import date
 from decimal import Decimal
 from typing import Annotated, Any, Final
 
+import pandas as pd
 import pytest
 from conformance_langchain import Planned
 from fixtures_api import HELD, REDACTED, Site
@@ -331,9 +332,10 @@ def test_review_gets_the_document_that_langchain_makes_a_text_of(site: Site) -> 
     assert (read.startswith(str(kept)[:-1]), "hidden words" in read) == (True, False)
 
 
-def test_a_result_that_passes_is_the_tools_own(site: Site) -> None:
-    """With its artifact, and `return_direct` ends the run."""
-    chat, artifact = Chat(site), object()
+@pytest.mark.parametrize("artifact", [object(), pd.DataFrame({"note": ["a", "b"]}), pd.Series([1, 2]).to_numpy()])
+def test_a_result_that_passes_is_the_tools_own(site: Site, artifact: Any) -> None:
+    """With its artifact, also one that has no truth value, and `return_direct` ends the run."""
+    chat = Chat(site)
     options: Any = {"response_format": "content_and_artifact", "return_direct": True}
     chat.build(chat.make_tool("look", lambda: ("done", artifact), **options)).agent.checkpointer = None
     chat.go()

@@ -20,10 +20,10 @@ from fixtures_api import HELD, REDACTED, Site
 from house import ROOT
 from pydantic import BaseModel, Field, SecretStr
 
-from sluicegate.adapters import constraints
+from sluicegate.adapters import constraints, gated
 from sluicegate.adapters.status import NO_ANSWER
 from sluicegate.api.status import MESSAGES, WITHHELD
-from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.errors import BadInput, BadPayload
 
 pytestmark = pytest.mark.kafka
 
@@ -277,3 +277,15 @@ def test_pydantic_does_not_take_a_resume_for_the_tools_own_approval(site: Site, 
     run.go()
     site.approve(shop.order)
     assert run.go() == "False"
+
+
+def test_a_default_that_nobody_can_review_is_the_functions_own(shop: Shop) -> None:
+    """The caller has not chosen it, so it is no part of the payload."""
+
+    @gated("job.refund.read")
+    def report(text: str, out: Any = sys.stdout, *more: str, level: int = 1) -> bool:
+        return out is sys.stdout and not more
+
+    assert report("hello").output is True
+    with pytest.raises(BadPayload, match=r"`\$\.out`"):
+        report("hello", sys.stderr)

@@ -163,3 +163,9 @@ def test_a_server_that_never_lists_has_no_definitions(monkeypatch: pytest.Monkey
 def test_a_very_large_number_stays_json() -> None:
     """Python would write `Infinity`, which other readers refuse."""
     assert encode_line(parse_json('[1e999,-1e999,"\\"Infinity"]')) == b'[1e999,-1e999,"\\"Infinity"]\n'
+
+
+def test_a_line_is_as_short_as_the_servers_and_has_no_break() -> None:
+    """Clients limit the size of a message, and escapes would triple that of Russian text."""
+    line = encode_line(["я😀", "\x85\u2028\u2029\ud83d"])
+    assert line == '["я😀","\\u0085\\u2028\\u2029\\ud83d"]\n'.encode()

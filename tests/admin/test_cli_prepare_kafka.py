@@ -164,3 +164,13 @@ def test_a_new_agent_neither_skips_nor_discards_a_sign_off(cli: Cli) -> None:
     proposed = cli("init", "--json").json()["awaiting_sign_off"]
     assert cli("policy", "sign-off", proposed, "--as", "ken", "--yes").code == 0
     assert "agents.yaml" in read_active()
+
+
+@pytest.mark.parametrize("names", [(), ("claude",)])
+def test_enforce_works_again_after_a_rollback(cli: Cli, names: tuple[str, ...]) -> None:
+    """The file still says `enforce` then, but the log is the truth."""
+    assert cli("policy", "draft", "--claude-code").code == cli("policy", "publish").code == 0
+    assert cli("policy", "enforce").code == cli("policy", "publish", "--rollback").code == 0
+    assert read_active()["claude.yaml"]["mode"] == "observe"
+    assert (cli("policy", "enforce", *names).code, read_active()["claude.yaml"]["mode"]) == (0, "enforce")
+    assert "mode: observe" in cli("policy", "enforce", *names).err

@@ -22,6 +22,7 @@ from sluicegate.policies.snapshot.load import parse_bundle
     [
         ({"type": "object"}, {}, None),
         ({"type": "object"}, [], "`type` does not hold"),
+        ({"required": ["a", "b"]}, {"a": 1}, "`required.b` does not hold"),
         ({"properties": {"a": {"pattern": "^x+$"}}}, {"a": "xx"}, None),
         ({"properties": {"a": {"pattern": "^x+$"}}}, {"a": "secret"}, "`properties.a.pattern` does not hold"),
         ({"properties": {"a": {"pattern": "x"}}}, {"a": 1}, None),

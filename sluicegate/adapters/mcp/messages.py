@@ -14,6 +14,8 @@ PROTOCOL: Final = "io.modelcontextprotocol/"
 VERSION: Final = f"{PROTOCOL}protocolVersion"
 """From revision 2026-07-28 on there is no `initialize`, and each request has this and the next key in `_meta`."""
 CAPABILITIES: Final = f"{PROTOCOL}clientCapabilities"
+_NEEDS_ESCAPE: Final = re.compile(r"[\x85\u2028\u2029\ud800-\udfff]")
+"""Unicode's other line breaks, and halves of surrogate pairs, which UTF-8 cannot hold."""
 _STRING_OR_INFINITY: Final = re.compile(r'("(?>[^"\\]++|\\.)*+")|Infinity')
 
 
@@ -26,8 +28,9 @@ def parse_json(text: str | bytes) -> Any:
 
 
 def encode_line(value: Any) -> bytes:
-    """Encode a value as one line of ASCII JSON, in which no reader can find another line break."""
-    text = json.dumps(value, separators=(",", ":"))
+    """Encode a value as one line of JSON in UTF-8, in which no reader can find another line break."""
+    text = json.dumps(value, separators=(",", ":"), ensure_ascii=False)  # clients limit the size of a line
+    text = _NEEDS_ESCAPE.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
     if "Infinity" in text:  # it may have come as a very large number, which every reader takes
         text = _STRING_OR_INFINITY.sub(lambda match: match[1] or "1e999", text)
     return text.encode() + b"\n"

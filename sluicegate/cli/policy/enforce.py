@@ -49,9 +49,9 @@ def enforce(
     out, settings = Output(as_json), load_settings()
     folder = resolve_editable_folder(settings, policies)
     old_texts = read_folder(folder)
-    changed = switch_to_enforce(old_texts, names or ())
-    reason = reason or f"enforce {', '.join(changed)}"
     sync = FolderSync(settings, load_control_state(settings), folder, read_bundle(settings, folder))
+    changed = switch_to_enforce(old_texts, names or (), sync.active)
+    reason = reason or f"enforce {', '.join(changed)}"
     write_texts(folder, changed)
     published = False
     try:
@@ -111,18 +111,25 @@ def _plan_edit(sync: FolderSync, files: Sequence[str]) -> Edit:
     return edit
 
 
-def switch_to_enforce(texts: Mapping[str, str], names: Sequence[str]) -> dict[str, str]:
-    """Return the new text of each file that changes. Raises PolicyFaults, or BadInput if it would have no effect."""
+def switch_to_enforce(
+    texts: Mapping[str, str], names: Sequence[str], active: Documents | None = None
+) -> dict[str, str]:
+    """Return the new text of each file to enforce. Raises PolicyFaults, or BadInput if it would have no effect.
+
+    A file counts also if only the ``active`` policy observes it, as after a rollback. Its text then stays as it is.
+    """
     from sluicegate.policies.snapshot.load import parse_bundle
 
-    observed = find_observed_files(parse_bundle(texts).documents)
+    in_folder = find_observed_files(parse_bundle(texts).documents)
+    observed = {name: file for name, file in find_observed_files(active or {}).items() if file in texts} | in_folder
     if not observed:
         raise BadInput("no file says `mode: observe`; `sluicegate policy publish` activates the folder as it is")
     if unknown := sorted(set(names) - observed.keys()):
         raise BadInput(f"`{unknown[0]}` is not in observe mode; these are: {', '.join(observed)}")
     if names and "bundle" in observed and "bundle" not in names:
         raise BadInput(f"`{observed['bundle']}` observes everything, so nothing would be held; name `bundle` too")
-    return {observed[name]: _replace_mode(observed[name], texts[observed[name]]) for name in names or observed}
+    files = [observed[name] for name in names or observed]
+    return {file: _replace_mode(file, texts[file]) if file in in_folder.values() else texts[file] for file in files}
 
 
 def _replace_mode(file: str, text: str) -> str:
