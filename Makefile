@@ -173,8 +173,21 @@ faketime:
 failures: $(DEV_STAMP) faketime ## 30 failures of three brokers under load, as root (FAILURES="--rounds 2 hang" chooses)
 	$(BIN)/python tests/support/failure_rounds.py $(FAILURES)
 
-campaign: $(DEV_STAMP) faketime browser node tools ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
-	$(BIN)/python -m pytest tests --campaign $(TEST_FLAGS)
+CONTAINER_TESTS := tests/infra/test_containers.py
+HAS_DOCKER = $(shell docker info >/dev/null 2>&1 && echo yes)
+WITH_CONTAINERS = $(if $(HAS_DOCKER),,tests/support/podman_stand_ins.sh $(TOOLS)/podman)
+PODMAN_PACKAGES := podman buildah runc netavark aardvark-dns iptables iproute2 catatonit debootstrap
+
+.PHONY: containers
+containers:
+	@test -n '$(HAS_DOCKER)' || dpkg -s $(PODMAN_PACKAGES) >/dev/null 2>&1 || \
+		{ apt-get update -qq && apt-get install -y -qq --no-install-recommends $(PODMAN_PACKAGES) >/dev/null; } || \
+		{ echo 'the test of the image needs Docker, or root and: apt-get install $(PODMAN_PACKAGES)' >&2; exit 1; }
+
+campaign: $(DEV_STAMP) containers faketime browser node tools ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
+	$(TESTS) tests --campaign --ignore=$(CONTAINER_TESTS) --ignore=tests/web/browser $(TEST_FLAGS)
+	$(BIN)/python -m pytest --campaign tests/web/browser
+	$(WITH_CONTAINERS) $(BIN)/python -m pytest --campaign $(CONTAINER_TESTS)
 
 .PHONY: opentofu release released-schemas
 tools: node opentofu

@@ -7,6 +7,7 @@ import itertools
 from collections.abc import Iterator
 
 import effort
+import hypothesis
 import pytest
 from fixtures_api import site
 from fixtures_clickhouse import chdb_dsn, clickhouse_dsn, opened_room, prepared_database, room
@@ -45,6 +46,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Before any test module is loaded: some choose their cases then."""
     effort.whole = config.getoption("--campaign")
+    # By default, Hypothesis fails a test on a slow machine.
+    hypothesis.settings.register_profile(
+        "any speed", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+    )
+    hypothesis.settings.load_profile("any speed")
     gc.set_threshold(OBJECTS_BETWEEN_COLLECTIONS)
 
 

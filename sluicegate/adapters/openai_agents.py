@@ -23,6 +23,7 @@ from pydantic import BaseModel
 from sluicegate.adapters.client import Failed, Status, message_of, new_id
 from sluicegate.adapters.descriptions import describe_error, describe_items
 from sluicegate.adapters.lifecycle import LOGGER
+from sluicegate.adapters.tables import is_table
 from sluicegate.adapters.threads import make_inherited_variable
 from sluicegate.adapters.tools import ToolGate, job_id_of
 from sluicegate.adapters.values import Described, get_fields, rebuild_object, to_text
@@ -375,7 +376,7 @@ def _describe(value: Any, show: Any = repr) -> Any:
         if isinstance(value, dict | list | tuple):
             return describe_items(value, _describe)
         is_plain = value is None or isinstance(value, str | int | float | bytes | Mapping | set | frozenset)
-        return value if is_plain else Described(value, show(value))
+        return value if is_plain or is_table(value) else Described(value, show(value))
     if isinstance(value, BaseModel):
         fields |= {name: getattr(value, name) for name in type(value).model_computed_fields}
     pairs, text = [f"{name}={part!r}" for name, part in fields.items()], show(value)

@@ -22,9 +22,10 @@ from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 from sluicegate.adapters.client import new_id
 from sluicegate.adapters.descriptions import describe_error, describe_items
 from sluicegate.adapters.status import Failed, Status, message_of
+from sluicegate.adapters.tables import is_table
 from sluicegate.adapters.threads import make_inherited_variable
 from sluicegate.adapters.tools import JOB_ID_KEY, ToolGate, job_id_of, was_interrupted_before
-from sluicegate.adapters.values import Described, encode_arguments, rebuild_object, restore, to_text
+from sluicegate.adapters.values import Described, encode_arguments, rebuild_object, restore, to_json, to_text
 from sluicegate.schemas.errors import BadInput, BadPayload
 
 _ENCLOSING_GATE: Final[ContextVar[Sluicegate | None]] = make_inherited_variable("enclosing_gate")
@@ -340,6 +341,8 @@ def _describe(value: Any) -> Any:
         return value
     if isinstance(value, bytes | Iterator):  # as JSON, bytes would hide their text, and an iterator be used up
         return value
+    if is_table(value):
+        return value
     if isinstance(value, dict | list | tuple):
         return describe_items(value, _describe)
     is_framework_object = any(kind.__module__.startswith("pydantic_ai.") for kind in type(value).__mro__)
@@ -350,7 +353,7 @@ def _describe(value: Any) -> Any:
         parts = {name: _describe(part) for name, part in parts.items() if part is not None}
         return Described(value, parts, partial(_rebuild, value, parts))
     try:
-        description = tool_return_ta.dump_python(value, mode="json", by_alias=True, fallback=str)
+        description = tool_return_ta.dump_python(value, mode="json", by_alias=True, fallback=to_json)
     except ValueError:  # fine in metadata; elsewhere the framework says so itself
         description = str(value)
     return Described(value, description, lambda reviewed: rebuild_object(type(value), reviewed, _describe))

@@ -58,7 +58,9 @@ def _bytes_to_text(content: bytes | bytearray | memoryview) -> str:
 
 
 def _text_to_bytes(text: str) -> bytes:
-    return base64.b64decode(text.removeprefix(_BINARY)) if text.startswith(_BINARY) else text.encode()
+    content = text.removeprefix(_BINARY)
+    is_base64 = text.startswith(_BINARY) and not content.startswith("[")  # else review has replaced it with a mark
+    return base64.b64decode(content) if is_base64 else content.encode()
 
 
 _SCALARS: Final[dict[str, tuple[type, Callable[[Any], Any], Callable[[Any], Any]]]] = {

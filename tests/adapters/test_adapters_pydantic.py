@@ -12,6 +12,8 @@ from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
+import httpx2
+import pandas as pd
 import pytest
 from conformance import make_png
 from fixtures_api import REDACTED, Site
@@ -130,6 +132,20 @@ def test_a_redacted_result_keeps_its_types_and_pictures(gate: Sluicegate) -> Non
     files = [type(each) for each in extra.content if not isinstance(each, str)]
     assert (type(result.content), list(result.metadata), files) == (Note, ["raw"], [BinaryImage, BinaryContent])
     assert REDACTED not in repr(parts)
+
+
+def test_review_sees_all_of_a_table_or_a_response_in_metadata(gate: Sluicegate) -> None:
+    """Their printed forms do not show the card."""
+    metadata = {"rows": pd.Series(["x"] * 50 + [CARD] + ["x"] * 50), "response": httpx2.Response(200, text=CARD)}
+    reviewed = read_parts(lambda: ToolReturn("done", metadata=metadata), gate)[0].metadata
+    assert (reviewed["rows"] is metadata["rows"], reviewed["response"] is metadata["response"]) == (False, False)
+    assert REDACTED not in repr(reviewed)
+
+
+def test_a_binary_text_file_with_a_secret_becomes_the_mark(gate: Sluicegate) -> None:
+    """Review cannot redact a part of UTF-16."""
+    file = BinaryContent(f"a,b\n1,{'AKIA' + 'Q3EGUNXKZ7T5WB2M'}\n".encode("utf-16"), media_type="text/csv")
+    assert read_parts(lambda: file, gate)[0].content.data == b"[REDACTED]"
 
 
 def test_review_sees_a_model_as_the_model_reads_it(gate: Sluicegate) -> None:

@@ -117,18 +117,18 @@ def test_from_the_plan_to_a_first_decision(
     checked = cli("kafka", "check")
     assert checked.code == 0, checked
     with Checkout(str(ROOT)).running(tmp_path, "sluicegate", "up", "--json"):
-        assert cli.submitted("my-agent", "job.refund.card")["state"] == "waiting for approval"
+        assert cli.submitted("my-agent", "job.refund.card")["state"] == "waiting"
         decided = time.monotonic()
         assert cli("agents", "add", "late", "--owner", "ken").code == 0
         apply(cli("kafka", "plan", "--only", "agent.late").out, Settings().logins_path)
         published = cli("policy", "publish", "--json")
         assert (published.code, published.json()["kafka"]) == (0, [])
-        assert cli.submitted("late", "job.refund.card")["state"] == "waiting for approval"
+        assert cli.submitted("late", "job.refund.card")["state"] == "waiting"
         login = cli("enrol", "agent", "late", "--json").json()["login"]
         apply(cli("kafka", "plan", "--only", login).out, Settings().logins_path)
         with monkeypatch.context() as elsewhere:
             elsewhere.setenv("SLUICEGATE_CONFIG", "late.yaml")
-            assert cli.submitted("late", "job.refund.card")["state"] == "waiting for approval"
+            assert cli.submitted("late", "job.refund.card")["state"] == "waiting"
             connection = build_kafka_config(Settings(), "agent.late")
         apply(cli("revoke", "agent", "late").out, Settings().logins_path)
         theirs = admin.connect_admin(Settings(run_dir=kafka_dir))
